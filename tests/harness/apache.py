@@ -1,12 +1,7 @@
-"""Apache ZooKeeper from Debian's package, as something to compare with.
+"""Apache ZooKeeper as a `Server`: `Apache` is 3.8.0 from Debian's package, `Reference` is 3.9.5.
 
-`start(folder)` runs one server until its context ends, `start_members` some members of an ensemble;
-the fixture `apache_zookeeper` is one server for the whole run, shared, so a test keeps to paths of
-its own. Import the fixture by name into the test module that wants it. `missing()` says why a
-machine has none: without Java or the package these tests are skipped.
-
-The jars are those named by the manifest of /usr/share/java/zookeeper.jar, which is where Debian
-puts them.
+The fixture `apache_zookeeper` is one server for the whole run, so a test keeps to paths of its own.
+Import the fixture by name. `missing()` says why a machine has no such server.
 """
 
 from __future__ import annotations
@@ -21,7 +16,6 @@ import zipfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Protocol
 
 import pytest
 
@@ -30,6 +24,7 @@ from tests.harness.maven import Jars, cached
 from tests.harness.servers import READY_WITHIN_S, Server, folder_for, free_port
 from tests.harness.waiting import until
 from tests.harness.words import mode
+from zkd import testing
 
 JAVA_FOLDER = Path("/usr/share/java")
 MAIN_JAR = JAVA_FOLDER / "zookeeper.jar"
@@ -94,7 +89,7 @@ def shared_classes(jars: str) -> tuple[str, ...]:
         settings |= {"initLimit": "100", "syncLimit": "100"}
         flags = ["-XX:+IgnoreUnrecognizedVMOptions", f"-XX:ArchiveClassesAtExit={target}/jsa"]
         with folder_for("classes") as folder:
-            server = Recording(folder, settings, flags=flags)
+            server = Recording(settings, folder=folder, flags=flags)
             (folder / "data" / "myid").write_text("1\n")
             server.spawn()
             try:
@@ -113,25 +108,22 @@ def shared_classes(jars: str) -> tuple[str, ...]:
 
 
 class Apache(Server):
-    """One server: one process."""
+    """Apache ZooKeeper from Debian's package."""
 
     kind = "apache"
     version = "3.8.0"
-    parts = ("jvm",)
+    parts = frozenset({"jvm"})
     flags: tuple[str, ...] = ()
     """Those of the JVM; the last of a kind holds."""
 
     def __init__(
-        self,
-        folder: Path,
-        settings: Mapping[str, str] | None = None,
-        *,
-        address: tuple[str, int] | None = None,
-        prefix: tuple[str, ...] = (),
-        flags: Sequence[str] = (),
+        self, settings: Mapping[str, object] | None = None, *, flags: Sequence[str] = (), **options
     ) -> None:
-        super().__init__(folder, settings, address=address, prefix=prefix)
+        super().__init__(settings, **options)
         self.flags = (*self.flags, *flags)
+
+    def pids(self) -> dict[str, int]:
+        return {"jvm": self.pid} if self.running else {}
 
     def classpath(self) -> str:
         return classpath()
@@ -151,26 +143,13 @@ class Apache(Server):
             *self.flags, *self.jvm(), MAIN_CLASS, str(self.config),
         ]  # fmt: skip
 
-    def processes(self) -> dict[str, int]:
-        return {"jvm": self.pid} if self.alive else {}
 
-
-@contextmanager
 def start(
     folder: Path, *, settings: Mapping[str, str] | None = None, jvm_flags: Sequence[str] = ()
-) -> Iterator[Apache]:
-    """Run a standalone server on `folder` (kept: a second start finds the data again).
-
-    `settings` are further lines of zoo.cfg; `jvm_flags` go before the class, for system
-    properties that zoo.cfg does not carry.
-    """
-    common = {"tickTime": "2000", "extendedTypesEnabled": "true"}
-    server = Apache(folder, common | dict(settings or {}), flags=jvm_flags)
-    try:
-        server.start()
-        yield server
-    finally:
-        server.stop()
+) -> Apache:
+    """A standalone server with Apache's usual tick and all types of znodes, for `with`."""
+    usual = {"tickTime": "2000", "extendedTypesEnabled": "true"}
+    return Apache(usual | dict(settings or {}), folder=folder, flags=jvm_flags)
 
 
 @contextmanager
@@ -179,11 +158,11 @@ def start_members(
 ) -> Iterator[dict[int, Apache]]:
     """Run the members `sids` of the ensemble that `lines` describe (the values of `server.N`,
     without client ports), each in a folder of its own. With `ready` they serve when this yields.
-    The other members are the test's; async_ensemble.py has whole ensembles."""
+    The other members are the test's; ensemble.py has whole ensembles."""
     common = {"initLimit": "20", "syncLimit": "10", "extendedTypesEnabled": "true"}
     common |= {f"server.{sid}": line for sid, line in lines.items()}
     with ExitStack() as stack:
-        servers = {sid: Apache(folder / str(sid), common) for sid in sids}
+        servers = {sid: Apache(common, folder=folder / str(sid)) for sid in sids}
         for sid, server in servers.items():
             (server.folder / "data" / "myid").write_text(f"{sid}\n")
             stack.callback(server.stop)
@@ -193,14 +172,7 @@ def start_members(
         yield servers
 
 
-class HasHosts(Protocol):
-    """Any server that clients reach."""
-
-    @property
-    def hosts(self) -> str: ...
-
-
-def shell(server: HasHosts, *command: str, stdin: str | None = None) -> tuple[int, str, str]:
+def shell(server: testing.Server, *command: str, stdin: str | None = None) -> tuple[int, str, str]:
     """Run Apache's own zkCli once: exit status, standard output, standard error.
 
     Without a command it reads lines from `stdin`.

@@ -1,10 +1,7 @@
-"""Ensembles of real servers, each member Apache ZooKeeper or zkd, and what is done to them.
+"""An ensemble for tests with an event loop, whose load continues while they wait for the members.
 
-`AsyncEnsemble` is for tests with an event loop, `BlockingEnsemble` for those without.
-
-A member keeps its id, ports and address for the life of the ensemble, whatever kind of server is
-in its place; each kind has a folder of its own per member, so that a kind which comes back may find
-its old data again or an empty folder. Methods that wait let the event loop run: the load goes on.
+A member keeps its ID, ports and address, whatever kind of server is in its place. Each kind has its
+own folder for each member, so a kind that comes back can find its old data.
 """
 
 from __future__ import annotations
@@ -17,27 +14,23 @@ import shutil
 import signal
 import struct
 import threading
-from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from types import TracebackType
-from typing import Any, Self
-
-from kazoo.client import KazooClient
+from typing import Self
 
 from tests.harness import process_tree, wire
 from tests.harness.apache import Apache
-from tests.harness.ensemble import RETRY
+from tests.harness.ensemble import APACHE
 from tests.harness.network import Hosts, Loopback
-from tests.harness.servers import Server, ServerFailed, Zkd, folder_for
-from tests.harness.waiting import WITHIN_S, until_async
-from tests.harness.words import four_letters_async, role
+from tests.harness.servers import Server, ServerFailed, folder_for
+from tests.harness.waiting import until_async
+from tests.harness.words import four_letters_async
 from zkd.testing.ports import stable_ports
 
-APACHE, ZKD = "A", "Z"
 SERVES_WITHIN_S = 60.0
 SETTINGS = {
     "tickTime": "500",
@@ -113,8 +106,8 @@ def _applied(address: tuple[str, int]) -> int:
 class AsyncEnsemble:
     """`kinds` has a letter per member, the ids from 1 on: "AAZ" is two Apache servers and zkd as 3.
 
-    Members start with `start`; nothing runs before. `observers` are ids among them. `settings` are
-    further lines of zoo.cfg for all, of either kind.
+    Use it with `async with`. Nothing runs before `start`. `observers` are IDs among the members.
+    `settings` are further lines of zoo.cfg for all. `hosts` is a `Network`, or loopback by default.
     """
 
     apache: type[Apache] = Apache
@@ -123,14 +116,15 @@ class AsyncEnsemble:
 
     def __init__(
         self,
-        folder: Path,
         kinds: str,
         *,
+        folder: Path | None = None,
         observers: Collection[int] = (),
         settings: Mapping[str, str] | None = None,
         hosts: Hosts | None = None,
     ) -> None:
-        self.folder = folder
+        self._stack = ExitStack()
+        self.folder = folder or self._stack.enter_context(folder_for("ensemble"))
         self.hosts = hosts or Loopback()
         self.settings = SETTINGS | dict(settings or {})
         self.kinds = dict(enumerate(kinds, 1))
@@ -151,6 +145,22 @@ class AsyncEnsemble:
         self._data_since: dict[Path, int] = {}
         """Where the log in a member's folder was when the data beside it began."""
 
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        """After a failure, print the ends of the logs, and copy the members' folders to the
+        directory that ZKD_KEEP names."""
+        with self._stack:
+            try:
+                if kind is not None:
+                    print(self.tails())
+                    if keep := os.environ.get("ZKD_KEEP"):
+                        sockets = shutil.ignore_patterns("run")
+                        shutil.copytree(self.folder, Path(keep) / self.folder.name, ignore=sockets)
+            finally:
+                await self.close()
+
     @property
     def voters(self) -> list[int]:
         return [sid for sid, place in self.places.items() if place.role == "participant"]
@@ -162,7 +172,7 @@ class AsyncEnsemble:
         """Where clients connect to, of all members or of some."""
         return [self.address(sid) for sid in sids or self.places]
 
-    # -- life ----------------------------------------------------------------------------------
+    # -- starting and stopping -----------------------------------------------------------------
 
     def member_folder(self, sid: int) -> Path:
         """The folder of the member's present kind."""
@@ -183,11 +193,10 @@ class AsyncEnsemble:
         prefix = self.hosts.prefix(sid)
         server: Server
         if self.kinds[sid] == APACHE:
-            server = self.apache(folder, lines, address=where, prefix=prefix, flags=FLAGS)
+            server = self.apache(lines, folder=folder, address=where, prefix=prefix, flags=FLAGS)
         else:
-            lines["runtime.dir"] = str(folder / "run")  # nothing is left of it after a kill
             lines["frontends"] = str(self.frontends)
-            server = Zkd(folder, lines, address=where, prefix=prefix)
+            server = Server(lines, folder=folder, address=where, prefix=prefix)
         server.address = self.address(sid)
         return server
 
@@ -253,7 +262,7 @@ class AsyncEnsemble:
 
         It begins without any data; with `keep` on what that kind had there before.
         """
-        if sid in self.servers and self.servers[sid].alive:
+        if sid in self.servers and self.servers[sid].running:
             await self.stop(sid)
         self.kinds[sid] = kind
         if not keep:
@@ -316,7 +325,7 @@ class AsyncEnsemble:
 
         async def serve() -> bool:
             waiting[:] = [sid for sid in waiting if not await self.mode(sid)]
-            if dead := [sid for sid in waiting if not self.servers[sid].alive]:
+            if dead := [sid for sid in waiting if not self.servers[sid].running]:
                 self.servers[dead[0]].examine_refusal()
                 raise ServerFailed(f"members {dead} have ended\n{self.tails(*dead)}")
             return not waiting
@@ -396,12 +405,6 @@ class AsyncEnsemble:
         log = self.member_folder(sid) / "log"
         return log.read_bytes()[position:].decode("utf-8", "replace") if log.exists() else ""
 
-    def has_logged(self, sid: int, data: bytes) -> bool:
-        """Whether the member's transaction log has this in it."""
-        folder = self.member_folder(sid) / "data"
-        patterns = ("version-2/log.*", "transactions.db*")  # Apache ZooKeeper's, zkd's
-        return any(data in log.read_bytes() for one in patterns for log in folder.glob(one))
-
     def log_end(self, sid: int) -> int:
         log = self.member_folder(sid) / "log"
         return log.stat().st_size if log.exists() else 0
@@ -418,119 +421,3 @@ class AsyncEnsemble:
         """What logs say went wrong beyond what was done to the members."""
         for sid, server in self.servers.items():
             yield from (f"member {sid}: {line}" for line in server.complaints())
-
-
-@contextlib.asynccontextmanager
-async def ensemble(
-    kinds: str,
-    *,
-    observers: Collection[int] = (),
-    settings: Mapping[str, str] | None = None,
-    hosts: Hosts | None = None,
-) -> AsyncIterator[AsyncEnsemble]:
-    """An ensemble that is stopped at the end, its folder removed; see `AsyncEnsemble`.
-
-    If the test fails, the ends of the members' logs are printed, which pytest shows. If ZKD_KEEP
-    names a folder, the members' folders are copied there.
-    """
-    with folder_for("ensemble") as folder:
-        members = AsyncEnsemble(folder, kinds, observers=observers, settings=settings, hosts=hosts)
-        try:
-            yield members
-        except BaseException:
-            print(members.tails())
-            if keep := os.environ.get("ZKD_KEEP"):
-                sockets = shutil.ignore_patterns("run")
-                shutil.copytree(folder, Path(keep) / folder.name, ignore=sockets)
-            raise
-        finally:
-            await members.close()
-
-
-class BlockingEnsemble:
-    """The same for tests without an event loop. A context manager; nothing runs when it is entered:
-    `start` starts a member as zkd or as Apache ZooKeeper, without waiting, and `serves` waits."""
-
-    def __init__(self, voters: int = 3, observers: int = 0, **settings: object) -> None:
-        own = {key: str(value) for key, value in settings.items()}
-        self._stack = ExitStack()
-        last = voters + observers
-        self._members = AsyncEnsemble(
-            self._stack.enter_context(folder_for("ensemble")),
-            ZKD * last,
-            observers=range(voters + 1, last + 1),
-            settings=QUICK | {"initLimit": "100"} | own,
-        )
-        self._clients: list[KazooClient] = []
-        self.settings = self._members.settings
-        """Lines of zoo.cfg for members that are started from now on."""
-        self.kinds = self._members.kinds
-        self.ports = {sid: place.client_port for sid, place in self._members.places.items()}
-        self.lines = {sid: place.line for sid, place in self._members.places.items()}
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        if error is not None:
-            print(self._members.tails())  # pytest shows it
-        with self._stack:
-            for client in self._clients:
-                client.stop()
-                client.close()
-            asyncio.run(self._members.close())
-
-    def start(self, sid: int, kind: str) -> Server:
-        """Start a member, not waiting until it serves."""
-        self.kinds[sid] = kind
-        self._members.spawn(sid)
-        return self._members.servers[sid]
-
-    def kill(self, sid: int) -> None:
-        """SIGKILL to all of a member: it is gone."""
-        self._members.kill(sid)
-
-    def hold(self, sid: int) -> None:
-        """All of a member stands still until it is killed."""
-        self._members.freeze(sid)
-
-    def forget(self, sid: int) -> None:
-        """The data of a member that does not run is gone."""
-        self._members.drop_data(sid)
-
-    def mode(self, sid: int) -> str:
-        """leader, follower, observer; "" while it serves nobody."""
-        return asyncio.run(self._members.mode(sid))
-
-    def role(self, sid: int) -> str:
-        """The mode of a member that must serve."""
-        return role(self.ports[sid])
-
-    def serves(self, *sids: int) -> None:
-        """Wait until these serve."""
-        asyncio.run(self._members.serving(*sids))
-
-    def monitor(self, sid: int) -> dict[str, str]:
-        """`mntr` of a member."""
-        return asyncio.run(self._members.monitor(sid))
-
-    def log(self, sid: int) -> str:
-        """What a member has logged."""
-        return self._members.log_from(sid)
-
-    def has_logged(self, sid: int, data: bytes) -> bool:
-        """Whether the transaction log of a member that runs has this in it."""
-        return self._members.has_logged(sid, data)
-
-    def client(self, *sids: int, **options: Any) -> KazooClient:
-        """A started client of these members, or of all."""
-        hosts = ",".join(f"127.0.0.1:{self.ports[sid]}" for sid in sids or self.ports)
-        client = KazooClient(hosts, **{"timeout": 10.0, "connection_retry": RETRY} | options)
-        self._clients.append(client)
-        client.start(timeout=WITHIN_S)
-        return client

@@ -1,7 +1,7 @@
-"""An ensemble of real zkd servers on loopback, for tests: who leads, who serves, who is killed.
+"""An ensemble of real servers on loopback, and what tests do to its members.
 
-`Ensemble(voters, observers)` gives each server its own folder and ports; `servers[sid]` is a
-`zkd.testing` server. Each can be stopped, killed and started again with its data.
+`Ensemble(3)` has three test servers of `zkd.testing`. In `Ensemble("AAZ")`, each letter is a server
+with a zoo.cfg: Apache ZooKeeper or zkd. All kinds have the interface of `zkd.testing.Server`.
 """
 
 from __future__ import annotations
@@ -14,19 +14,22 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Self
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionClosedError, KazooException, NodeExistsError
 
+from tests.harness import servers
+from tests.harness.apache import Apache
+from tests.harness.proxy import Proxy
 from tests.harness.servers import free_port
-from tests.harness.slow_line import Line
 from tests.harness.trees import CONFIG, Tree, read_tree
 from tests.harness.waiting import WITHIN_S, until
-from tests.harness.words import mode
+from tests.harness.words import mode, role
 from zkd.testing.throwaway import Server
 
+APACHE, ZKD = "A", "Z"
+SETTINGS = {"tickTime": 200, "initLimit": 100, "syncLimit": 25, "maxSessionTimeout": 30000}
 RETRY = {"max_tries": -1, "delay": 0.05, "backoff": 1}
 """Clients that have lost their server look for one so often: no test waits for them."""
 
@@ -40,58 +43,75 @@ def lines(sids: Sequence[int], observers: Sequence[int] = ()) -> dict[int, str]:
     }
 
 
-def member(sid: int, lines: Mapping[int, str], settings: Mapping[str, object]) -> Server:
-    """One server of the ensemble that `lines` describe; not started."""
-    server = Server(
-        {
-            "tickTime": 200,
-            "initLimit": 100,
-            "syncLimit": 25,
-            "maxSessionTimeout": 30000,
-            **{f"server.{other}": line for other, line in lines.items()},
-            **settings,
-        }
-    )
+def member(
+    sid: int, lines: Mapping[int, str], settings: Mapping[str, object], kind: str = ""
+) -> Server:
+    """One server of the ensemble that `lines` describe, not started. `kind` is APACHE or ZKD for a
+    server with a zoo.cfg."""
+    own = SETTINGS | {f"server.{other}": line for other, line in lines.items()}
+    if kind:
+        own |= {"extendedTypesEnabled": True} | ({"frontends": 1} if kind == ZKD else {})
+    server = {"": Server, ZKD: servers.Server, APACHE: Apache}[kind](own | dict(settings))
     server.data_dir.mkdir(parents=True, exist_ok=True)
     (server.data_dir / "myid").write_text(f"{sid}\n")
     return server
 
 
 class Ensemble:
-    """A context manager; with `ready` all servers serve when it is entered."""
+    """A context manager. `voters` is a number, or a letter for each voter; the IDs begin at 1.
+
+    On entry, the members start, unless `started` is false. With `ready`, the entry also waits until
+    all serve.
+    """
 
     def __init__(
-        self, voters: int = 3, observers: int = 0, *, ready: bool = True, **settings: object
+        self,
+        voters: int | str = 3,
+        observers: int = 0,
+        *,
+        started: bool = True,
+        ready: bool = True,
+        **settings: object,
     ) -> None:
-        self._ready = ready
-        sids = range(1, voters + 1)
-        self.lines = lines(sids, range(voters + 1, voters + observers + 1))
-        self.servers = {sid: member(sid, self.lines, settings) for sid in self.lines}
+        self._started, self._ready = started, ready
+        self.settings = settings
+        kinds = [""] * voters if isinstance(voters, int) else list(voters)
+        first_observer = len(kinds) + 1
+        self.lines = lines(
+            range(1, first_observer), range(first_observer, first_observer + observers)
+        )
+        self.servers = {
+            sid: member(sid, self.lines, settings, kind)
+            for sid, kind in enumerate(kinds + [""] * observers, 1)
+        }
         self.clients: list[KazooClient] = []
 
     def __enter__(self) -> Self:
         try:
-            self.start()
-            if self._ready:
-                self.all_serve()
+            if self._started:
+                self.start()
+                if self._ready:
+                    self.all_serve()
         except BaseException as error:
-            self.__exit__(type(error), error, None)
+            self.__exit__(type(error))
             raise
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         for client in self.clients:
             client.stop()
             client.close()
         for sid, server in self.servers.items():
-            if error is not None and server.log.exists():
+            if kind is not None and server.log.exists():
                 print(f"--- server {sid}\n{server.log.read_text(errors='replace')[-6000:]}")
             server.close()
+
+    def put(self, sid: int, kind: str = "", **settings: object) -> Server:
+        """Put a new server without data in the place of a member, or add one; do not start it."""
+        if sid in self.servers:
+            self.servers[sid].close()
+        self.servers[sid] = member(sid, self.lines, self.settings | settings, kind)
+        return self.servers[sid]
 
     def start(self, *sids: int) -> None:
         """Start servers (all, if none is named) at the same time."""
@@ -129,9 +149,20 @@ class Ensemble:
 
         until(serve, why=self.modes)
 
-    def kill(self, sid: int) -> None:
-        """SIGKILL of the whole server."""
-        self.servers[sid].kill("supervisor")
+    def serving(self, *sids: int) -> None:
+        """Wait until these members serve."""
+        for sid in sids:
+            server = self.servers[sid]
+            until(lambda server=server: mode(server.port), servers.READY_WITHIN_S, self.modes)
+
+    def role(self, sid: int) -> str:
+        """The mode of a member that must serve."""
+        return role(self.servers[sid].port)
+
+    def kill(self, *sids: int) -> None:
+        """SIGKILL these members."""
+        for sid in sids:
+            self.servers[sid].kill("supervisor")
 
     def alike(self, written: set[str]) -> Tree:
         """All members serve one tree, and in it what a `Writer` has written; that tree."""
@@ -169,21 +200,21 @@ def copy_data(source: Path, target: Path) -> None:
 def go_back(ensemble: Ensemble, sids: Sequence[int], write: Callable[[], object]) -> None:
     """These servers get their directories from before `write`, and elect a leader. Then the other
     servers start."""
-    servers = ensemble.servers
+    members = ensemble.servers
     with tempfile.TemporaryDirectory() as copies:
         for sid in sids:
-            servers[sid].stop()
-            copy_data(servers[sid].data_dir, Path(copies, str(sid)))
+            members[sid].stop()
+            copy_data(members[sid].data_dir, Path(copies, str(sid)))
         ensemble.start(*sids)
         ensemble.all_serve()
         write()
-        for server in servers.values():
+        for server in members.values():
             server.stop()
         for sid in sids:
-            copy_data(Path(copies, str(sid)), servers[sid].data_dir)
+            copy_data(Path(copies, str(sid)), members[sid].data_dir)
     ensemble.start(*sids)
     ensemble.all_serve()
-    ensemble.start(*(sid for sid in servers if sid not in sids))
+    ensemble.start(*(sid for sid in members if sid not in sids))
     ensemble.all_serve()
 
 
@@ -250,19 +281,19 @@ def seen(port: int) -> Tree:
 @contextlib.contextmanager
 def wired(
     observers: int = 0, far: tuple[int, ...] = (), **settings: object
-) -> Iterator[tuple[Ensemble, dict[int, Line]]]:
-    """Three voters, of which 3 leads. The members in `far` reach voter N through `lines[N]`; but
-    server 3, if it is among them, reaches the other voters through its own line."""
+) -> Iterator[tuple[Ensemble, dict[int, Proxy]]]:
+    """Three voters behind proxies, of which 3 leads. The members in `far` reach voter N through
+    proxy N; but server 3, if it is among them, reaches the other voters through its own proxy."""
     ensemble = Ensemble(0)
     sids = range(1, 4 + observers)
     ports = {sid: (free_port(), free_port()) for sid in sids}
     with contextlib.ExitStack() as stack:
-        lines = {sid: stack.enter_context(Line()) for sid in (1, 2, 3)}
-        for sid, line in lines.items():
+        proxies = {sid: stack.enter_context(Proxy(patience_s=0.5)) for sid in (1, 2, 3)}
+        for sid, proxy in proxies.items():
             master = settings.get("observerMasterPort")
             for port in (*ports[sid], *([master] if isinstance(master, int) else [])):
-                line.carry((f"127.0.1.{sid}", port), (f"127.0.0.{sid}", port))
-                lines[3].carry((f"127.0.2.{sid}", port), (f"127.0.0.{sid}", port))
+                proxy.forward((f"127.0.0.{sid}", port), (f"127.0.1.{sid}", port))
+                proxies[3].forward((f"127.0.0.{sid}", port), (f"127.0.2.{sid}", port))
         for sid in sids:
             net = 0 if sid not in far else 2 if sid == 3 else 1
             seen = {
@@ -277,4 +308,4 @@ def wired(
         assert ensemble.leader() == 3
         ensemble.start(1, *sids[3:])
         ensemble.all_serve()
-        yield ensemble, lines
+        yield ensemble, proxies

@@ -1,8 +1,7 @@
-"""A whole server with a folder and a zoo.cfg of its own: zkd here, Apache ZooKeeper in apache.py.
+"""A server with a zoo.cfg: the test server of `zkd.testing`, with options that users do not need.
 
-Both have the same handle, so a test can do to one what it does to the other. The server keeps its
-port and its folder over kills and starts; it dies with the test run. Where a test needs zkd alone
-and does nothing to its processes but kill them, `zkd.testing` is the shorter way.
+The server keeps its port and its folder over kills and starts, and dies with the test run.
+apache.py has Apache ZooKeeper with the same interface, so a test can do the same to both.
 """
 
 from __future__ import annotations
@@ -16,17 +15,18 @@ import subprocess
 import sys
 import tempfile
 import time
-from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
+from collections.abc import Set as AbstractSet
 from pathlib import Path
-from typing import TypeVar
 
 from kazoo.client import KazooClient
 
 from tests.harness import forking, process_tree, refusals
 from tests.harness.waiting import pause_s
 from tests.harness.words import four_letters_async
+from zkd.testing import throwaway
 from zkd.testing.ports import stable_ports
+from zkd.testing.throwaway import ServerFailed
 
 ROOT = Path(__file__).resolve().parents[2]
 READY_WITHIN_S = 60.0
@@ -42,39 +42,44 @@ _ERROR = re.compile(r"^\S+ (ERROR|CRITICAL) |^Traceback ")
 _KILLED = re.compile(r" process\.died .*status=-9\b")
 
 
-class ServerFailed(Exception):
-    """A server did not come up or did not stop; the text holds the end of its log."""
+class Server(throwaway.Server):
+    """zkd from this checkout. As a context manager, it starts and closes the server."""
 
-
-class Server(ABC):
-    """One server: `start`, then any number of faults and starts, then `stop`."""
-
-    kind = ""
-    version = ""
-    """The release of Apache ZooKeeper that it is or follows."""
-    parts: tuple[str, ...] = ()
-    """The names of its processes, all of which run when it is healthy."""
+    kind = "zkd"
+    version = "3.9 zkd"
+    """The release of Apache ZooKeeper that the server is or follows."""
+    _fixed_port = True
 
     def __init__(
         self,
-        folder: Path,
-        settings: Mapping[str, str] | None = None,
+        settings: Mapping[str, object] | None = None,
         *,
+        folder: Path | None = None,
         address: tuple[str, int] | None = None,
         prefix: tuple[str, ...] = (),
     ) -> None:
-        """`settings` are further lines of zoo.cfg. `address` is that of its clients (default:
-        loopback, a free port); `prefix` is put before its command, for a server in another network
-        namespace."""
-        self.folder = folder
+        """`settings` are further lines of zoo.cfg. `folder` outlasts the server (default: a
+        temporary one). `address` is for clients (default: loopback, a free port). `prefix` goes
+        before the command, for example to enter a network namespace."""
+        self._is_temporary = folder is None
+        self.folder = folder or Path(tempfile.mkdtemp(prefix=f"zkd-test-{self.kind}-"))
+        self.data_dir = self.folder / "data"
+        self.config = self.folder / "zoo.cfg"
+        self.log = self.folder / "log"
         self.address = address or ("127.0.0.1", free_port())
         self.prefix = prefix
-        self.process: subprocess.Popen[bytes] | None = None
-        (folder / "data").mkdir(parents=True, exist_ok=True)
-        own = {"dataDir": str(folder / "data"), "clientPort": str(self.port)}
-        own["clientPortAddress"] = self.address[0]
-        self.settings = SETTINGS | own | dict(settings or {})
-        self.config = folder / "zoo.cfg"
+        self._process = None
+        self._clients = []
+        self.data_dir.mkdir(parents=True, exist_ok=True)
+        own = {"dataDir": self.data_dir, "clientPort": self.port, "clientPortAddress": self.host}
+        if self.kind == "zkd":  # the sockets are in the folder, so a kill leaves none behind
+            own |= {"frontends": 2, "runtime.dir": self.folder / "run"}
+        self.settings = dict(SETTINGS)
+        self.configure(own | dict(settings or {}))
+
+    def configure(self, settings: Mapping[str, object]) -> None:
+        """Add or change settings, and write zoo.cfg again."""
+        self.settings |= {key: throwaway.setting_text(value) for key, value in settings.items()}
         self.config.write_text("".join(f"{key}={value}\n" for key, value in self.settings.items()))
 
     @property
@@ -86,34 +91,35 @@ class Server(ABC):
         return self.address[1]
 
     @property
-    def hosts(self) -> str:
-        """What clients connect to."""
-        return f"{self.host}:{self.port}"
-
-    @property
-    def log(self) -> Path:
-        return self.folder / "log"
+    def process(self) -> subprocess.Popen[bytes] | None:
+        """The process that was started, until `stop` or `kill`. The others are its descendants."""
+        return self._process
 
     @property
     def pid(self) -> int:
-        """The process that was started; others of the server are its descendants."""
-        assert self.process is not None
-        return self.process.pid
+        assert self._process is not None
+        return self._process.pid
 
-    @abstractmethod
+    @property
+    def parts(self) -> AbstractSet[str]:
+        """The names in `pids` while the server is healthy."""
+        frontends = (f"frontend {i + 1}" for i in range(int(self.settings["frontends"])))
+        return {"supervisor", *frontends, "peer", "storage", "admin"}
+
     def command(self) -> list[str]:
-        """How it is started."""
+        return [sys.executable, "-m", "zkd", "serve", str(self.config)]
 
-    @abstractmethod
-    def processes(self) -> dict[str, int]:
-        """Its running processes by name."""
-
-    # -- life ----------------------------------------------------------------------------------
+    # -- starting and stopping -----------------------------------------------------------------
 
     def spawn(self, environment: Mapping[str, str] | None = None) -> None:
-        """Start without waiting; `environment` is added to this process's own."""
+        """Start without waiting. `environment` is added to the environment of this process."""
+        is_plain = type(self) is Server and not (self.prefix or environment)
+        if is_plain and forking.is_possible(os.environ):
+            arguments = [str(self.config)]
+            self._process = forking.Forked(arguments, self.log, os.environ, cwd=self.folder)
+            return
         with self.log.open("ab") as out:
-            self.process = subprocess.Popen(
+            self._process = subprocess.Popen(
                 [*self.prefix, *self.command()],
                 cwd=self.folder,
                 env=os.environ | {"PYTHONPATH": str(ROOT)} | dict(environment or {}),
@@ -124,124 +130,101 @@ class Server(ABC):
                 preexec_fn=process_tree.die_with_parent,
             )
 
+    @contextlib.contextmanager
+    def beginning(self) -> Iterator[None]:
+        """`spawn`, in the form in which an `Ensemble` starts its members."""
+        self.spawn()
+        yield
+
     def start(self) -> None:
-        """Start and wait until it serves. (In an event loop: `spawn`, then `ready`.)"""
+        """Start, and wait until the server serves. In an event loop: `spawn`, then `ready`."""
         self.spawn()
         asyncio.run(self.ready())
 
     async def ready(self) -> None:
-        """Wait until all its processes run and it answers; ServerFailed if it does not."""
+        """Wait until all processes run and the server answers. Raises ServerFailed."""
         began = time.monotonic()
-        while time.monotonic() < began + READY_WITHIN_S and self.alive:
-            complete = self.processes().keys() >= set(self.parts)
+        while time.monotonic() < began + READY_WITHIN_S and self.running:
+            complete = self.pids().keys() >= self.parts
             if complete and "Mode:" in await four_letters_async(self.address, "srvr", 1.0):
                 return
             await asyncio.sleep(pause_s(began))  # between two looks, not instead of one
         self.examine_refusal()
-        raise ServerFailed(f"{self.kind} is not ready: {sorted(self.processes())}\n{self.tail()}")
+        raise ServerFailed(f"{self.kind} is not ready: {sorted(self.pids())}\n{self.tail()}")
 
     def examine_refusal(self) -> None:
         """If this version of zkd has refused its configuration, assert that the check fails."""
-        if type(self) is Zkd and not self.alive:
+        if type(self) is Server and not self.running:
             refusals.assert_check_fails([str(self.config)], self.tail(), self.prefix)
 
-    @property
-    def alive(self) -> bool:
-        return self.process is not None and self.process.poll() is None
-
-    def kill(self) -> None:
-        """SIGKILL to every process at once, as a power cut that spares the kernel; then all are
-        gone."""
-        if self.process is not None:
-            if self.alive:
+    def kill(self, name: str = "supervisor") -> None:
+        """SIGKILL one process; by default all at once, as a power cut that spares the kernel."""
+        if name != "supervisor":
+            super().kill(name)
+        elif self._process is not None:
+            if self.running:
                 process_tree.kill_tree(self.pid)
-            self.process.wait()
-            self.process = None
+            self._process.wait()
+            self._process = None
 
     def stop(self) -> None:
-        """SIGTERM and wait; ServerFailed if it does not obey."""
-        if self.process is None:
+        """Send SIGTERM and wait. Raises ServerFailed if the server does not stop."""
+        if self._process is None:
             return
-        self.process.terminate()
+        self._process.terminate()
         try:
-            self.process.wait(STOPPED_WITHIN_S)
-            self.process = None
+            self._process.wait(STOPPED_WITHIN_S)
+            self._process = None
         except subprocess.TimeoutExpired:
             self.kill()
             raise ServerFailed(f"{self.kind} did not stop on SIGTERM\n{self.tail()}") from None
 
-    def restart(self) -> None:
-        """Stop it in order, and start it again."""
-        self.stop()
-        self.start()
+    def close(self) -> None:
+        """Stop the clients and the server. Remove the folder if it is temporary."""
+        with contextlib.ExitStack() as stack:
+            if self._is_temporary:
+                stack.callback(shutil.rmtree, self.folder, ignore_errors=True)
+            stack.callback(self.stop)
+            while self._clients:
+                client = self._clients.pop()
+                client.stop()
+                client.close()
 
-    # -- what it looks like --------------------------------------------------------------------
+    # -- observing -----------------------------------------------------------------------------
 
-    def pids(self) -> list[int]:
-        """The process that was started and all its descendants."""
+    def pids(self) -> dict[str, int]:
+        """The IDs of the running processes by name."""
+        return process_tree.processes(self.pid) if self.running else {}
+
+    def all_pids(self) -> list[int]:
+        """The process that was started and all its descendants, also those without a name."""
         return [self.pid, *process_tree.descendants(self.pid)]
 
     def resident_bytes(self) -> int:
-        """Resident memory of all processes; pages that two of them share count twice."""
+        """The resident memory of all processes. Pages that two of them share count twice."""
         total = 0
-        for pid in self.pids():
+        for pid in self.all_pids():
             with contextlib.suppress(OSError):
                 total += int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * 4096
         return total
 
-    def complaints(self) -> list[str]:
-        """What the log says went wrong beyond the faults that were done to it."""
-        return []
-
-    def tail(self, characters: int = 3000) -> str:
-        """The end of its log."""
-        return self.log.read_text(errors="replace")[-characters:] if self.log.exists() else ""
-
-
-class Zkd(Server):
-    """zkd from this checkout, with two front-ends unless the settings say otherwise."""
-
-    kind = "zkd"
-    version = "3.9 zkd"
-
-    def __init__(
-        self,
-        folder: Path,
-        settings: Mapping[str, str] | None = None,
-        *,
-        address: tuple[str, int] | None = None,
-        prefix: tuple[str, ...] = (),
-    ) -> None:
-        sockets = str(folder / "run")  # nothing is left of them after a kill
-        own = {"frontends": "2", "runtime.dir": sockets} | dict(settings or {})
-        super().__init__(folder, own, address=address, prefix=prefix)
-        names = tuple(f"frontend {i + 1}" for i in range(int(own["frontends"])))
-        self.parts = ("supervisor", *names, "peer", "storage", "admin")
-
-    def command(self) -> list[str]:
-        return [sys.executable, "-m", "zkd", "serve", str(self.config)]
-
-    def spawn(self, environment: Mapping[str, str] | None = None) -> None:
-        if (
-            type(self) is Zkd
-            and not (self.prefix or environment)
-            and forking.is_possible(os.environ)
-        ):
-            arguments = [str(self.config)]
-            self.process = forking.Forked(arguments, self.log, os.environ, cwd=self.folder)
-        else:
-            super().spawn(environment)
-
-    def processes(self) -> dict[str, int]:
-        return process_tree.processes(self.pid) if self.alive else {}
+    def has_logged(self, data: bytes) -> bool:
+        """Whether the transaction log contains these bytes."""
+        patterns = ("version-2/log.*", "transactions.db*")  # Apache ZooKeeper's, zkd's
+        logs = (log for pattern in patterns for log in self.data_dir.glob(pattern))
+        return any(data in log.read_bytes() for log in logs)
 
     def complaints(self) -> list[str]:
-        """Errors in the log, but for deaths by SIGKILL: those were done to it."""
-        if not self.log.exists():
+        """The errors in the log of zkd, except deaths by SIGKILL, which the test has caused."""
+        if self.kind != "zkd" or not self.log.exists():
             return []
         lines = self.log.read_text(errors="replace").splitlines()
         errors = [line for line in lines if _ERROR.search(line) and not _KILLED.search(line)]
         return [line if len(line) < 400 else f"{line[:200]} ... {line[-200:]}" for line in errors]
+
+    def tail(self, characters: int = 3000) -> str:
+        """The end of the log."""
+        return self.log.read_text(errors="replace")[-characters:] if self.log.exists() else ""
 
 
 @contextlib.contextmanager
@@ -252,23 +235,6 @@ def folder_for(name: str) -> Iterator[Path]:
         yield folder
     finally:
         shutil.rmtree(folder, ignore_errors=True)
-
-
-AnyServer = TypeVar("AnyServer", bound=Server)
-
-
-@contextlib.contextmanager
-def running(
-    kind: type[AnyServer], settings: Mapping[str, str] | None = None
-) -> Iterator[AnyServer]:
-    """A server of that kind that serves, in a folder of its own; both are gone at the end."""
-    with folder_for(kind.kind) as folder:
-        server = kind(folder, settings)
-        try:
-            server.start()
-            yield server
-        finally:
-            server.stop()
 
 
 def free_port() -> int:

@@ -83,10 +83,14 @@ def role(port: int) -> str:
     return found
 
 
+def monitor(port: int) -> dict[str, str]:
+    """All that `mntr` shows, by name."""
+    return dict(line.split("\t", 1) for line in complete(port, "mntr").splitlines())
+
+
 def metric(port: int, name: str) -> float:
     """A number that `mntr` shows, named without `zk_`."""
-    lines = complete(port, "mntr").splitlines()
-    return float(dict(line.split("\t", 1) for line in lines)[f"zk_{name}"])
+    return float(monitor(port)[f"zk_{name}"])
 
 
 def last_zxid(port: int) -> int:

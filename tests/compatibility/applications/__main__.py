@@ -14,7 +14,7 @@ from tests.compatibility.applications import table
 from tests.compatibility.applications.catalog import RUNS
 from tests.compatibility.applications.mix import Mix
 from tests.compatibility.applications.stage import Run, perform
-from tests.harness.async_ensemble import APACHE, ZKD
+from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.servers import folder_for
 
 KINDS = {"zkd": ZKD, "apache": APACHE}

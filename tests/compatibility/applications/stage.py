@@ -15,8 +15,8 @@ from tests.compatibility.applications.mix import Mix
 from tests.compatibility.applications.programs import Program
 from tests.compatibility.applications.recorder import recording
 from tests.harness.apache import Reference
-from tests.harness.async_ensemble import APACHE, ZKD, AsyncEnsemble
-from tests.harness.ensemble import RETRY
+from tests.harness.async_ensemble import AsyncEnsemble
+from tests.harness.ensemble import APACHE, RETRY, ZKD
 from tests.performance.bench import generator, mixes
 
 SETTINGS = {"tickTime": "2000", "initLimit": "10", "syncLimit": "5", "maxClientCnxns": "60"}
@@ -182,7 +182,7 @@ def perform(run: Run, kind: str, directory: Path, mix: Mix | None = None) -> Sta
     The requests of the application are added to `mix`."""
     run.install()
     settings = SETTINGS | dict(run.settings(directory))
-    members = Members(directory / "ensemble", kind * 3, settings=settings)
+    members = Members(kind * 3, folder=directory / "ensemble", settings=settings)
     with ExitStack() as stack:
         stack.callback(lambda: asyncio.run(members.close()))
         asyncio.run(members.start())

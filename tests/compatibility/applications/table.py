@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from tests.compatibility.applications.stage import Run
 from tests.harness import apache
-from tests.harness.async_ensemble import APACHE, ZKD
+from tests.harness.ensemble import APACHE, ZKD
 
 CONTROL = f"Apache ZooKeeper {apache.VERSION}"
 

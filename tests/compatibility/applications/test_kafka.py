@@ -7,7 +7,7 @@ import pytest
 from tests.compatibility.applications import kafka
 from tests.compatibility.applications.kafka.cluster import Cluster
 from tests.compatibility.applications.stage import perform
-from tests.harness.async_ensemble import ZKD
+from tests.harness.ensemble import ZKD
 from tests.harness.servers import folder_for
 from tests.harness.variants import slow
 

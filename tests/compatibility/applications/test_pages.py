@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.compatibility.applications import table
 from tests.compatibility.applications.catalog import RUNS
 from tests.compatibility.applications.table import Result
-from tests.harness.async_ensemble import APACHE, ZKD
+from tests.harness.ensemble import APACHE, ZKD
 
 ROOT = Path(__file__).parents[3]
 PAGES = {run.application: table.page(run) for run in RUNS}

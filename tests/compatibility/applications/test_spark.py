@@ -8,7 +8,7 @@ import pytest
 
 from tests.compatibility.applications.programs import java
 from tests.compatibility.applications.stage import Run, perform
-from tests.harness.async_ensemble import APACHE, ZKD
+from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.maven import Jars
 from tests.harness.servers import folder_for, free_port
 from tests.harness.waiting import until

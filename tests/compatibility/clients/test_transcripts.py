@@ -7,7 +7,7 @@ from difflib import unified_diff
 import pytest
 
 from tests.compatibility.clients.transcripts import CLIENTS, transcripts
-from tests.harness.async_ensemble import APACHE, ZKD
+from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.variants import slow
 
 pytestmark = pytest.mark.apache

@@ -80,7 +80,7 @@ def transcripts(kind: str, directory: Path, names: Sequence[str]) -> dict[str, l
     (directory / "jaas.conf").write_text(JAAS)
     (directory / "hosts").write_text(HOSTS)
     jaas = {"java.security.auth.login.config": str(directory / "jaas.conf")}
-    members = Members(directory, kind * 3, settings=SETTINGS | jaas)
+    members = Members(kind * 3, folder=directory, settings=SETTINGS | jaas)
     hosts = ",".join(f"{host}:{port}" for host, port in members.addresses())
     commands = {name: _command(name, hosts, directory) for name in names}
     return asyncio.run(_play(members, commands))

@@ -116,7 +116,7 @@ def _ensemble(
         members = []
         for sid in range(1, running + 1):
             address = ("127.0.0.1", ports[sid][2])
-            members.append(servers.KINDS[kind](folder / str(sid), settings, address=address))
+            members.append(servers.KINDS[kind](settings, folder=folder / str(sid), address=address))
             (folder / str(sid) / "data" / "myid").write_text(f"{sid}\n")
             stack.callback(members[-1].kill)
         late = (running - 1) // 2

@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
-from contextlib import AbstractContextManager
 
-from tests.harness import apache, servers
+from tests.harness import apache
 from tests.harness.servers import Server
 
 REFERENCE = apache.Reference.kind
@@ -48,9 +47,7 @@ class NewerApache(apache.Reference):
         return apache.chosen_classpath()
 
 
-KINDS: dict[str, type[Server]] = {
-    kind.kind: kind for kind in (DebiansApache, NewerApache, servers.Zkd)
-}
+KINDS: dict[str, type[Server]] = {kind.kind: kind for kind in (DebiansApache, NewerApache, Server)}
 
 
 def missing(kind: str) -> str | None:
@@ -58,6 +55,6 @@ def missing(kind: str) -> str | None:
     return apache.missing() if kind == DebiansApache.kind else None
 
 
-def running(kind: str, settings: Mapping[str, str] | None = None) -> AbstractContextManager[Server]:
+def running(kind: str, settings: Mapping[str, str] | None = None) -> Server:
     """A fresh server of that kind in a folder of its own, gone at the end."""
-    return servers.running(KINDS[kind], SETTINGS | dict(settings or {}))
+    return KINDS[kind](SETTINGS | dict(settings or {}))

@@ -71,11 +71,11 @@ def server() -> Iterator[Server]:
 @pytest.fixture
 def unharmed(server: Server) -> Iterator[Server]:
     """The server, with a witness beside the test; the same processes must be there at the end."""
-    before, bytes_before = server.pids(), server.resident_bytes()
+    before, bytes_before = server.all_pids(), server.resident_bytes()
     with watching(server):
         yield server
     if KIND == "zkd":
-        assert server.pids() == before, server.tail()
+        assert server.all_pids() == before, server.tail()
     growth = server.resident_bytes() - bytes_before
     assert growth < GROWTH_BYTES_MAX, f"{growth} bytes more"
 
@@ -193,7 +193,7 @@ def test_a_byte_at_a_time_is_not_activity(unharmed: Server) -> None:
 
 
 def _open_files(server: Server) -> int:
-    return sum(len(list(Path(f"/proc/{pid}/fd").iterdir())) for pid in server.pids())
+    return sum(len(list(Path(f"/proc/{pid}/fd").iterdir())) for pid in server.all_pids())
 
 
 def test_thousands_of_connects_leave_nothing(unharmed: Server) -> None:

@@ -69,7 +69,7 @@ class Witness(threading.Thread):
 @contextlib.contextmanager
 def watching(server: Server, bound_s: float = 2.0) -> Iterator[Witness]:
     """A witness at work; at the end it must have worked, each round trip within the bound."""
-    witness = Witness(server.port, server.pids())
+    witness = Witness(server.port, server.all_pids())
     witness.start()
     try:
         yield witness

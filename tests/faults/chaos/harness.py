@@ -51,8 +51,8 @@ class Fault(Protocol):
 
 async def _until_new(server: Server, name: str, old: int) -> None:
     end = time.monotonic() + RESTART_BOUND_S
-    while server.processes().get(name, old) == old:
-        if time.monotonic() > end or not server.alive:
+    while server.pids().get(name, old) == old:
+        if time.monotonic() > end or not server.running:
             raise ServerFailed(f"{name} was not started again\n{server.tail()}")
         await asyncio.sleep(0.01)  # between two looks, not instead of one
 
@@ -67,7 +67,7 @@ class Kill:
         return f"kill -9 {self.name}"
 
     async def apply(self, server: Server, rng: random.Random) -> None:
-        pid = server.processes()[self.name]
+        pid = server.pids()[self.name]
         os.kill(pid, signal.SIGKILL)
         await _until_new(server, self.name, pid)
 
@@ -119,7 +119,7 @@ class Freeze:
 
     async def apply(self, server: Server, rng: random.Random) -> None:
         if self.name:
-            pids = [server.processes()[self.name]]
+            pids = [server.pids()[self.name]]
             process_tree.signal_all(pids, signal.SIGSTOP)
         else:
             pids = process_tree.freeze_tree(server.pid)

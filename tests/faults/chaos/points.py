@@ -56,12 +56,12 @@ async def _deaths(server: Server, wanted: int, seconds: float, cause: str = "") 
     """Wait until processes were replaced so often, or for so long; how often they were. `cause` is
     killed time and again, and not counted."""
     deaths = 0
-    seen = server.processes()
+    seen = server.pids()
     end = time.monotonic() + seconds
     kill_at = time.monotonic() + CAUSE_S
-    while deaths < wanted and time.monotonic() < end and server.alive:
+    while deaths < wanted and time.monotonic() < end and server.running:
         await asyncio.sleep(0.005)  # between two looks, not instead of one
-        now = server.processes()
+        now = server.pids()
         deaths += sum(seen.get(name, pid) != pid for name, pid in now.items() if name != cause)
         seen |= now
         if cause in now and time.monotonic() >= kill_at:

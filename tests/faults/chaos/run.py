@@ -14,6 +14,7 @@ import shutil
 import sys
 import time
 from collections.abc import Callable, Coroutine
+from functools import partial
 from pathlib import Path
 
 import click
@@ -32,7 +33,7 @@ from tests.faults.chaos.harness import (
 )
 from tests.faults.chaos.load import Shape
 from tests.harness.apache import Apache
-from tests.harness.servers import Server, Zkd, folder_for
+from tests.harness.servers import Server, folder_for
 
 TARGETS = ("frontend 1", "frontend 2", "peer", "storage", "admin", "supervisor", "all", "mixed")
 BATCH = 25
@@ -49,10 +50,10 @@ class Runner:
         self.out = out
         self.failed: list[str] = []
 
-    def one(self, title: str, make: Callable[[Path], Server], scenario: Scenario) -> None:
+    def one(self, title: str, make: Callable[..., Server], scenario: Scenario) -> None:
         began = time.monotonic()
         with folder_for("chaos") as folder:
-            server = make(folder)
+            server = make(folder=folder)
             try:
                 outcome = asyncio.run(scenario(server))
             finally:
@@ -92,7 +93,7 @@ def kills(runner: Runner, target: str, rounds: int, seed: int) -> None:
             await server.ready()
             return await run(server, faults, seed=own)
 
-        runner.one(f"kill {target}", Zkd, scenario)
+        runner.one(f"kill {target}", Server, scenario)
 
 
 def stalled(runner: Runner, seed: int) -> None:
@@ -107,7 +108,7 @@ def stalled(runner: Runner, seed: int) -> None:
                 server, [Freeze(name, STALL_S)], seed=seed, shape=Shape(timeout_ms=4000)
             )
 
-        runner.one(f"stop {name or 'everything'}", Zkd, scenario)
+        runner.one(f"stop {name or 'everything'}", Server, scenario)
 
     async def front_end(server: Server) -> Outcome:
         server.spawn()
@@ -123,7 +124,7 @@ def stalled(runner: Runner, seed: int) -> None:
             stall.outcome.violations.append(Violation("harness", text, 0))
         return stall.outcome
 
-    runner.one("stop a front-end", lambda f: Zkd(f, {"maxSessionTimeout": "20000"}), front_end)
+    runner.one("stop a front-end", partial(Server, {"maxSessionTimeout": "20000"}), front_end)
 
 
 def fail_points(runner: Runner, seed: int, only: str) -> None:
@@ -140,7 +141,7 @@ def fail_points(runner: Runner, seed: int, only: str) -> None:
                 deaths += found.deaths
                 return found.outcome
 
-            runner.one(f"{name} hit {hit}", lambda f: Zkd(f, points.SETTINGS), scenario)
+            runner.one(f"{name} hit {hit}", partial(Server, points.SETTINGS), scenario)
         if not deaths:
             click.echo(f"FAIL {name}: nothing died there")
             runner.failed.append(name)

@@ -57,7 +57,7 @@ class FrontEndStall:
 
 async def settled(load: Load, server: Server) -> dict[str, list[Client]]:
     """Which clients each front-end serves: front-end's name -> clients."""
-    names = {pid: name for name, pid in server.processes().items() if "frontend" in name}
+    names = {pid: name for name, pid in server.pids().items() if "frontend" in name}
     found: dict[str, list[Client]] = {name: [] for name in names.values()}
     for client in load.clients:
         pid = process_tree.holder(client.local_port, server.port, names)
@@ -90,7 +90,7 @@ async def front_end_stopped(
         (name, stopped), (_, going) = sorted(by_front_end.items(), key=lambda item: len(item[1]))
         start = time.monotonic()
         await asyncio.sleep(seconds)
-        pid = server.processes()[name]
+        pid = server.pids()[name]
         fault = Mark(Note.FAULT, history.tick(), time.monotonic(), text=f"stop {name}")
         history.marks.append(fault)
         process_tree.signal_all([pid], signal.SIGSTOP)

@@ -27,7 +27,7 @@ from tests.faults.chaos.harness import (
 from tests.faults.chaos.load import Shape
 from tests.harness import apache
 from tests.harness.apache import Apache
-from tests.harness.servers import Server, Zkd, folder_for
+from tests.harness.servers import Server, folder_for
 from tests.harness.variants import slow
 
 ROUNDS = int(os.environ.get("ZKD_CHAOS_ROUNDS", "3"))
@@ -36,9 +36,9 @@ ANSWERED_MIN = 200
 
 
 @contextmanager
-def zkd(frontends: int = 2) -> Iterator[Zkd]:
+def zkd(frontends: int = 2) -> Iterator[Server]:
     with folder_for("zkd") as folder:
-        server = Zkd(folder, {"frontends": str(frontends)})
+        server = Server({"frontends": str(frontends)}, folder=folder)
         try:
             yield server
         finally:
@@ -69,7 +69,7 @@ def test_apache_zookeeper_keeps_its_promises_over_kills() -> None:
     if reason := apache.missing():
         pytest.skip(reason)
     with folder_for("apache") as folder:
-        server = Apache(folder)
+        server = Apache(folder=folder)
         try:
             # A connection that comes while it starts may hang until the client gives it up.
             outcome = scenario(server, [KillAll()] * 2, bounds=Bounds(reconnect_s=12, answer_s=20))
@@ -145,7 +145,7 @@ def test_stopped_front_end_holds_up_nobody_else_and_is_not_stale() -> None:
 def test_death_at_a_fail_point(point: str) -> None:
     """Processes die in this window, under load, until the server is started afresh."""
     with folder_for("zkd") as folder:
-        server = Zkd(folder, points.SETTINGS)
+        server = Server(points.SETTINGS, folder=folder)
         try:
             found = asyncio.run(points.kill_at(server, point, 2, seed=SEED))
         finally:

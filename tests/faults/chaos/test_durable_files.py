@@ -10,7 +10,7 @@ import pytest
 from tests.harness import wire
 from tests.harness.data_files import new_generation
 from tests.harness.disks import Disk
-from tests.harness.servers import Zkd
+from tests.harness.servers import Server
 from tests.harness.waiting import until
 from zkd import cli
 from zkd.ops.archive.callers import read_journal
@@ -97,7 +97,9 @@ def test_small_files_that_were_removed_are_written_again_durably(disk: Disk) -> 
 
 def test_callers_reach_the_disk_before_their_segment(disk: Disk) -> None:
     history = disk.directory / "data" / "history"
-    server = Zkd(disk.directory.parent, {"dataDir": str(history.parent), "frontends": "1"})
+    server = Server(
+        {"dataDir": str(history.parent), "frontends": "1"}, folder=disk.directory.parent
+    )
 
     def durable_sessions() -> list[int]:
         with open(disk.image(), "rb") as image:

@@ -27,7 +27,7 @@ from tests.faults.chaos.test_chaos import ROUNDS, SEED, assert_kept, scenario
 from tests.harness import forking, moments, releases, wire
 from tests.harness.async_ensemble import QUICK, AsyncEnsemble
 from tests.harness.disks import Disk
-from tests.harness.servers import ROOT, Server, Zkd
+from tests.harness.servers import ROOT, Server
 from tests.harness.trees import furnish, read_tree
 from tests.harness.waiting import until, until_async
 from tests.harness.words import four_letters_async
@@ -59,9 +59,9 @@ def _forked_servers() -> None:
 
 
 @contextmanager
-def server_on(disk: Disk, settings: Mapping[str, str] | None = None) -> Iterator[Zkd]:
+def server_on(disk: Disk, settings: Mapping[str, str] | None = None) -> Iterator[Server]:
     own = {"dataDir": str(disk.directory / "data"), "frontends": "1", "maxSessionTimeout": "60000"}
-    server = Zkd(disk.directory.parent, own | dict(settings or {}))
+    server = Server(own | dict(settings or {}), folder=disk.directory.parent)
     try:
         yield server
     finally:
@@ -318,7 +318,7 @@ def test_member(folder: Path, way: str) -> None:
     if way == "reconfig":
         settings |= {"reconfigEnabled": "true", "skipACL": "yes"}
     kinds = "ZZZZ" if way == "reconfig" else "ZZZ"  # the observer never runs
-    members = AsyncEnsemble(folder, kinds, observers=[4], settings=settings)
+    members = AsyncEnsemble(kinds, folder=folder, observers=[4], settings=settings)
 
     async def work(disk: Disk) -> None:
         await members.start(2, 3)

@@ -16,7 +16,7 @@ from pathlib import Path
 from tests.faults.nemesis.plan import Fault
 from tests.faults.nemesis.site import Site, last_release
 from tests.harness import process_tree, wire
-from tests.harness.servers import ROOT, Zkd, free_port
+from tests.harness.servers import ROOT, Server, free_port
 from tests.harness.waiting import until_async
 from tests.harness.words import four_letters_async
 
@@ -38,7 +38,7 @@ class Wrong(Exception):
 
 
 def _process(site: Site, fault: Fault) -> int:
-    pid = site.servers[fault.members[0]].processes().get(fault.process)
+    pid = site.servers[fault.members[0]].pids().get(fault.process)
     if pid is None:
         raise NotDone
     return pid
@@ -210,7 +210,7 @@ async def power(site: Site, fault: Fault) -> None:
     disks = [site.disks[sid] for sid in fault.members]
     async with site.held(*fault.members):
         for server in (site.servers[sid] for sid in fault.members):
-            process_tree.signal_all(server.pids() if server.alive else (), signal.SIGSTOP)
+            process_tree.signal_all(server.all_pids() if server.running else (), signal.SIGSTOP)
         await asyncio.gather(*(asyncio.to_thread(disk.power_off) for disk in disks))
         await site.crash(*fault.members)
         returns = (asyncio.to_thread(disk.power_on) for disk in disks)
@@ -259,7 +259,9 @@ async def make_foreign_data(site: Site) -> None:
     """Let another ensemble, of one member, write the directory that `foreign` mounts."""
     line = f"127.0.0.1:{free_port()}:{free_port()}"
     settings = {"standaloneEnabled": "false", "server.1": line, "frontends": "1"}
-    server = Zkd(_foreign_folder(site), settings | {"initLimit": "100", "syncLimit": "100"})
+    server = Server(
+        settings | {"initLimit": "100", "syncLimit": "100"}, folder=_foreign_folder(site)
+    )
     (server.folder / "data" / "myid").write_text("1\n")
 
     def write() -> None:

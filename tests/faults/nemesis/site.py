@@ -28,7 +28,7 @@ from tests.harness.disks import Disk
 from tests.harness.maven import cached
 from tests.harness.network import Network
 from tests.harness.releases import unpack_sources
-from tests.harness.servers import Server, Zkd
+from tests.harness.servers import Server
 from tests.harness.trees import READER
 from tests.harness.waiting import until_async
 from tests.harness.words import four_letters_async
@@ -102,7 +102,9 @@ class Site(AsyncEnsemble):
     ) -> None:
         observers = range(topology.voters + 1, topology.size + 1)
         kinds = topology.releases.replace(PREVIOUS, ZKD)
-        super().__init__(folder, kinds, observers=observers, settings=SETTINGS, hosts=network)
+        super().__init__(
+            kinds, folder=folder, observers=observers, settings=SETTINGS, hosts=network
+        )
         self.topology = topology
         self.network = network
         self.checkout = checkout
@@ -201,11 +203,11 @@ class Site(AsyncEnsemble):
         if self.runs_zkd(sid):
             lines["frontends"] = str(self.topology.frontends)
             lines["log.config"] = str(self.folder / "log.yaml")
-            return Zkd(folder, lines, address=address, prefix=prefix)
+            return Server(lines, folder=folder, address=address, prefix=prefix)
         if self.tls:
             lines["serverCnxnFactory"] = "org.apache.zookeeper.server.NettyServerCnxnFactory"
         lines |= _APACHE_SETTINGS
-        return Reference(folder, lines, address=address, prefix=prefix, flags=_APACHE_FLAGS)
+        return Reference(lines, folder=folder, address=address, prefix=prefix, flags=_APACHE_FLAGS)
 
     # -- life ----------------------------------------------------------------------------------
 
@@ -238,7 +240,7 @@ class Site(AsyncEnsemble):
 
         def kill() -> None:
             for sid in sids:
-                if self.servers[sid].alive:
+                if self.servers[sid].running:
                     process_tree.freeze_tree(self.servers[sid].pid)
             self.kill(*sids)
 
@@ -249,12 +251,12 @@ class Site(AsyncEnsemble):
         while True:
             await asyncio.sleep(_RESTART_AFTER_S)
             for sid, server in self.servers.items():
-                if sid not in self._held and server.process and not server.alive:
+                if sid not in self._held and server.process and not server.running:
                     if not (_REMOVED in server.tail() and self._list_as_joiner(sid)):
                         self.exits.append((sid, server.process.returncode))
                     if _UNREADABLE in server.tail():
                         await self._rebuild(sid)
-                    if sid not in self._held and not server.alive:
+                    if sid not in self._held and not server.running:
                         self.spawn(sid)
 
     def _list_as_joiner(self, sid: int) -> bool:
@@ -269,7 +271,7 @@ class Site(AsyncEnsemble):
     async def _rebuild(self, sid: int) -> None:
         """Empty a member of Apache ZooKeeper that cannot read its files, if another one leads."""
         modes = await asyncio.gather(*map(self.mode, self.places))
-        if "leader" in modes and sid not in self._held and not self.servers[sid].alive:
+        if "leader" in modes and sid not in self._held and not self.servers[sid].running:
             self.drop_data(sid)
 
     async def command(self, sid: int, *words: object) -> subprocess.CompletedProcess[str]:
@@ -298,7 +300,7 @@ class Site(AsyncEnsemble):
         """Whether all processes of a member run, and it serves in its role."""
         server = self.servers[sid]
         modes = ("leader", "follower") if sid in self.voters else ("observer",)
-        return server.processes().keys() >= set(server.parts) and await self.mode(sid) in modes
+        return server.pids().keys() >= set(server.parts) and await self.mode(sid) in modes
 
     async def healthy(self, *sids: int) -> None:
         """Wait until each of these members (by default, of all) has been seen healthy."""

@@ -58,7 +58,7 @@ async def _read_at_lagging_follower(members: AsyncEnsemble) -> History:
     reader, writer = (Client(sid, members.addresses(sid), history, TIMEOUT_MS) for sid in sids)
     await asyncio.gather(reader.start(), writer.start())
     await reader.create("/stale")
-    peer = members.servers[follower].processes()["peer"]
+    peer = members.servers[follower].pids()["peer"]
     process_tree.hold(peer)
     try:
         await writer.set("/stale", "new")
@@ -70,7 +70,7 @@ async def _read_at_lagging_follower(members: AsyncEnsemble) -> History:
 
 
 async def _play(folder: Path) -> Run:
-    members = AsyncEnsemble(folder, "ZZZ", settings=QUICK)
+    members = AsyncEnsemble("ZZZ", folder=folder, settings=QUICK)
     history = History()
     shape = replace(SHAPE, clients=3, timeout_ms=TIMEOUT_MS, pace_s=0.03, crowd=3)
     load = NemesisLoad(

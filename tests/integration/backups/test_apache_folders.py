@@ -19,7 +19,7 @@ import pytest
 
 from tests.compatibility.conformance.servers import KINDS, missing
 from tests.harness import wire
-from tests.harness.servers import Server, Zkd, free_port
+from tests.harness.servers import Server, free_port
 from tests.harness.trees import READER_ID, Tree, differences, furnish, read_tree
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
@@ -132,7 +132,7 @@ def test_there_and_back(
     data, log = tmp_path / "old" / "data", tmp_path / "old" / "log-dir"
     small = {"snapCount": str(writes // 15), "preAllocSize": "64", "dataLogDir": str(log)}
     small |= {"snapshot.compression.method": packing} if packing else {}
-    old = KINDS[kind](tmp_path / "old", SETTINGS | small)
+    old = KINDS[kind](SETTINGS | small, folder=tmp_path / "old")
     with started(old):
         wire.Client(old.port).close()
         status, printed = run_zkd("import", data, log, "--data", tmp_path / "early")
@@ -140,7 +140,7 @@ def test_there_and_back(
         session, last_seen = kill_under_load([old], writes)
 
     line = {"server.1": f"127.0.0.1:{free_port()}:{free_port()}", "frontends": "1"}
-    zkd = Zkd(tmp_path / "zkd", SETTINGS | line)
+    zkd = Server(SETTINGS | line, folder=tmp_path / "zkd")
     (data / "myid").write_text("1\n")
     before = contents(data, log)
     done = report(run_zkd, "import", data, log, "--config", zkd.config)
@@ -159,7 +159,7 @@ def test_there_and_back(
         assert run_zkd("snapshot", "compare", other, zkd.config)[0] == 0
         assert run_zkd("check", "--data", other)[0] == 0
 
-    new = KINDS[kind](tmp_path / "new", SETTINGS | {"dataLogDir": str(tmp_path / "new-log")})
+    new = KINDS[kind](SETTINGS | {"dataLogDir": str(tmp_path / "new-log")}, folder=tmp_path / "new")
     with started(old, zkd):
         wanted = tree_with_session(old, session)
         assert differences(wanted, tree_with_session(zkd, session)) == []
@@ -180,9 +180,12 @@ def test_an_ensemble_there_and_back(kind: str, run_zkd: RunZkd, tmp_path: Path) 
         pytest.skip(reason)
     lines = {f"server.{n}": f"127.0.0.1:{free_port()}:{free_port()}" for n in (1, 2, 3)}
     settings = SETTINGS | lines | {"initLimit": "40", "syncLimit": "20", "preAllocSize": "64"}
-    old = [KINDS[kind](tmp_path / f"old-{n}", settings | {"snapCount": "500"}) for n in (1, 2, 3)]
-    zkd = [Zkd(tmp_path / f"zkd-{n}", settings | {"frontends": "1"}) for n in (1, 2, 3)]
-    new = [KINDS[kind](tmp_path / f"new-{n}", settings) for n in (1, 2, 3)]
+    old = [
+        KINDS[kind](settings | {"snapCount": "500"}, folder=tmp_path / f"old-{n}")
+        for n in (1, 2, 3)
+    ]
+    zkd = [Server(settings | {"frontends": "1"}, folder=tmp_path / f"zkd-{n}") for n in (1, 2, 3)]
+    new = [KINDS[kind](settings, folder=tmp_path / f"new-{n}") for n in (1, 2, 3)]
     for number, server in enumerate(old, 1):
         (server.folder / "data" / "myid").write_text(f"{number}\n")
     with started(*old):
@@ -194,7 +197,7 @@ def test_an_ensemble_there_and_back(kind: str, run_zkd: RunZkd, tmp_path: Path) 
         assert (done["myid"], done["digest_equal"]) == (number, True)
         assert done["current_epoch"] >= 2
     # A member that has not started has its snapshot's tree, and the rest in its log.
-    alone = KINDS[kind](tmp_path / "alone", SETTINGS)
+    alone = KINDS[kind](SETTINGS, folder=tmp_path / "alone")
     exported = report(run_zkd, "export", alone.folder / "data", "--config", zkd[2].config)
     assert (exported["zxid"], exported["transactions"]) == (done["zxid"], done["transactions"])
     with started(alone):

@@ -16,10 +16,10 @@ from kazoo.client import KazooClient
 
 from tests.harness import apache, wire
 from tests.harness.admin import ON, Answer, Logging, ask_all, port_of
-from tests.harness.async_ensemble import APACHE, ZKD, BlockingEnsemble
-from tests.harness.ensemble import Ensemble
+from tests.harness.ensemble import APACHE, ZKD, Ensemble
 from tests.harness.trees import CONFIG, Tree, differences, furnish, read_tree
 from tests.harness.waiting import until
+from tests.harness.words import monitor
 from zkd.base.jute.protocol import Err, Op
 from zkd.cli import main
 from zkd.plugins.formats import ZkdFormat
@@ -305,11 +305,9 @@ def test_a_member_of_apache_zookeeper(leads: str) -> None:
     if reason := apache.missing():
         pytest.skip(reason)
     other = APACHE if leads == ZKD else ZKD
-    with BlockingEnsemble(2, **SETTINGS) as mixed:
-        servers = [mixed.start(1, other), mixed.start(2, leads)]
-        mixed.serves(1, 2)
+    with Ensemble(other + leads, **SETTINGS) as mixed:
         assert mixed.role(2) == "leader"
-        zkd = servers[1 if leads == ZKD else 0]
+        zkd = mixed.servers[2 if leads == ZKD else 1]
         client = mixed.client(1, 2)
         furnish(zkd.address, TOP)
         before = read_tree(zkd.address)
@@ -324,10 +322,10 @@ def test_a_member_of_apache_zookeeper(leads: str) -> None:
             return
         assert answer.status == 200
         for sid in (1, 2):
-            tree = read_tree(("127.0.0.1", mixed.ports[sid]))
+            tree = read_tree(("127.0.0.1", mixed.servers[sid].port))
             assert what_stays(tree) == what_stays(before)
-        assert differences(tree, read_tree(("127.0.0.1", mixed.ports[1]))) == []
-        assert mixed.monitor(2).get("zk_digest_mismatches_count", "0") == "0"
+        assert differences(tree, read_tree(("127.0.0.1", mixed.servers[1].port))) == []
+        assert monitor(mixed.servers[2].port).get("zk_digest_mismatches_count", "0") == "0"
 
 
 def test_all_members_are_restored_while_they_are_stopped_and_that_is_undone() -> None:

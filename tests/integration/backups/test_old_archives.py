@@ -22,7 +22,7 @@ KINDS = ["standalone", "member"]
 
 
 class Recorded:
-    """One unpack_data archive."""
+    """One unpacked archive."""
 
     def __init__(self, kind: str, directory: Path) -> None:
         self.data, self.backup = directory / "old", directory / "backup"

@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from tests.harness.forwarder import Forwarder
+from tests.harness.proxy import Proxy
 from tests.harness.waiting import until
 from tests.integration.commands.shells import WITHIN_S, connected
 from zkd import testing
@@ -27,8 +27,8 @@ def server():
 
 @pytest.fixture
 def line(server):
-    with Forwarder(server.hosts) as forwarder:
-        yield forwarder
+    with Proxy(server.hosts) as proxy:
+        yield proxy
 
 
 def states(events):
@@ -48,7 +48,7 @@ def test_a_lost_connection_fails_its_requests_and_keeps_session_and_logins(line)
         line.answers = False
         sent = client.send(rq.read(Op.GET_DATA, "/"))
         line.accepts = False
-        line.cut()
+        line.disconnect()
         assert code_of(client.receive, sent, "/") == Err.CONNECTION_LOSS
         until(lambda: "Disconnected" in states(events))
         waiting = client.send(rq.read(Op.GET_CHILDREN2, "/"))
@@ -61,7 +61,7 @@ def test_a_lost_connection_fails_its_requests_and_keeps_session_and_logins(line)
 def test_a_request_that_has_timed_out_is_not_sent_later(line):
     with connected(line.hosts) as (client, events):
         line.accepts = False
-        line.cut()
+        line.disconnect()
         until(lambda: "Disconnected" in states(events))
         client.timeout_s = 0.05
         assert code_of(client.create, "/late", b"", WORLD_ALL, 0) == Err.CONNECTION_LOSS
@@ -95,7 +95,7 @@ def test_more_watches_than_fit_into_one_request_are_set_again(server, line):
     with connected(line.hosts) as (client, events), connected(server.hosts) as (other, _):
         for path in paths:
             client.exists(path, watch=True)
-        line.cut()
+        line.disconnect()
         until(lambda: len(states(events)) == 3)
         other.create(paths[-1], b"", WORLD_ALL, CreateMode.EPHEMERAL)
         until(lambda: events[-1].path == paths[-1])

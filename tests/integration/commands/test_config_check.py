@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.servers import ServerFailed, Zkd, free_port
+from tests.harness.servers import Server, ServerFailed, free_port
 from tests.harness.variants import slow
 from tests.integration.conftest import RunZkd
 from zkd import cli
@@ -81,15 +81,15 @@ def files(prepared: Path) -> Iterator[Path]:
         yield folder
 
 
-def configured(lines: str, files: Path) -> Zkd:
+def configured(lines: str, files: Path) -> Server:
     pairs = lines.format(f=files, port=free_port(), other=free_port()).split()
-    server = Zkd(files / "server", dict(pair.split("=", 1) for pair in pairs))
+    server = Server(dict(pair.split("=", 1) for pair in pairs), folder=files / "server")
     (server.folder / "data").mkdir(exist_ok=True)
     (server.folder / "data" / "myid").write_text("1")
     return server
 
 
-def findings(run_zkd: RunZkd, server: Zkd, level: str) -> tuple[int, list[str]]:
+def findings(run_zkd: RunZkd, server: Server, level: str) -> tuple[int, list[str]]:
     status, output = run_zkd("config", "check", "--json", server.config)
     found = json.loads(output)["findings"]
     return status, [" ".join(one.values()) for one in found if one["level"] == level]

@@ -25,20 +25,19 @@ from tests.harness.admin import ON, Api, port_of
 from tests.harness.commands import on_terminal
 from tests.harness.disks import fill, mounted
 from tests.harness.process_tree import still
-from tests.harness.servers import Zkd
+from tests.harness.servers import Server
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import testing
 from zkd.config.keys import TABLE
 from zkd.telemetry.logs.event_file import FILE_NAME
 from zkd.telemetry.status.events import read_events
-from zkd.testing.throwaway import Server
 
 PLANTED = "hunter2"
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[testing.Server]:
     """A server that logs nearly nothing and allows no word but srvr."""
     quiet = tmp_path_factory.mktemp("log") / "log.yaml"
     quiet.write_text("level: critical\n")
@@ -57,7 +56,7 @@ def unpacked(file: Path) -> dict[str, str]:
         }
 
 
-def test_locks_of_kazoo(server: Server, run_zkd: RunZkd) -> None:
+def test_locks_of_kazoo(server: testing.Server, run_zkd: RunZkd) -> None:
     first, second = server.client(auth_data=[("digest", "billing:pw")]), server.client()
     first.create("/k/pg/leader", b"pg-1", ephemeral=True, makepath=True)
     first.create("/k/pg/members/pg-1", ephemeral=True, makepath=True)
@@ -99,7 +98,7 @@ def test_locks_of_kazoo(server: Server, run_zkd: RunZkd) -> None:
 
 
 def test_a_semaphore_at_the_top_of_a_search_has_its_waiters(
-    server: Server, run_zkd: RunZkd
+    server: testing.Server, run_zkd: RunZkd
 ) -> None:
     client = server.client()
     assert client.Semaphore("/pool").acquire()
@@ -108,7 +107,7 @@ def test_a_semaphore_at_the_top_of_a_search_has_its_waiters(
     assert (len(lock["holders"]), len(lock["waiters"])) == (1, 1)
 
 
-def test_top_shows_what_is_busy_now(server: Server, run_zkd: RunZkd) -> None:
+def test_top_shows_what_is_busy_now(server: testing.Server, run_zkd: RunZkd) -> None:
     client, stop = server.client(auth_data=[("digest", "reader:pw")]), Event()
     client.create("/hot")
 
@@ -161,7 +160,7 @@ def test_status_top_doctor_and_the_console_report_the_same_problems(run_zkd: Run
 
 
 def test_a_bundle_of_a_server_that_half_answers(
-    server: Server, run_zkd: RunZkd, tmp_path: Path
+    server: testing.Server, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
     file = tmp_path / "half.tar.gz"
     with still(server, "storage"):
@@ -175,7 +174,7 @@ def test_a_bundle_of_a_server_that_half_answers(
 
 
 def test_the_timeline_has_a_crash_whatever_the_level_of_the_log(
-    server: Server, run_zkd: RunZkd
+    server: testing.Server, run_zkd: RunZkd
 ) -> None:
     server.kill("peer")
     until(lambda: "process.restarted" in [one.event for one in read_events(server.data_dir)])
@@ -188,7 +187,7 @@ def test_the_timeline_has_a_crash_whatever_the_level_of_the_log(
 
 
 def test_the_timeline_marks_an_event_in_the_future(
-    server: Server, run_zkd: RunZkd, tmp_path: Path
+    server: testing.Server, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
     first = json.loads((server.data_dir / FILE_NAME).read_text().splitlines()[0])
     later = first | {"time_ms": first["time_ms"] + 5 * 3_600_000}
@@ -198,7 +197,7 @@ def test_the_timeline_marks_an_event_in_the_future(
     assert ["dated in the future" in line for line in shown] == [True, False]
 
 
-def test_top_in_a_terminal_survives_a_restart(server: Server) -> None:
+def test_top_in_a_terminal_survives_a_restart(server: testing.Server) -> None:
     ours, theirs = pty.openpty()
     termios.tcsetwinsize(ours, (48, 80))  # room for the three events of a restart
     before = termios.tcgetattr(theirs)
@@ -236,7 +235,7 @@ def test_top_in_a_terminal_survives_a_restart(server: Server) -> None:
 def test_a_bundle_has_no_secrets(run_zkd: RunZkd, tmp_path: Path) -> None:
     jaas, log = tmp_path / "jaas.conf", tmp_path / "zkd.log"
     module = "org.apache.zookeeper.server.auth.DigestLoginModule"
-    jaas.write_text(f'Server {{ {module} required user_bob="{PLANTED} jaas"; }};\n')
+    jaas.write_text(f'testing.Server {{ {module} required user_bob="{PLANTED} jaas"; }};\n')
     jaas.chmod(0o600)
     (tmp_path / "log.yaml").write_text(f"level: debug\noutputs: [{{to: file, path: {log}}}]\n")
     secrets = {key.name: f"{PLANTED}-{key.name}" for key in TABLE if key.secret} | {
@@ -249,7 +248,9 @@ def test_a_bundle_has_no_secrets(run_zkd: RunZkd, tmp_path: Path) -> None:
         "mistyped.key": f"{PLANTED}unknown",
     }
     files = {"log.config": tmp_path / "log.yaml", "java.security.auth.login.config": jaas}
-    zkd = Zkd(tmp_path / "server", secrets | {key: str(path) for key, path in files.items()})
+    zkd = Server(
+        secrets | {key: str(path) for key, path in files.items()}, folder=tmp_path / "server"
+    )
     zkd.start()
     client = KazooClient(zkd.hosts, auth_data=[("digest", f"bob:{PLANTED}login")])
     try:

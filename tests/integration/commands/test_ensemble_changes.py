@@ -15,7 +15,7 @@ import pytest
 
 from tests.harness import process_tree, wire
 from tests.harness.apache import Apache
-from tests.harness.servers import Server, Zkd, free_port
+from tests.harness.servers import Server, free_port
 from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import mode, role
@@ -62,7 +62,9 @@ class Members:
             lines |= {f"server.{sid}": self.line(sid, role)}
             folder = self.folder / str(sid)
             server = self.kind(
-                folder, SETTINGS | settings | lines, address=(self.hosts[sid], self.ports[sid][2])
+                SETTINGS | settings | lines,
+                folder=folder,
+                address=(self.hosts[sid], self.ports[sid][2]),
             )
             kept = [one for one in server.config.read_text().split("\n") if "clientPort" not in one]
             server.config.write_text("\n".join(kept))
@@ -73,7 +75,7 @@ class Members:
     def start_with(self, sid: int, file: Path) -> None:
         """Start a server on an empty disk with the configuration that was written for it."""
         folder = self.folder / file.stem
-        server = self.kind(folder, address=(self.hosts[sid], self.ports[sid][2]))
+        server = self.kind(folder=folder, address=(self.hosts[sid], self.ports[sid][2]))
         text = re.sub("dataDir=.*", f"dataDir={folder}/data", file.read_text())
         server.config.write_text(re.sub("runtime.dir=.*", f"runtime.dir={folder}/run", text))
         (folder / "data" / "myid").write_text(f"{sid}\n")
@@ -117,7 +119,10 @@ def zkd(run_zkd: RunZkd) -> Callable[..., tuple[int, str]]:
     return lambda *words: run_zkd("ensemble", *words)
 
 
-KINDS = [Zkd, pytest.param(Apache, marks=[pytest.mark.apache, pytest.mark.slow("repetitions")])]
+KINDS = [
+    pytest.param(Server, id="Zkd"),
+    pytest.param(Apache, marks=[pytest.mark.apache, pytest.mark.slow("repetitions")]),
+]
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -193,7 +198,7 @@ def test_mistakes_are_refused_and_the_ensemble_stays_as_it_is(
 
 def test_a_host_that_does_not_answer_is_not_added(tmp_path: Path, zkd: RunZkd) -> None:
     """Its connections are accepted by the kernel, as those of a machine that hangs."""
-    with members(Zkd, tmp_path) as found:
+    with members(Server, tmp_path) as found:
         found.start(1, 2, 3, 4)
         here = ("-s", found.servers[1].hosts)
         before = json.loads(zkd("status", *here, "--json")[1])["version"]
@@ -237,7 +242,7 @@ def test_a_server_with_data_of_a_higher_epoch_is_refused_with_the_way_out(
         here = ("-s", found.servers[1].hosts)
         before = zkd("status", *here, "--json")[1]
         wanted = "data from another ensemble"
-        if kind is Zkd:
+        if kind is Server:
             leads = f"server {found.leader()} is the leader in epoch 1"
             wanted = f"has data from epoch 3, but {leads}: either the data belongs to another"
         for words in (("--plan",), ()):
@@ -249,7 +254,7 @@ def test_a_server_with_data_of_a_higher_epoch_is_refused_with_the_way_out(
 def test_the_refusal_is_told_once_and_its_way_out_leads_to_a_member(
     tmp_path: Path, run_zkd: RunZkd
 ) -> None:
-    with members(Zkd, tmp_path) as found:
+    with members(Server, tmp_path) as found:
         found.age(4, epochs=3)
         found.start(1, 2, 3)
         found.spawn(4)
@@ -275,7 +280,7 @@ def test_the_refusal_is_told_once_and_its_way_out_leads_to_a_member(
 
 def test_data_of_another_ensemble_are_never_served(tmp_path: Path) -> None:
     """They end where the log of this one has something else, so it continues them by that."""
-    with members(Zkd, tmp_path) as found:
+    with members(Server, tmp_path) as found:
         found.age(4, epochs=1, writes=5)
         found.start(1, 2, 3)
         with wire.Client(found.servers[1].port) as client:

@@ -7,11 +7,11 @@ from contextlib import closing
 from pathlib import Path
 
 from tests.harness.ensemble import Ensemble, copy_data
-from tests.harness.servers import Zkd
+from tests.harness.servers import Server
 from tests.harness.waiting import until
 from tests.integration.commands.test_ensemble_changes import members
 from tests.integration.conftest import RunZkd
-from zkd.testing import Server
+from zkd import testing
 
 
 def test_all_members_are_shown_whoever_answers(run_zkd: RunZkd) -> None:
@@ -39,7 +39,7 @@ def test_all_members_are_shown_whoever_answers(run_zkd: RunZkd) -> None:
 
 def test_one_address_is_enough_where_only_srvr_is_allowed(tmp_path: Path, run_zkd: RunZkd) -> None:
     """The members are read in a session then. Their lines have the client ports."""
-    with members(Zkd, tmp_path) as found:
+    with members(Server, tmp_path) as found:
         found.start(1, 2, 3, **{"4lw.commands.whitelist": "srvr"})
 
         def in_step() -> dict | None:
@@ -57,7 +57,7 @@ def test_one_address_is_enough_where_only_srvr_is_allowed(tmp_path: Path, run_zk
         assert [one["lag"] for one in shown["members"]] == [0] * 3
 
 
-def test_a_server_alone_is_a_table_of_one(run_zkd: RunZkd, zookeeper: Server) -> None:
+def test_a_server_alone_is_a_table_of_one(run_zkd: RunZkd, zookeeper: testing.Server) -> None:
     status, text = run_zkd("ensemble", zookeeper.hosts)
     assert status == 0, text
     assert "standalone" in text
@@ -75,7 +75,7 @@ def test_a_standalone_copy_of_a_member_does_not_lead_to_the_original(run_zkd: Ru
         member = original.servers[1]
         member.stop()
         only_srvr = {"4lw.commands.whitelist": "srvr", "4lw.loopback.whitelist": "srvr"}
-        with closing(Server(only_srvr)) as copy:
+        with closing(testing.Server(only_srvr)) as copy:
             copy_data(member.data_dir, copy.data_dir)
             copy.start()
             status, text = run_zkd("ensemble", "restart", copy.hosts, "--plan")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from kazoo.client import KazooClient
 
-from tests.harness.servers import Zkd
+from tests.harness.servers import Server
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, role
 from tests.integration.commands.test_ensemble_changes import Members, members
@@ -15,7 +15,7 @@ from tests.integration.conftest import RunZkd
 
 
 def test_a_survivor_begins_a_new_ensemble(tmp_path: Path, run_zkd: RunZkd) -> None:
-    with members(Zkd, tmp_path) as found:
+    with members(Server, tmp_path) as found:
         found.start(1, 2, 3)
         last, config = found.servers[1], found.servers[1].config
         client = KazooClient(last.hosts)
@@ -63,7 +63,7 @@ def test_a_survivor_begins_a_new_ensemble(tmp_path: Path, run_zkd: RunZkd) -> No
 def add_fourth(found: Members, run_zkd: RunZkd) -> None:
     """A new server with the configuration that is written for it."""
     config, port = found.servers[1].config, found.ports[4][2]
-    new = Zkd(found.folder / "4", address=("127.0.0.1", port))
+    new = Server(folder=found.folder / "4", address=("127.0.0.1", port))
     (new.folder / "data" / "myid").write_text("4\n")
     new.config.unlink()
     add = ("ensemble", "add", f"4={found.line(4)}", "-s", config)

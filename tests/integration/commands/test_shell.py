@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.apache import apache_zookeeper as apache_zookeeper
-from tests.harness.forwarder import Forwarder
+from tests.harness.proxy import Proxy
 from tests.harness.waiting import until
 from tests.integration.commands.shells import Run, Target, connected
 from tests.integration.commands.shells import root as root
@@ -366,11 +366,11 @@ def test_watches_are_removed_and_told(target: Target, root: str) -> None:
 
 
 def test_watches_are_set_again_after_a_reconnection(target: Target, root: str) -> None:
-    with Forwarder(target.hosts) as line, connected(line.hosts, timeout_s=10.0) as (client, events):
+    with Proxy(target.hosts) as line, connected(line.hosts, timeout_s=10.0) as (client, events):
         session = client.session_id
         client.get(root, watch=True)
         client.add_watch(root, recursive=True)
-        line.cut()
+        line.disconnect()
         until(lambda: [e.state for e in events[-2:]] == ["Disconnected", "SyncConnected"])
         assert client.session_id == session
         client.exists(root)  # answered after the request that sets the watches again

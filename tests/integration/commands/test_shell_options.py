@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.apache import apache_zookeeper as apache_zookeeper
-from tests.harness.forwarder import Forwarder
+from tests.harness.proxy import Proxy
 from tests.harness.waiting import until
 from tests.integration.commands.shells import WITHIN_S, Run, Target, connected
 from tests.integration.commands.shells import root as root
@@ -122,7 +122,7 @@ def test_data_is_followed_through_a_lost_connection_and_an_expired_session(
     lines = f"set {root} --file -\nset {root} v1\ncreate -e {root}/e\nget --follow {root}\n"
     with (
         connected(target.hosts) as (client, _),
-        Forwarder(target.hosts) as link,
+        Proxy(target.hosts) as link,
         following(tmp_path, "-s", link.hosts, "-t", "4", lines=lines) as printed,
     ):
 
@@ -131,12 +131,12 @@ def test_data_is_followed_through_a_lost_connection_and_an_expired_session(
 
         until(lambda: values() == "v1")
         assert any("--file - requires the command on the command" in one for one in printed())
-        link.cut()
+        link.disconnect()
         until(lambda: "reconnected" in printed())
         client.set(root, b"v2")
         until(lambda: values() == "v1 v2")
         link.accepts = False
-        link.cut()
+        link.disconnect()
         until(lambda: client.exists(f"{root}/e") is None)
         client.set(root, b"v3")
         link.accepts = True

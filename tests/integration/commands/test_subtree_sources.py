@@ -10,7 +10,7 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
-from tests.harness.servers import Server, Zkd, running
+from tests.harness.servers import Server
 from tests.harness.trees import furnish
 from tests.integration.conftest import RunZkd
 from zkd.testing import server as zkd_server
@@ -20,7 +20,7 @@ LOGIN = ("-a", "digest:reader:secret")
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
-    with running(Zkd, {"extendedTypesEnabled": "true", "frontends": "1"}) as one:
+    with Server({"extendedTypesEnabled": "true", "frontends": "1"}) as one:
         furnish(one.address, "/app")
         yield one
 

@@ -15,7 +15,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from tests.harness import apache
-from tests.harness.async_ensemble import APACHE, ZKD, AsyncEnsemble
+from tests.harness.async_ensemble import AsyncEnsemble
+from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.trees import Tree, differences, tree_of
 from tests.harness.wire import ServerSilent
 from zkd.cli.leader import leader

@@ -14,7 +14,7 @@ from kazoo.client import KazooClient
 
 from tests.compatibility.contract import record
 from tests.harness import wire
-from tests.harness.async_ensemble import QUICK, AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import QUICK, AsyncEnsemble
 from tests.harness.authors import (
     create,
     log_in,
@@ -43,7 +43,7 @@ __all__ = ["pytestmark"]
 
 def run(kinds: str, work: Callable[[AsyncEnsemble], Awaitable[None]], *observers, **more) -> None:
     async def main() -> None:
-        async with ensemble(kinds, observers=observers, settings=QUICK | more) as members:
+        async with AsyncEnsemble(kinds, observers=observers, settings=QUICK | more) as members:
             await work(members)
 
     asyncio.run(main())
@@ -220,7 +220,7 @@ def test_many_connections_and_segments_lose_no_author():
             create(lasting[sid], f"/long{number}")
             authors[f"/long{number}"] = authors[f"/short{number}"]
             if number % 100 == 99:
-                os.kill(members.servers[sid].processes()["admin"], signal.SIGKILL)
+                os.kill(members.servers[sid].pids()["admin"], signal.SIGKILL)
         for sid in members.places:
             lasting[sid].drop()
             wait_until_stored(data(members, sid), authors)
@@ -254,7 +254,7 @@ def test_a_member_with_a_short_history_does_not_hide_older_authors():
             with connect(members, 2) as client:
                 zxid = int.from_bytes(client.call(wire.EXISTS, wire.text(path) + b"\0")[1][:8])
             # A new admin process writes a segment at once.
-            os.kill(members.servers[3].processes()["admin"], signal.SIGKILL)
+            os.kill(members.servers[3].pids()["admin"], signal.SIGKILL)
             until(lambda: any(file.last >= zxid for file in filed(history)))
             return author
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire
-from tests.harness.async_ensemble import ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.preloads import DAY_S, Clocks, missing
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, same_trees
@@ -39,7 +39,7 @@ def test_clocks_that_jump_by_a_day_end_no_session_no_leader_and_no_ttl_node(
     settings = LONG | {"znode.container.checkIntervalMs": "500"}
 
     async def work() -> None:
-        async with ensemble(kinds, settings=settings, hosts=clocks) as members:
+        async with AsyncEnsemble(kinds, settings=settings, hosts=clocks) as members:
             await members.start_led_by(3)
             host, port = members.address(1)
             client = wire.Client(port, 20.0, host, timeout_ms=SESSION_MS)
@@ -80,7 +80,7 @@ def test_how_long_watchers_waited_for_an_event_over_an_election_is_counted(kinds
     connection is no interruption either."""
 
     async def work() -> None:
-        async with ensemble(kinds, settings=LONG | {"election.wait": "0"}) as members:
+        async with AsyncEnsemble(kinds, settings=LONG | {"election.wait": "0"}) as members:
             await members.start_led_by(3)
             host, port = members.address(1)
             client = wire.Client(port, 20.0, host)

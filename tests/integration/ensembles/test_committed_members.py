@@ -72,7 +72,7 @@ class Templated(AsyncEnsemble):
 @contextlib.asynccontextmanager
 async def templated(count: int, hosts: Hosts | None = None) -> AsyncIterator[Templated]:
     with folder_for("templated") as folder:
-        members = Templated(folder, "Z" * count, settings=SETTINGS, hosts=hosts)
+        members = Templated("Z" * count, folder=folder, settings=SETTINGS, hosts=hosts)
         try:
             yield members
         except BaseException:

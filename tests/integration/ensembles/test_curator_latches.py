@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness import apache, wire
-from tests.harness.async_ensemble import AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.network import Network, missing
 from tests.integration.ensembles.curators import Curators, curators, install
 
@@ -137,7 +137,7 @@ def changes(clients: Curators, began_s: float) -> list[Change]:
 def play(scene: Scene, kinds: str, directory: Path) -> list[Change]:
     async def whole(network: Network) -> list[Change]:
         settings = scene.ticks | {"maxSessionTimeout": "40000", "maxClientCnxns": "0"}
-        async with ensemble(kinds, settings=settings, hosts=network) as members:
+        async with AsyncEnsemble(kinds, settings=settings, hosts=network) as members:
             members.apache = apache.Reference
             await members.start_led_by(LEADER)
             with curators(directory) as clients:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire
-from tests.harness.async_ensemble import AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.network import Network, missing
 from tests.integration.ensembles.curators import Curators, curators, install
 
@@ -104,7 +104,7 @@ def through_a_cut(clients: Curators, members: AsyncEnsemble, network: Network) -
 
 def test_curator_reads_through_a_cut_and_keeps_its_session(tmp_path: Path) -> None:
     async def whole(network: Network) -> None:
-        async with ensemble(
+        async with AsyncEnsemble(
             "ZZZZ", observers=[OBSERVER], settings=SETTINGS, hosts=network
         ) as members:
             await members.start_led_by(LEADER)

@@ -16,7 +16,8 @@ import pytest
 from click.testing import CliRunner
 
 from tests.harness import wire
-from tests.harness.async_ensemble import APACHE, AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
+from tests.harness.ensemble import APACHE
 from tests.harness.waiting import until_async
 from tests.integration.ensembles.scenes import cases, need, same_trees
 from zkd.cli.doctor import doctor
@@ -83,7 +84,7 @@ def compared(members: AsyncEnsemble, *options: str) -> tuple[int, str]:
     end = time.monotonic() + WITHIN_S
     while True:
         done = CliRunner().invoke(doctor, ["digest", servers, *options])
-        whole = all(server.alive for server in members.servers.values())
+        whole = all(server.running for server in members.servers.values())
         if done.exit_code != 2 or not whole or time.monotonic() > end:
             return done.exit_code, done.output
 
@@ -111,7 +112,7 @@ def test_a_follower_whose_tree_differs_is_healed_by_a_snapshot(kinds: str) -> No
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds) as members:
+        async with AsyncEnsemble(kinds) as members:
             await members.start_led_by(3)
             write(members, 3, "/a", "/b", create=True)
             await members.caught_up()
@@ -138,7 +139,7 @@ def test_a_leader_whose_tree_differs_steps_down_and_is_healed(kinds: str) -> Non
     """Its followers agree with each other: they take nothing of its tree."""
 
     async def work() -> None:
-        async with ensemble(kinds) as members:
+        async with AsyncEnsemble(kinds) as members:
             await members.start_led_by(3)
             write(members, 3, "/a", create=True)
             await members.caught_up()
@@ -162,7 +163,7 @@ def test_a_leader_whose_tree_differs_steps_down_and_is_healed(kinds: str) -> Non
 @cases("ZZ")
 def test_digests_are_compared_and_the_status_tells(kinds: str) -> None:
     async def work() -> None:
-        async with ensemble(kinds) as members:
+        async with AsyncEnsemble(kinds) as members:
             await members.start()
             write(members, 1, "/a", create=True)
             await members.caught_up()

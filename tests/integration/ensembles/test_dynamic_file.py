@@ -60,7 +60,7 @@ class Dynamic(AsyncEnsemble):
 @contextlib.asynccontextmanager
 async def dynamic(kinds: str, observers: Collection[int] = ()) -> AsyncIterator[Dynamic]:
     with folder_for("dynamic") as folder:
-        members = Dynamic(folder, kinds, observers=observers)
+        members = Dynamic(kinds, folder=folder, observers=observers)
         try:
             yield members
         finally:

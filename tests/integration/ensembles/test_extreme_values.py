@@ -11,8 +11,8 @@ import re
 import pytest
 
 from tests.harness import wire
-from tests.harness.async_ensemble import ensemble
-from tests.harness.servers import Server, Zkd, folder_for, running
+from tests.harness.async_ensemble import AsyncEnsemble
+from tests.harness.servers import Server, folder_for
 from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import complete, four_letters
@@ -66,7 +66,7 @@ def faults(server: Server) -> list[str]:
 def test_a_standalone_server_serves(number: int) -> None:
     settings = extreme(number)
     assert len(settings) > 40
-    with running(Zkd, settings | {"frontends": "1"}) as server:
+    with Server(settings | {"frontends": "1"}) as server:
         use(server, "/a")
         server.stop()
         assert faults(server) == []
@@ -83,7 +83,7 @@ def test_a_standalone_server_serves(number: int) -> None:
 )
 def test_three_members_serve(number: int) -> None:
     async def work() -> None:
-        async with ensemble("ZZZ", settings=extreme(number) | {"frontends": "1"}) as members:
+        async with AsyncEnsemble("ZZZ", settings=extreme(number) | {"frontends": "1"}) as members:
             await members.start(1, 2)
             await asyncio.to_thread(use, members.servers[1], "/a")
             await members.start(3)
@@ -95,14 +95,14 @@ def test_three_members_serve(number: int) -> None:
 
 def test_a_huge_tick_and_flush_delay_leave_the_server_serving() -> None:
     settings = {"tickTime": str(INT_MAX), "flushDelay": str(LONG_MAX), "maxBatchSize": "1"}
-    with running(Zkd, settings | {"frontends": "1"}) as server:
+    with Server(settings | {"frontends": "1"}) as server:
         use(server, "/a")
         assert faults(server) == []
 
 
 def test_port_0_is_one_free_port_for_all_front_ends() -> None:
     with folder_for("port") as folder:
-        server = Zkd(folder, {"clientPort": "0", "frontends": "2"})
+        server = Server({"clientPort": "0", "frontends": "2"}, folder=folder)
         server.spawn()
         try:
             ready = until(lambda: re.search(r"server\.ready .*\bport=(\d+)", server.tail(10**6)))

@@ -10,9 +10,8 @@ import contextlib
 import itertools
 import signal
 import socket
-import struct
-import threading
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -20,6 +19,7 @@ import pytest
 
 from tests.harness import process_tree, wire
 from tests.harness.ensemble import Ensemble, lines, member
+from tests.harness.proxy import Link, Proxy
 from tests.harness.waiting import WITHIN_S, until
 from tests.harness.words import metric
 from zkd.base.bus.queries import MoveLeader
@@ -49,23 +49,35 @@ PHASES = (
 )
 
 
-class Line:
-    """One connection through a tap."""
+class Taps(Proxy):
+    """The proxy before all quorum ports."""
 
-    def __init__(self, leader: int, near: socket.socket) -> None:
-        self.leader = leader
-        self.learner = 0
-        self.sockets = [near]
-        self.cut = False
-        self.armed = False
-        """It was opened after the trap was set."""
+    def __init__(self, ports: dict[int, int]) -> None:
+        super().__init__(patience_s=0.4)
+        self.traps: dict[int, Callable[[Link], None]] = {}
+        """What happens before the next packet of a kind."""
+        self.blocked: set[int] = set()
+        """The members whose tap passes on no new connection."""
+        self.armed: set[Link] = set()
+        """The links that were opened after the trap was set."""
+        self.leaders: dict[Link, int] = {}
+        self.learners: dict[Link, int] = {}
+        self._sids = {port: sid for sid, port in ports.items()}
+        self._decoders: dict[tuple[Link, bool], PacketDecoder] = defaultdict(PacketDecoder)
 
-    def reset(self) -> None:
-        self.cut = True
-        for one in self.sockets:
-            with contextlib.suppress(OSError):
-                one.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-                one.shutdown(socket.SHUT_RD)
+    def opened(self, link: Link) -> None:
+        self.leaders[link] = self._sids[link.target[1]]
+        link.is_cut = self.leaders[link] in self.blocked
+        if self.traps:
+            self.armed.add(link)
+
+    def passing(self, link: Link, data: bytes, is_answer: bool) -> None:
+        decoder = self._decoders[link, is_answer]
+        for kind, _, body, _ in [] if decoder.stopped else decoder.feed(data):
+            if kind == Kind.FOLLOWER_INFO:
+                self.learners[link] = LearnerInfo.read(body).sid or 0
+            if link in self.armed and (trap := self.traps.pop(kind, None)) is not None:
+                trap(link)
 
 
 class Tapped(Ensemble):
@@ -74,94 +86,35 @@ class Tapped(Ensemble):
     def __init__(self, voters: int) -> None:
         super().__init__(0)
         real = lines(range(1, voters + 1))
-        self.traps: dict[int, Callable[[Line], None]] = {}
-        """What happens before the next packet of a kind."""
-        self.blocked: set[int] = set()
-        """The members whose tap passes on no new connection."""
-        self._taps = {sid: socket.create_server(("127.0.0.1", 0)) for sid in real}
         self._ports = {sid: int(line.split(":")[1]) for sid, line in real.items()}
-        self._lines: list[Line] = []
-        for sid, line in real.items():
-            host, port, rest = line.split(":", 2)
-            self.lines[sid] = f"{host}:{self._taps[sid].getsockname()[1]}:{rest}"
-            threading.Thread(target=self._accept, args=(sid, int(port)), daemon=True).start()
+        self.taps = Taps(self._ports)
+        for sid, port in self._ports.items():
+            _, tap = self.taps.forward(("127.0.0.1", port))
+            self.lines[sid] = real[sid].replace(f":{port}:", f":{tap}:")
         for sid, line in real.items():
             self.servers[sid] = member(sid, self.lines | {sid: line}, DEFAULTS)
 
-    def set_trap(self, kind: int, trap: Callable[[Line], None]) -> None:
+    def set_trap(self, kind: int, trap: Callable[[Link], None]) -> None:
         """Wait until every follower has had a heartbeat, and set a trap for new connections."""
         leader = self.leader()
         ports = [one.port for sid, one in self.servers.items() if sid != leader]
         until(lambda: all(metric(port, "zkd_leader_timeout_seconds") < 10 for port in ports))
-        for line in self._lines:
-            line.armed = False
-        self.traps[kind] = trap
+        self.taps.armed.clear()
+        self.taps.traps[kind] = trap
 
     def listens(self, sid: int) -> bool:
         """Whether a member's own quorum port is open."""
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", self._ports[sid])) == 0
 
-    def close_taps(self) -> None:
-        for tap in self._taps.values():
-            with tap:
-                tap.shutdown(socket.SHUT_RDWR)
-        for line in self._lines:
-            line.reset()
-            for one in line.sockets:
-                one.close()
-
-    def _accept(self, sid: int, port: int) -> None:
-        with contextlib.suppress(OSError):
-            while True:
-                line = Line(sid, self._taps[sid].accept()[0])
-                line.armed = bool(self.traps)
-                self._lines.append(line)
-                if sid not in self.blocked:
-                    threading.Thread(target=self._serve, args=(line, port), daemon=True).start()
-
-    def _serve(self, line: Line, port: int) -> None:
-        near = line.sockets[0]
-        for _ in range(80):  # as long as a learner would dial a port that does not listen yet
-            with contextlib.suppress(ConnectionRefusedError):
-                line.sockets.append(far := socket.create_connection(("127.0.0.1", port)))
-                back = threading.Thread(target=self._copy, args=(line, far, near), daemon=True)
-                back.start()
-                self._copy(line, near, far)
-                back.join()
-                break
-            time.sleep(0.005)
-        for one in line.sockets:
-            one.close()
-
-    def _copy(self, line: Line, source: socket.socket, sink: socket.socket) -> None:
-        decoder = PacketDecoder()
-        try:
-            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while (data := source.recv(65536)) and not line.cut:
-                for kind, _, body, _ in [] if decoder.stopped else decoder.feed(data):
-                    if kind == Kind.FOLLOWER_INFO:
-                        line.learner = LearnerInfo.read(body).sid or 0
-                    if line.armed and (trap := self.traps.pop(kind, None)) is not None:
-                        trap(line)
-                if not line.cut:
-                    sink.sendall(data)
-            if not line.cut:
-                sink.shutdown(socket.SHUT_WR)
-        except OSError:
-            line.reset()
-
 
 @contextlib.contextmanager
 def tapped(voters: int) -> Iterator[Tapped]:
     members = Tapped(voters)
-    try:
-        with members:
-            for server in members.servers.values():  # a member without a log needs a snapshot
-                wire.Client(server.port).drop()
-            yield members
-    finally:
-        members.close_taps()
+    with members.taps, members:
+        for server in members.servers.values():  # a member without a log needs a snapshot
+            wire.Client(server.port).drop()
+        yield members
 
 
 def first_session(members: Ensemble, sids: set[int]) -> float:
@@ -199,12 +152,13 @@ def pause_s(members: Tapped, kind: int, fault: str) -> float:
     servers, old = members.servers, members.leader()
     running, frozen, began = set(servers), [], []
 
-    def trap(line: Line) -> None:
+    def trap(link: Link) -> None:
         if fault == "reset":
-            line.reset()
+            link.reset()
         else:
-            sid = line.leader if fault == "leader vanishes" else line.learner
-            sid = sid or min(running - {line.leader})
+            leader = members.taps.leaders[link]
+            sid = leader if fault == "leader vanishes" else members.taps.learners.get(link)
+            sid = sid or min(running - {leader})
             running.remove(sid)
             frozen.extend(process_tree.freeze_tree(servers[sid].pids()["supervisor"]))
         began.append(time.monotonic())
@@ -242,14 +196,14 @@ def test_a_successor_whose_quorum_port_is_blocked_costs_no_role() -> None:
     with tapped(3) as members:
         leader = members.leader()
         successor = leader % 3 + 1
-        members.blocked.add(successor)
+        members.taps.blocked.add(successor)
         ends = {sid: len(one.log.read_text()) for sid, one in members.servers.items()}
         with pytest.raises(OperatorError, match="no majority can connect to the quorum port"):
             move(members, successor)
         for sid, end in ends.items():
             assert "member.role" not in members.servers[sid].log.read_text()[end:]
         until(lambda: not members.listens(successor))
-        members.blocked.clear()
+        members.taps.blocked.clear()
         move(members, successor)
         assert members.leader() == successor
         members.all_serve()

@@ -8,7 +8,7 @@ import statistics
 
 import pytest
 
-from tests.harness.async_ensemble import AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 from tests.integration.ensembles.load import EnsembleLoad, clients
@@ -33,7 +33,7 @@ def test_the_leader_moves_within_a_second_for_writers_and_nothing_is_lost(kinds:
     """Whichever member is asked. A planned stop goes the same way."""
 
     async def work() -> None:
-        async with ensemble(kinds) as members:
+        async with AsyncEnsemble(kinds) as members:
             await members.start_led_by(3)
             async with clients(members) as load:
 
@@ -69,7 +69,7 @@ def test_apaches_follower_finds_the_next_leader_and_is_none(kinds: str) -> None:
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds) as members:
+        async with AsyncEnsemble(kinds) as members:
             await members.start_led_by(2)
             async with clients(members) as load:
                 await load.served()

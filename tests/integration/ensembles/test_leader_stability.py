@@ -13,7 +13,7 @@ import pytest
 from tests.faults.chaos.client import Client
 from tests.faults.chaos.history import History
 from tests.harness import wire
-from tests.harness.async_ensemble import QUICK, AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import QUICK, AsyncEnsemble
 from tests.harness.network import Network, missing
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import DIFF, Rejoin, cases, need, quickest, same_trees
@@ -42,7 +42,7 @@ def test_each_leader_has_an_epoch_of_its_own_and_a_planned_stop_costs_less_than_
     """With tickTime as it comes: nobody waits for a limit. Epochs go on over a start of all."""
 
     async def work() -> None:
-        async with ensemble(kinds, settings={"tickTime": "2000"}) as members:
+        async with AsyncEnsemble(kinds, settings={"tickTime": "2000"}) as members:
             await members.start_led_by(3)
             epochs = []
             async with clients(members) as load:
@@ -83,7 +83,7 @@ def test_a_server_that_comes_and_goes_unseats_nobody(kinds: str) -> None:
 
     async def work() -> None:
         settings = {"tickTime": "500", "syncLimit": "8", "heartbeat.timeout": "2s"}
-        async with ensemble(kinds, settings=settings) as members:
+        async with AsyncEnsemble(kinds, settings=settings) as members:
             await members.start_led_by(3)
             async with clients(members) as load:
                 await load.served()
@@ -119,7 +119,7 @@ def test_two_of_three_killed_are_served_again_when_one_is_back(kinds: str) -> No
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds, settings=QUICK) as members:
+        async with AsyncEnsemble(kinds, settings=QUICK) as members:
             await members.start_led_by(3)
             async with clients(members) as load:
                 await load.served()
@@ -145,7 +145,7 @@ def test_an_observer_has_a_log_and_comes_back_by_diff(kinds: str) -> None:
     settings = {"commitLogCount": "1000000"}
 
     async def work() -> None:
-        async with ensemble(kinds.upper(), observers=[4], settings=settings) as members:
+        async with AsyncEnsemble(kinds.upper(), observers=[4], settings=settings) as members:
             await members.start_led_by(3)
             async with clients(members, at=[1, 2, 3]) as load:
                 await load.served()
@@ -166,7 +166,7 @@ def test_an_observer_far_away_reads_at_once(network: Network, kinds: str) -> Non
     """80 ms to the voters and back: that is what a write takes there, and a read nothing."""
 
     async def work() -> None:
-        far = ensemble(kinds.upper(), observers=[4], settings=QUICK, hosts=network)
+        far = AsyncEnsemble(kinds.upper(), observers=[4], settings=QUICK, hosts=network)
         async with far as members:
             await members.start_led_by(3)
             network.delay(4, FAR_MS)
@@ -199,7 +199,7 @@ def test_a_leader_that_is_cut_off_answers_no_sync(network: Network, kinds: str) 
     """Before it can know: others may lead and have written. (Apache's answers at once.)"""
 
     async def work() -> None:
-        async with ensemble(kinds, settings=QUICK, hosts=network) as members:
+        async with AsyncEnsemble(kinds, settings=QUICK, hosts=network) as members:
             await members.start_led_by(3)
             host, port = members.address(3)
             client = wire.Client(port, 10.0, host)
@@ -237,7 +237,7 @@ def test_a_sync_is_answered_on_every_member(kinds: str) -> None:
     need(kinds.upper())
 
     async def work() -> None:
-        async with ensemble(kinds.upper(), observers=[4]) as members:
+        async with AsyncEnsemble(kinds.upper(), observers=[4]) as members:
             await members.start_led_by(3)
             with members.awake():
                 see_syncs(members)
@@ -246,7 +246,7 @@ def test_a_sync_is_answered_on_every_member(kinds: str) -> None:
 
 
 def _pair(folder: Path, oracle: Path) -> AsyncEnsemble:
-    return AsyncEnsemble(folder, "ZZ", settings=QUICK | {"oraclePath": str(oracle)})
+    return AsyncEnsemble("ZZ", folder=folder, settings=QUICK | {"oraclePath": str(oracle)})
 
 
 def test_one_of_two_goes_on_when_the_oracle_says_so(tmp_path: Path) -> None:

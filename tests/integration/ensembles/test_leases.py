@@ -115,7 +115,9 @@ def test_leases_hold_beside_apache_zookeeper(kinds: str) -> None:
 
     async def work(net: network.Network) -> None:
         observers = [4] if len(kinds) == 4 else []
-        made = async_ensemble.ensemble(kinds, observers=observers, settings=settings, hosts=net)
+        made = async_ensemble.AsyncEnsemble(
+            kinds, observers=observers, settings=settings, hosts=net
+        )
         async with made as members:
             await members.start_led_by(3)
             await asyncio.to_thread(see, members, net)

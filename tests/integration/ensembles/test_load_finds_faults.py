@@ -22,7 +22,7 @@ class Strangers(AsyncEnsemble):
 
 def test_servers_that_know_nothing_of_each_other_are_found_out(tmp_path: Path) -> None:
     async def work() -> None:
-        servers = Strangers(tmp_path, "ZZ")
+        servers = Strangers("ZZ", folder=tmp_path)
         try:
             await servers.start()
             furnish(servers.address(1), "/only")

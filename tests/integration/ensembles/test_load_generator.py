@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.harness.async_ensemble import APACHE
+from tests.harness.ensemble import APACHE
 from tests.harness.waiting import quickest
 from tests.integration.ensembles.scenes import cases, need
 from tests.performance.bench import servers

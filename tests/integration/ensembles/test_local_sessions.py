@@ -7,7 +7,8 @@ import asyncio
 import pytest
 
 from tests.harness import wire
-from tests.harness.async_ensemble import APACHE, AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
+from tests.harness.ensemble import APACHE
 from tests.harness.wire import OPEN
 from tests.integration.ensembles.scenes import cases, need
 from zkd.base.jute.protocol import Err
@@ -72,7 +73,7 @@ def test_a_local_session_is_of_one_server_until_it_owns_an_ephemeral(
     }
 
     async def work() -> None:
-        async with ensemble(kinds, settings=settings) as members:
+        async with AsyncEnsemble(kinds, settings=settings) as members:
             await members.start_led_by(3)
             with members.awake():
                 for sid in members.places:

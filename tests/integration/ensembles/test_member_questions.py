@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 
 from tests.compatibility.contract import record
-from tests.harness.async_ensemble import ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.ensemble import Ensemble, copy_data
 from tests.harness.releases import unpack_sources
 from tests.harness.secured import secured, zkd
@@ -63,7 +63,7 @@ def test_apache_and_older_members_are_named_and_left_alone(tmp_path: Path) -> No
     sources = unpack_sources(record.RELEASES["0.8.0"], tmp_path / "old")
 
     async def work() -> None:
-        async with ensemble("ZZA") as members:
+        async with AsyncEnsemble("ZZA") as members:
             members.sources = {2: sources}
             await members.start_led_by(3)
             new, old = (members.member_folder(sid) / "data" for sid in (1, 2))

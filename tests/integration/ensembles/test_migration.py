@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.harness.async_ensemble import AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.trees import furnish, tree_of
 from tests.integration.ensembles.load import EnsembleLoad, clients
 from tests.integration.ensembles.scenes import below, cases, need, same_trees
@@ -32,7 +32,7 @@ def test_servers_are_replaced_one_at_a_time_and_back(kinds: str) -> None:
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(before) as members:
+        async with AsyncEnsemble(before) as members:
             await members.start_led_by(3)
             furnish(members.address(1), TOP)
             written = below(await tree_of(members.address(2)), TOP)

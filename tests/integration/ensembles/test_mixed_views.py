@@ -11,7 +11,7 @@ from pathlib import Path
 from tests.compatibility.contract import record
 from tests.harness import wire
 from tests.harness.admin import Api, port_of
-from tests.harness.async_ensemble import QUICK, AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import QUICK, AsyncEnsemble
 from tests.harness.releases import unpack_sources
 from tests.harness.waiting import until
 from tests.integration.ensembles.scenes import need
@@ -114,7 +114,7 @@ def test_every_view_names_the_members_that_cannot_answer(tmp_path: Path) -> None
 
     async def work() -> None:
         lasting = {"minSessionTimeout": "600000", "maxSessionTimeout": "600000"}
-        async with ensemble("ZZZA", settings=SETTINGS | lasting) as members:
+        async with AsyncEnsemble("ZZZA", settings=SETTINGS | lasting) as members:
             members.sources = {3: old}
             members.spawn(2, 3, 4)
             members.settings |= CONSOLE

@@ -12,7 +12,7 @@ import pytest
 
 from tests.faults.chaos.client import Client
 from tests.faults.chaos.history import History
-from tests.harness.async_ensemble import QUICK, SYNC_LIMIT_S, AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import QUICK, SYNC_LIMIT_S, AsyncEnsemble
 from tests.harness.network import Network, missing
 from tests.integration.ensembles.load import EnsembleLoad, clients
 from tests.integration.ensembles.scenes import cases, need, quickest, same_trees
@@ -29,7 +29,7 @@ def run(network: Network, kinds: str, work: Callable[[AsyncEnsemble], Awaitable[
     need(kinds)
 
     async def whole() -> None:
-        async with ensemble(kinds, settings=QUICK, hosts=network) as members:
+        async with AsyncEnsemble(kinds, settings=QUICK, hosts=network) as members:
             await members.start_led_by(3)
             await work(members)
 
@@ -189,7 +189,7 @@ def test_the_only_one_of_five_voters_that_reaches_the_others_is_elected() -> Non
         pytest.skip(reason)
 
     async def work(network: Network) -> None:
-        async with ensemble("ZZZZZ", settings=QUICK, hosts=network) as members:
+        async with AsyncEnsemble("ZZZZZ", settings=QUICK, hosts=network) as members:
             await members.start_led_by(5)
             async with clients(members) as load:
                 await load.served()

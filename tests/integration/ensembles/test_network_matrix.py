@@ -22,7 +22,7 @@ from tests.harness import wire
 from tests.harness.apache import Reference
 from tests.harness.machine import BOTH, FAMILIES, NO_IPV6_IN_KERNEL, Machine, address, machine
 from tests.harness.network import missing
-from tests.harness.servers import ROOT, Server, Zkd
+from tests.harness.servers import ROOT, Server
 from tests.harness.variants import slow
 from tests.harness.waiting import until
 
@@ -125,15 +125,17 @@ def spawned(
     kind: type[Server], host: Machine, sid: int, settings: Mapping[str, str]
 ) -> Iterator[Server]:
     """A server that is starting. zkd has its HTTP ports at the address of its client port."""
-    if kind is Zkd:
+    if kind is Server:
         settings = {"frontends": "1", **http_ports(settings["clientPortAddress"], sid), **settings}
-    server = kind(host.folder / str(sid), settings, address=("", CLIENT + sid), prefix=host.prefix)
+    server = kind(
+        settings, folder=host.folder / str(sid), address=("", CLIENT + sid), prefix=host.prefix
+    )
     (server.folder / "data" / "myid").write_text(f"{sid}\n")
     server.spawn()
     try:
         yield server
     except BaseException:
-        if kind is Zkd:
+        if kind is Server:
             print(server.tail())
         raise
     finally:
@@ -165,10 +167,10 @@ def await_service(host: Machine, server: Server, addresses: list[str], end: floa
     sid = server.port - CLIENT
 
     def serves() -> bool:
-        assert server.alive, f"server {sid} has ended"
+        assert server.running, f"server {sid} has ended"
         http = ((ADMIN + sid, "/commands/ruok"), (METRICS + sid, "/metrics"))
         return all(writes(at, server.port) for at in addresses) and all(
-            answers(at, *one) for at in addresses for one in http if isinstance(server, Zkd)
+            answers(at, *one) for at in addresses for one in http if server.kind == "zkd"
         )
 
     with host.space.inside():
@@ -188,7 +190,7 @@ def mode(host: Machine, cell: Cell, sid: int) -> bytes:
 def play(kind: type[Server], cell: Cell) -> str:
     """Return "serves", or what failed. Apache ZooKeeper waits for DNS, so it gets short waits."""
     try:
-        with machine(cell.kind, 30 if kind is Zkd else 1) as host, ExitStack() as stack:
+        with machine(cell.kind, 30 if kind is Server else 1) as host, ExitStack() as stack:
             host.name(cell.names())
             servers = {
                 sid: stack.enter_context(spawned(kind, host, sid, cell.settings(sid)))
@@ -215,7 +217,7 @@ def play(kind: type[Server], cell: Cell) -> str:
     ids=str,
 )
 def test_zkd_serves_wherever_apache_zookeeper_does(cell: Cell) -> None:
-    ours = play(Zkd, cell)
+    ours = play(Server, cell)
     theirs = play(Reference, cell) if os.environ.get("BESIDE_APACHE") else "not run"
     print(f"\n{cell!s:30} zkd: {ours:8} Apache ZooKeeper: {theirs}")
     assert ours == "serves"
@@ -231,7 +233,7 @@ def test_zkd_serves_wherever_apache_zookeeper_does(cell: Cell) -> None:
 def test_a_server_and_its_commands_use_the_addresses_that_the_host_has(
     kind: str, written: str, addresses: list[str]
 ) -> None:
-    with machine(kind) as host, spawned(Zkd, host, 1, {"clientPortAddress": written}) as server:
+    with machine(kind) as host, spawned(Server, host, 1, {"clientPortAddress": written}) as server:
         await_service(host, server, addresses, time.monotonic() + WITHIN_S)
         command = [*host.prefix, sys.executable, "-m", "zkd", "status"]
         found, refused = (

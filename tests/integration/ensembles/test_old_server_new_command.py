@@ -11,7 +11,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from tests.compatibility.contract import record
-from tests.harness.async_ensemble import ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.releases import unpack_sources
 from tests.integration.ensembles.test_rolling_upgrade import pytestmark
 from zkd import config as configuration
@@ -57,7 +57,7 @@ def test_commands_reach_an_old_server_by_its_sockets(release, tmp_path):
     sources = unpack_sources(RELEASES[release], tmp_path / "old")
 
     async def work():
-        async with ensemble("ZZ") as members:
+        async with AsyncEnsemble("ZZ") as members:
             members.sources = dict.fromkeys(members.places, sources)
             await members.start_led_by(2)
             await asyncio.to_thread(operate, members.member_folder(1) / "data", members.address(1))

@@ -18,7 +18,8 @@ from kazoo.exceptions import NotReadOnlyCallError
 from kazoo.protocol.states import KeeperState
 
 from tests.harness import apache, wire
-from tests.harness.async_ensemble import APACHE, AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
+from tests.harness.ensemble import APACHE
 from tests.harness.network import Network
 from tests.harness.waiting import until_async
 from tests.harness.wire import OPEN
@@ -78,7 +79,7 @@ def run(network: Network, kinds: str, work: Callable[[AsyncEnsemble], Awaitable[
     need(kinds)
 
     async def whole() -> None:
-        async with ensemble(kinds, settings=SETTINGS, hosts=network) as members:
+        async with AsyncEnsemble(kinds, settings=SETTINGS, hosts=network) as members:
             await members.start_led_by(LEADER)
             try:
                 await work(members)

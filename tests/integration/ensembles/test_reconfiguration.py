@@ -319,7 +319,7 @@ def test_ensembles_with_apache_zookeeper_change_as_well(kinds: str) -> None:
 async def with_members(kinds: str, work: Callable[[Growing], Awaitable[None]]) -> None:
     """Do this with members that do not run yet; the ends of their logs are printed if it fails."""
     with folder_for("growing") as folder:
-        members = Growing(folder, kinds)
+        members = Growing(kinds, folder=folder)
         try:
             await work(members)
         except BaseException:

@@ -12,7 +12,7 @@ import asyncio
 import dataclasses
 
 from tests.harness import wire
-from tests.harness.async_ensemble import AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.trees import furnish
 from tests.harness.waiting import until_async
 from tests.integration.ensembles.load import SHAPE, clients
@@ -51,7 +51,7 @@ async def log_alone(members: AsyncEnsemble, sid: int) -> None:
     for other in others:
         members.freeze(other)
     client.send(wire.request(1, wire.CREATE, wire.create(f"/{name}", b"", wire.OPEN, 0)))
-    await until_async(lambda: members.has_logged(sid, name.encode()), why=members.tails)
+    await until_async(lambda: members.servers[sid].has_logged(name.encode()), why=members.tails)
     members.kill(*others)
     client.drop()
 
@@ -61,7 +61,7 @@ def test_a_member_that_was_killed_comes_back_by_diff(kinds: str) -> None:
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds, settings=LONG) as members:
+        async with AsyncEnsemble(kinds, settings=LONG) as members:
             await members.start_led_by(3)
             furnish(members.address(1), "/furnished")
             async with clients(members) as load:
@@ -83,7 +83,7 @@ def test_a_member_that_is_too_far_behind_comes_back_by_snap(kinds: str) -> None:
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds, settings=SHORT) as members:
+        async with AsyncEnsemble(kinds, settings=SHORT) as members:
             await members.start_led_by(3)
             furnish(members.address(1), "/furnished")
             async with clients(members) as load:
@@ -118,7 +118,7 @@ def test_an_old_leader_drops_by_trunc_what_it_alone_has_logged(kinds: str) -> No
     settings = LONG | {"maxSessionTimeout": "30000"}
 
     async def work() -> None:
-        async with ensemble(kinds, settings=settings) as members:
+        async with AsyncEnsemble(kinds, settings=settings) as members:
             await members.start_led_by(3)
             furnish(members.address(1), "/furnished")
             async with clients(members, shape=STAYING) as load:
@@ -146,7 +146,7 @@ def test_an_old_leader_of_zkd_needs_no_snapshot_after_writes_of_a_later_epoch(ki
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds, settings=LONG) as members:
+        async with AsyncEnsemble(kinds, settings=LONG) as members:
             await members.start_led_by(3)
             furnish(members.address(1), "/furnished")
             await log_alone(members, 3)

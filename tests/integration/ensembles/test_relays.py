@@ -12,7 +12,7 @@ import pytest
 
 from tests.harness import wire
 from tests.harness.admin import ON, Api, ask, port_of
-from tests.harness.async_ensemble import AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.certificates import Authority
 from tests.harness.waiting import until, until_async
 from tests.harness.words import four_letters_async
@@ -67,7 +67,7 @@ def test_a_relay_feeds_its_region_and_is_replaced() -> None:
 
     async def work() -> None:
         settings = ONE_VOTER | {"region.east": "2,3,4"}
-        async with ensemble("ZZZZ", observers=(2, 3, 4), settings=settings) as members:
+        async with AsyncEnsemble("ZZZZ", observers=(2, 3, 4), settings=settings) as members:
             await members.start()
             first = await one_stream(members, (2, 3, 4))
             others = [sid for sid in (2, 3, 4) if sid != first]
@@ -97,7 +97,7 @@ def test_a_frozen_relay_and_an_election_at_home(kinds: str) -> None:
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds, observers=EAST, settings=REGIONS) as members:
+        async with AsyncEnsemble(kinds, observers=EAST, settings=REGIONS) as members:
             await members.start_led_by(3)
             relay = await one_stream(members, EAST)
             others = [sid for sid in EAST if sid != relay]
@@ -123,7 +123,7 @@ def test_a_follower_feeds_its_region_under_tls_and_sasl_and_can_lead(tmp_path: P
     settings = secured(tmp_path) | {"region.east": "1,4,5"}
 
     async def work() -> None:
-        async with ensemble("ZZZZZ", observers=(4, 5), settings=settings) as members:
+        async with AsyncEnsemble("ZZZZZ", observers=(4, 5), settings=settings) as members:
             await members.start(2, 3)
             await members.start(4, 5)
             await one_stream(members, (4, 5))
@@ -152,7 +152,7 @@ def test_a_neighbour_whose_certificate_is_rejected_is_named(tmp_path: Path) -> N
     misnamed = {"ssl.quorum.keyStore.location": str(ca.issue("other", ["localhost"]))}
 
     async def work() -> None:
-        async with ensemble("ZZZ", observers=(2, 3), settings=settings) as members:
+        async with AsyncEnsemble("ZZZ", observers=(2, 3), settings=settings) as members:
             await members.start(1)
             members.settings |= misnamed
             await members.start(2)
@@ -177,7 +177,7 @@ def test_an_observer_waits_at_a_busy_relay_for_longer_than_init_limit() -> None:
     settings |= {"leader.maxConcurrentSnapSyncs": "1", "forceSnapshotSync": "true"}
 
     async def work() -> None:
-        async with ensemble("ZZZZ", observers=(2, 3, 4), settings=settings) as members:
+        async with AsyncEnsemble("ZZZZ", observers=(2, 3, 4), settings=settings) as members:
             await members.start(1, 2)
             relay = members.places[2]
             reader, writer = await asyncio.open_connection(relay.host, relay.quorum_port)
@@ -205,7 +205,7 @@ def test_an_observer_of_apache_zookeeper_keeps_its_own_stream(kinds: str) -> Non
 
     async def work() -> None:
         settings = ONE_VOTER | {"region.east": "2,3,4"}
-        async with ensemble(kinds, observers=(2, 3, 4), settings=settings) as members:
+        async with AsyncEnsemble(kinds, observers=(2, 3, 4), settings=settings) as members:
             await members.start()
             await one_stream(members, (2, 3))
             await counts_observers(members, 3)
@@ -227,7 +227,7 @@ def test_a_relay_refuses_the_writes_of_a_connection_that_was_left_for_a_neighbou
                 assert present.call(wire.CREATE, wire.create(path, b"", wire.OPEN, 0))[0] == 0
 
     async def work() -> None:
-        async with ensemble("ZZZ", observers=(2, 3), settings=ONE_VOTER) as members:
+        async with AsyncEnsemble("ZZZ", observers=(2, 3), settings=ONE_VOTER) as members:
             await members.start()
             await one_stream(members, (2, 3))
             await asyncio.to_thread(moves, members, 2, 3)
@@ -239,7 +239,7 @@ def test_a_relay_refuses_the_writes_of_a_connection_that_was_left_for_a_neighbou
 @pytest.mark.slow("ensembles")
 def test_the_age_of_the_data_grows_while_the_leader_is_away() -> None:
     async def work() -> None:
-        async with ensemble("ZZZ", observers=(2, 3), settings=ONE_VOTER) as members:
+        async with AsyncEnsemble("ZZZ", observers=(2, 3), settings=ONE_VOTER) as members:
             await members.start()
             await one_stream(members, (2, 3))
 
@@ -288,7 +288,7 @@ def test_readyz_and_the_console_show_regions_sources_and_ages() -> None:
 
     async def work() -> None:
         settings = ONE_VOTER | {name: str(value) for name, value in ON.items()}
-        async with ensemble("ZZZ", observers=(2, 3), settings=settings) as members:
+        async with AsyncEnsemble("ZZZ", observers=(2, 3), settings=settings) as members:
             lines = {
                 f"server.{sid}": f"{place.line};{joined(*members.address(sid))}"
                 for sid, place in members.places.items()

@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.harness import wire
-from tests.harness.async_ensemble import ZKD, AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.certificates import Authority
+from tests.harness.ensemble import ZKD
 from tests.harness.releases import unpack_sources
 from tests.harness.waiting import until_async
 from tests.integration.ensembles.load import clients
@@ -64,7 +65,7 @@ def secured(directory: Path) -> dict[str, str]:
 @pytest.mark.slow("ensembles")
 def test_only_the_connection_between_regions_is_compressed(tmp_path: Path) -> None:
     async def work() -> None:
-        async with ensemble("ZZZ", settings=APART | secured(tmp_path)) as members:
+        async with AsyncEnsemble("ZZZ", settings=APART | secured(tmp_path)) as members:
             await members.start_led_by(3)
             await rejoins_under_load(members)
             assert [compressed_with(members, sid) for sid in (1, 2, 3)] == [{3}, set(), {1}]
@@ -105,7 +106,7 @@ def test_apache_zookeeper_in_another_region(kinds: str) -> None:
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds, settings=APART) as members:
+        async with AsyncEnsemble(kinds, settings=APART) as members:
             await members.start_led_by(3)
             await rejoins_under_load(members)
             assert not any("quorum.remote" in members.log_from(sid) for sid in members.kinds)
@@ -118,7 +119,7 @@ def test_apache_zookeeper_in_another_region(kinds: str) -> None:
 @pytest.mark.parametrize("release", RELEASES.values(), ids=RELEASES.keys())
 def test_an_earlier_release_in_another_region(release: str, old: int, tmp_path: Path) -> None:
     async def work() -> None:
-        async with ensemble("ZZZ", settings=APART) as members:
+        async with AsyncEnsemble("ZZZ", settings=APART) as members:
             members.sources[old] = unpack_sources(release, tmp_path / "old")
             await members.start_led_by(3)
             await rejoins_under_load(members)

@@ -12,7 +12,7 @@ import struct
 import pytest
 
 from tests.harness import wire
-from tests.harness.async_ensemble import AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.integration.ensembles.scenes import DIFF, SNAP, Rejoin, need, same_trees
 from zkd.base.jute.protocol import Op
 from zkd.cli import main
@@ -81,7 +81,7 @@ def test_apache_zookeeper_follows_a_restored_leader(way: str) -> None:
     need(KINDS)
 
     async def work() -> None:
-        async with ensemble(KINDS) as members:
+        async with AsyncEnsemble(KINDS) as members:
             snapshot = await diverge(members)
             for sid in (2, 3):
                 assert main(["restore", snapshot, config(members, sid), "--replace"]) == 0
@@ -103,7 +103,7 @@ def test_apache_zookeeper_is_added_to_a_recovered_server() -> None:
     need(KINDS)
 
     async def work() -> None:
-        async with ensemble(
+        async with AsyncEnsemble(
             KINDS, settings={"reconfigEnabled": "true", "skipACL": "yes"}
         ) as members:
             await diverge(members)

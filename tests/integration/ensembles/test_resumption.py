@@ -17,7 +17,6 @@ from click.testing import CliRunner
 
 from tests.harness import wire
 from tests.harness.admin import ask_all, port_of
-from tests.harness.async_ensemble import BlockingEnsemble
 from tests.harness.ensemble import WRITER_PAUSE_S, Ensemble, wired
 from tests.harness.process_tree import still
 from tests.harness.servers import free_port
@@ -199,17 +198,17 @@ def test_connections_outlast_the_restart_of_a_process(members, role, process):
 @cases("ZAAA")
 def test_connections_outlast_roles_under_leaders_of_apache_zookeeper(kinds):
     need(kinds)
-    with BlockingEnsemble(4) as ensemble:
-        for sid in (2, 3, 4):
-            ensemble.start(sid, "A")
-        ensemble.serves(2, 3, 4)
-        ensemble.settings |= PATIENT
-        server = ensemble.start(1, "Z")
-        ensemble.serves(1)
+    with Ensemble(kinds, started=False) as ensemble:
+        ensemble.start(2, 3, 4)
+        ensemble.serving(2, 3, 4)
+        server = ensemble.servers[1]
+        server.configure(PATIENT)
+        ensemble.start(1)
+        ensemble.serving(1)
         with writing([server.port], "apache") as go_on:
             for _ in range(2):  # the same epoch
                 resumed = metric(server.port, RESUMED)
-                os.kill(server.processes()["peer"], signal.SIGKILL)
+                os.kill(server.pids()["peer"], signal.SIGKILL)
                 until(lambda before=resumed: metric(server.port, RESUMED) > before)
                 go_on()
             ensemble.kill(next(sid for sid in (2, 3, 4) if ensemble.role(sid) == "leader"))
@@ -220,7 +219,7 @@ def test_writes_in_flight_on_a_broken_link_are_answered_or_sent_again():
         client, other = connect(ensemble.servers[1].port), connect(ensemble.servers[3].port)
         client.ask(wire.CREATE, wire.create("/a", b"", wire.OPEN, 0))
         other.ask(wire.SYNC, wire.text("/"))
-        lines[3].cut_answers()
+        lines[3].answers = False
         executed = [add(client, "/a"), client.begin(wire.SYNC, wire.text("/")), add(client, "/a")]
         refused = client.begin(wire.DELETE, wire.versioned("/a", -1))
         large = wire.set_data("/a", bytes(100_000), 0)
@@ -460,7 +459,7 @@ def test_a_session_that_has_attached_without_a_lease_does_not_find_its_lock():
     with wired(1, (4,), syncLimit=10, **STALE) as (ensemble, lines):
         port, home = ensemble.servers[4].port, connect(ensemble.servers[3].port)
         client = connect(port, timeout_ms=6000)
-        lines[3].cut_answers()
+        lines[3].answers = False
         client.begin(wire.CREATE, wire.create("/lock", b"", wire.OPEN, wire.EPHEMERAL))
         until(lambda: "lock" in children(home, "/"))
         for line in lines.values():
@@ -491,7 +490,7 @@ def test_a_write_whose_client_was_told_of_no_result_is_audited():
     with wired(1, (4,), syncLimit=10, **STALE, **{"audit.enable": "true"}) as (ensemble, lines):
         server = ensemble.servers[4]
         client = connect(server.port)
-        lines[3].cut_answers()
+        lines[3].answers = False
         xid = client.begin(wire.CREATE, wire.create("/unanswered", b"", wire.OPEN, 0))
         until(
             lambda: children(connect(ensemble.servers[3].port), "/") == ["unanswered", "zookeeper"]

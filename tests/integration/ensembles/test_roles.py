@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.harness.async_ensemble import ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.trees import CONFIG, furnish, tree_of
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, need, same_trees
@@ -23,7 +23,7 @@ def test_restarts_and_kills_of_every_member_lose_nothing(kinds: str) -> None:
     leader = max(sid for sid, kind in enumerate(kinds, 1) if kind.isupper())
 
     async def work() -> None:
-        async with ensemble(kinds.upper(), observers=observers) as members:
+        async with AsyncEnsemble(kinds.upper(), observers=observers) as members:
             await members.start_led_by(leader)
             for sid in observers:
                 await members.mode_is(sid, "observer")
@@ -54,7 +54,7 @@ def test_a_stopped_leader_that_goes_on_has_lost_its_place_and_catches_up(kinds: 
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds) as members:
+        async with AsyncEnsemble(kinds) as members:
             await members.start_led_by(3)
             async with clients(members) as load:
                 await load.served()
@@ -78,7 +78,7 @@ def test_the_longer_history_leads_whatever_the_ids_are(kinds: str) -> None:
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds) as members:
+        async with AsyncEnsemble(kinds) as members:
             await members.start_led_by(3)
             async with clients(members) as load:
                 load.note("kill 3, then all")
@@ -105,7 +105,7 @@ def test_an_observer_is_in_no_quorum(kinds: str) -> None:
     need(kinds.upper())
 
     async def work() -> None:
-        async with ensemble(kinds.upper(), observers=[4]) as members:
+        async with AsyncEnsemble(kinds.upper(), observers=[4]) as members:
             await members.start_led_by(3)
             async with clients(members) as load:
                 await load.served()
@@ -131,7 +131,7 @@ def test_every_member_shows_the_configuration_and_how_far_it_is(kinds: str) -> N
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds) as members:
+        async with AsyncEnsemble(kinds) as members:
             await members.start_led_by(3)
             furnish(members.address(1), "/furnished")
             await members.caught_up()

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.faults.chaos.load import Shape
-from tests.harness.async_ensemble import ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.commands import by, operator
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, need, same_trees
@@ -35,7 +35,7 @@ def test_writers_go_on_while_all_members_restart(kinds: str, tmp_path: Path) -> 
         def restart(sid: int, _: str) -> None:
             asyncio.run_coroutine_threadsafe(again(sid), loop).result()
 
-        async with ensemble(kinds) as members:
+        async with AsyncEnsemble(kinds) as members:
             await members.start()
             shape = Shape(clients=CLIENTS[kinds], pace_s=0.02 * CLIENTS[kinds] / 4, crowd=100)
             async with clients(members, shape=shape) as load:

@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner
 
 from tests.faults.chaos.load import Shape
-from tests.harness.async_ensemble import AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.commands import by, operator
 from tests.harness.releases import is_known, unpack_sources
 from tests.harness.servers import free_port
@@ -77,7 +77,7 @@ def test_members_get_this_version_one_by_one_and_go_back(release: str, tmp_path:
     first = unpack_sources(release, tmp_path / "first")
 
     async def work() -> None:
-        async with ensemble("ZZZ") as members:
+        async with AsyncEnsemble("ZZZ") as members:
             members.sources = dict.fromkeys(members.places, first)
             await members.start()
             assert not list(members.member_folder(1).glob("data/identity.json"))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.harness.async_ensemble import ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, need, same_trees
 
@@ -18,7 +18,7 @@ def test_a_session_moves_with_its_ephemerals_and_watches(kinds: str) -> None:
     observers = [sid for sid, kind in enumerate(kinds, 1) if kind.islower()]
 
     async def work() -> None:
-        async with ensemble(kinds.upper(), observers=observers) as members:
+        async with AsyncEnsemble(kinds.upper(), observers=observers) as members:
             await members.start_led_by(3)
             async with clients(members) as load:
                 moved = 0

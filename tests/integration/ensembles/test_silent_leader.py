@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from tests.harness.async_ensemble import AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.network import Network
 from tests.harness.waiting import until_async
 from tests.integration.ensembles.load import clients
@@ -40,7 +40,7 @@ def test_a_frozen_leader_is_replaced(kinds: str) -> None:
     others = [sid for sid, kind in enumerate(kinds, 1) if kind != "A" and sid != leader]
 
     async def work() -> None:
-        async with ensemble(kinds.upper(), observers=observers, settings=PATIENT) as members:
+        async with AsyncEnsemble(kinds.upper(), observers=observers, settings=PATIENT) as members:
             await members.start_led_by(leader)
             await beating(members, *others)
             async with clients(members, at=others) as load:
@@ -65,7 +65,7 @@ def test_a_frozen_leader_is_replaced(kinds: str) -> None:
 @SLOW
 def test_a_leader_that_is_cut_off_is_replaced_and_steps_down(network: Network) -> None:
     async def work() -> None:
-        async with ensemble("ZZZ", settings=PATIENT, hosts=network) as members:
+        async with AsyncEnsemble("ZZZ", settings=PATIENT, hosts=network) as members:
             await members.start_led_by(3)
             await beating(members, 1, 2)
             async with clients(members, at=[1, 2]) as load:
@@ -88,7 +88,7 @@ def test_a_leader_that_is_cut_off_is_replaced_and_steps_down(network: Network) -
 @pytest.mark.parametrize("other", ["runs", "is down"])
 def test_one_bad_link_costs_nobody_a_role(network: Network, other: str) -> None:
     async def work() -> None:
-        async with ensemble("ZZZ", settings=PATIENT, hosts=network) as members:
+        async with AsyncEnsemble("ZZZ", settings=PATIENT, hosts=network) as members:
             await members.start_led_by(3)
             await beating(members, 1, 2)
             if other == "is down":
@@ -112,7 +112,7 @@ def test_sync_limit_holds_under_a_leader_without_heartbeats(kinds: str) -> None:
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds, settings=PATIENT) as members:
+        async with AsyncEnsemble(kinds, settings=PATIENT) as members:
             await members.start_led_by(3)
             ends = {sid: members.log_end(sid) for sid in (1, 2)}
             members.freeze(3)

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from tests.harness.async_ensemble import ensemble as mixed_ensemble
+from tests.harness.async_ensemble import AsyncEnsemble as mixed_ensemble
 from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 from tests.harness.words import mode

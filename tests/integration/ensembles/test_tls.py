@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.async_ensemble import AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.certificates import Authority
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, need, same_trees
@@ -61,7 +61,7 @@ def test_an_ensemble_under_tls(kinds: str, stores: dict[str, str]) -> None:
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds, settings=stores | TLS) as members:
+        async with AsyncEnsemble(kinds, settings=stores | TLS) as members:
             await members.start_led_by(3)
             await refuses_plain(members, 3)
             async with clients(members) as load:
@@ -83,7 +83,7 @@ def test_from_plain_to_tls_one_server_at_a_time(kinds: str, stores: dict[str, st
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds) as members:
+        async with AsyncEnsemble(kinds) as members:
             plain = members.settings
             await members.start_led_by(3)
             async with clients(members) as load:
@@ -107,7 +107,7 @@ def test_a_server_with_anothers_certificate_stays_outside(
     """Of the right authority, but for another host: the log says so on the side that refuses."""
 
     async def work() -> None:
-        async with ensemble(kinds, settings=stores | TLS) as members:
+        async with AsyncEnsemble(kinds, settings=stores | TLS) as members:
             await members.start(1, 2)
             elsewhere = ca.issue("elsewhere", ["zk3.elsewhere.example"])
             strange = {"ssl.quorum.keyStore.location": str(elsewhere)}

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.harness.async_ensemble import ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.network import TwoNetworks, missing
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, need, same_trees
@@ -35,7 +35,7 @@ def test_the_loss_of_one_network_is_survived_on_the_other(network: TwoNetworks, 
     need(kinds)
 
     async def work() -> None:
-        async with ensemble(kinds, settings=SETTINGS, hosts=network) as members:
+        async with AsyncEnsemble(kinds, settings=SETTINGS, hosts=network) as members:
             await members.start_led_by(3)
             took = []
             async with clients(members, at=[2, 3]) as load:
@@ -69,7 +69,7 @@ def test_a_server_starts_while_one_of_its_networks_is_missing(
     """It is reached there as soon as the network is back."""
 
     async def work() -> None:
-        async with ensemble(kinds, settings=SETTINGS, hosts=network) as members:
+        async with AsyncEnsemble(kinds, settings=SETTINGS, hosts=network) as members:
             for sid in network.sids:
                 network.members[sid].ip(f"addr del 198.18.0.{sid}/24 dev peer0")
             await members.start()

@@ -9,7 +9,7 @@ from typing import Any
 from kazoo.client import KazooClient
 
 from tests.harness.admin import Api
-from tests.harness.async_ensemble import ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.servers import free_port
 from tests.integration.ensembles.scenes import cases, need
 
@@ -43,7 +43,7 @@ def test_a_follower_of_apache_zookeeper_restores(kinds: str) -> None:
     port = free_port()
 
     async def work() -> None:
-        async with ensemble(kinds) as members:
+        async with AsyncEnsemble(kinds) as members:
             members.spawn(2)
             members.settings |= {"admin.enableServer": "true", "admin.serverPort": str(port)}
             members.settings["console.write"] = "true"

@@ -23,7 +23,7 @@ from kazoo.security import make_acl
 from tests.harness import wire
 from tests.harness.network import Network
 from tests.harness.plugins import PLUGINS, installed
-from tests.harness.servers import Zkd, folder_for
+from tests.harness.servers import Server, folder_for
 from tests.harness.waiting import until
 from tests.integration.logins import samba as sambas
 from tests.integration.logins.slapd import Slapd, user_dn
@@ -66,7 +66,7 @@ def recipe(heading, host, ca, password_file):
 
 def serving(stack, settings):
     """Check the settings against the directory, and start a server, as the README says."""
-    server = Zkd(stack.enter_context(folder_for("ldap")), settings | {"frontends": "1"})
+    server = Server(settings | {"frontends": "1"}, folder=stack.enter_context(folder_for("ldap")))
     command = [sys.executable, "-m", "zkd", "config", "check", "--connect", str(server.config)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

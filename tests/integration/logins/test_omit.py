@@ -17,13 +17,13 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_acl
 
 from tests.harness import wire
 from tests.harness.admin import ON, ask, port_of
-from tests.harness.releases import unpack_sources as sources_of
+from tests.harness.releases import unpack_sources
 from tests.harness.waiting import until
 from tests.integration.admin.test_change_stream import Listener, began
 from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401  a fixture
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing
-from zkd.ops.archive.packing import unpack_sources
+from zkd.ops.archive.packing import unpacked
 from zkd.storage.files import find_log
 from zkd.storage.txnlog.log import LogReader
 
@@ -40,7 +40,7 @@ def contents(*directories: Path) -> bytes:
     found = []
     for path in (path for one in directories for path in one.rglob("*") if path.is_file()):
         with suppress(FileNotFoundError), path.open("rb") as file:  # a draft gets its name
-            found += unpack_sources(file, path.name) if path.suffix == ".zst" else [file.read()]
+            found += unpacked(file, path.name) if path.suffix == ".zst" else [file.read()]
     return b"".join(found)
 
 
@@ -71,7 +71,7 @@ def renew_history(server: testing.Server, client: KazooClient) -> None:
 def decompressed_tree(server: testing.Server, directory: Path) -> Path:
     tree = next((server.data_dir / "history").glob("*-tree-*.zst"))
     with tree.open("rb") as file:
-        (directory / "tree.zkd").write_bytes(b"".join(unpack_sources(file, tree.name)))
+        (directory / "tree.zkd").write_bytes(b"".join(unpacked(file, tree.name)))
     return directory / "tree.zkd"
 
 
@@ -304,7 +304,7 @@ def test_a_restore_without_the_configuration_records_no_value(
 
 @pytest.mark.slow("logins")
 def test_release_0_8_refuses_files_that_lack_values(server: testing.Server, tmp_path: Path) -> None:
-    sources = sources_of("0711b76a", tmp_path / "sources")
+    sources = unpack_sources("0711b76a", tmp_path / "sources")
     for arguments, reason in (
         (["history", "/token", server.data_dir, "--with-data"], "archive format 2"),
         (

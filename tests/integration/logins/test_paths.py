@@ -16,7 +16,7 @@ from kazoo.security import ACL, OPEN_ACL_UNSAFE, Id, make_digest_acl
 
 from tests.harness import wire
 from tests.harness.admin import ON, Api, port_of
-from tests.harness.async_ensemble import APACHE, ZKD, BlockingEnsemble
+from tests.harness.ensemble import Ensemble
 from tests.harness.plugins import PluginFolder
 from tests.harness.waiting import until
 from tests.integration.admin.test_change_stream import Listener, began
@@ -194,15 +194,13 @@ def test_a_request_that_outgrows_the_limit_is_refused(server: testing.Server) ->
 
 
 def test_a_reload_changes_defaults_and_a_restore_ignores_them(run_zkd: RunZkd) -> None:
-    with BlockingEnsemble(2) as ensemble:
-        first, _ = (ensemble.start(sid, ZKD) for sid in (1, 2))
-        until(lambda: ensemble.mode(1) and ensemble.mode(2))
-        with connected(ensemble.ports[1]) as client:
+    with Ensemble("ZZ") as ensemble:
+        first = ensemble.servers[1]
+        with connected(ensemble.servers[1].port) as client:
             zxid = client.create("/own", include_data=True)[1].czxid
             client.delete("/own")
             config = first.config
-            lines = "".join(f"{key}={value}\n" for key, value in DEFAULTS.items())
-            config.write_text(config.read_text() + lines)
+            first.configure(DEFAULTS)
             os.kill(first.pid, signal.SIGHUP)
 
             def is_in_force() -> bool:
@@ -323,12 +321,11 @@ def test_why_says_what_it_cannot_know(
 
 @pytest.mark.slow("logins")
 def test_defaults_and_why_with_apache_zookeeper(run_zkd: RunZkd) -> None:
-    with BlockingEnsemble(2) as ensemble:
-        ensemble.start(2, APACHE)
-        ensemble.settings.update(DEFAULTS)
-        ensemble.start(1, ZKD)
-        until(lambda: (ensemble.mode(1), ensemble.mode(2)) == ("follower", "leader"))
-        follower, leader = ensemble.ports[1], ensemble.ports[2]
+    with Ensemble("ZA", started=False) as ensemble:
+        ensemble.servers[1].configure(DEFAULTS)
+        ensemble.start(2, 1)
+        until(lambda: ensemble.modes() == {1: "follower", 2: "leader"})
+        follower, leader = ensemble.servers[1].port, ensemble.servers[2].port
         with connected(follower, *AS_ROOT) as root, connected(follower) as anonymous:
             check_defaults(root, anonymous, follower)
         for case in BUILT_IN:

@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from tests.harness import apache
-from tests.harness.async_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.ensemble import Ensemble, lines, member
 from tests.harness.servers import later_states
 from tests.harness.variants import slow
@@ -56,10 +55,7 @@ def test_a_member_that_is_apache_zookeeper_keeps_its_place() -> None:
     """It drops the warning, which it does not know."""
     if reason := apache.missing():
         pytest.skip(reason)
-    with BlockingEnsemble() as ensemble:
-        for sid, kind in ((1, ZKD), (2, APACHE), (3, ZKD)):
-            ensemble.start(sid, kind)
-        ensemble.serves(1, 2, 3)
+    with Ensemble("ZAZ") as ensemble:
         role = ensemble.role(2)
         time.sleep(STOOD_S)
         own = ensemble.lines | lines([2])
@@ -69,7 +65,7 @@ def test_a_member_that_is_apache_zookeeper_keeps_its_place() -> None:
                 pass
             true = f"other=127.0.0.1:{ensemble.lines[2].split(':')[2]}"
             until(lambda: {true} <= set(names_two(copied.log).split()))
-            until(lambda: "Got a short response from server" in ensemble.log(2))
+            until(lambda: "Got a short response from server" in ensemble.servers[2].log.read_text())
             assert ensemble.role(2) == role
             assert mode(copied.port) == ""
         finally:

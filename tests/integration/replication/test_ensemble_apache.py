@@ -12,9 +12,10 @@ from kazoo.interfaces import IAsyncResult
 from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
 from tests.harness import apache, wire
-from tests.harness.async_ensemble import APACHE, ZKD, BlockingEnsemble
-from tests.harness.ensemble import Writer, seen
+from tests.harness.ensemble import APACHE, ZKD, Ensemble, Writer, seen, wipe
+from tests.harness.process_tree import freeze_tree
 from tests.harness.waiting import until
+from tests.harness.words import monitor
 from tests.integration.conftest import RunZkd
 from zkd.base.jute.protocol import Err
 
@@ -29,31 +30,32 @@ def _apache_is_there() -> None:
 
 
 @pytest.fixture(name="mixed")
-def _mixed() -> Iterator[BlockingEnsemble]:
-    with BlockingEnsemble(3) as mixed:
+def _mixed() -> Iterator[Ensemble]:
+    with Ensemble("ZZZ", started=False) as mixed:
         yield mixed
 
 
-def led_by(mixed: BlockingEnsemble, kinds: dict[int, str], first: tuple[int, int]) -> int:
+def led_by(mixed: Ensemble, kinds: dict[int, str], first: tuple[int, int]) -> int:
     """Start the members; the later of the first two leads, since its number is greater."""
-    for sid in first:
-        mixed.start(sid, kinds[sid])
-    mixed.serves(*first)
+    for sid, kind in kinds.items():
+        mixed.put(sid, kind)
+    mixed.start(*first)
+    mixed.serving(*first)
     for sid in set(kinds) - set(first):
-        mixed.start(sid, kinds[sid])
-        mixed.serves(sid)
+        mixed.start(sid)
+        mixed.serving(sid)
     leader = max(first)
     assert mixed.role(leader) == "leader"
     return leader
 
 
-def assert_equal_everywhere(mixed: BlockingEnsemble, written: set[str]) -> None:
+def assert_equal_everywhere(mixed: Ensemble, written: set[str]) -> None:
     trees = {}
-    for sid in mixed.ports:
-        mixed.serves(sid)
-        trees[sid] = seen(mixed.ports[sid])
-        if mixed.kinds[sid] == ZKD:
-            assert mixed.monitor(sid).get("zk_digest_mismatches_count", "0") == "0"
+    for sid in mixed.servers:
+        mixed.serving(sid)
+        trees[sid] = seen(mixed.servers[sid].port)
+        if mixed.servers[sid].kind == "zkd":
+            assert monitor(mixed.servers[sid].port).get("zk_digest_mismatches_count", "0") == "0"
     one = trees.pop(1)
     assert written <= set(one["/w"].children)
     for tree in trees.values():
@@ -76,7 +78,7 @@ ZKD_HAS_TWO = {1: ZKD, 2: ZKD, 3: APACHE}, (1, 3)
     ],
 )
 def test_any_member_is_killed_under_load_and_comes_back(
-    mixed: BlockingEnsemble, who: tuple[dict[int, str], tuple[int, int]]
+    mixed: Ensemble, who: tuple[dict[int, str], tuple[int, int]]
 ) -> None:
     """By DIFF, in both directions."""
     kinds, first = who
@@ -86,14 +88,14 @@ def test_any_member_is_killed_under_load_and_comes_back(
         writer.more()
         mixed.kill(sid)
         writer.more()
-        mixed.start(sid, kinds[sid])
-        mixed.serves(sid)
+        mixed.start(sid)
+        mixed.serving(sid)
     assert_equal_everywhere(mixed, writer.stop())
 
 
 @pytest.mark.parametrize("who", [ZKD_FOLLOWS, ZKD_LEADS])
 def test_a_member_without_data_gets_a_snapshot(
-    mixed: BlockingEnsemble, who: tuple[dict[int, str], tuple[int, int]]
+    mixed: Ensemble, who: tuple[dict[int, str], tuple[int, int]]
 ) -> None:
     """zkd of Apache ZooKeeper's, or Apache ZooKeeper of zkd's."""
     kinds, first = who
@@ -107,9 +109,9 @@ def test_a_member_without_data_gets_a_snapshot(
     writer.more(200)
     sid = 3 if who is ZKD_FOLLOWS else 1
     mixed.kill(sid)
-    mixed.forget(sid)
-    mixed.start(sid, kinds[sid])
-    mixed.serves(sid)
+    wipe(mixed.servers[sid], sid)
+    mixed.start(sid)
+    mixed.serving(sid)
     writer.more()
     assert_equal_everywhere(mixed, writer.stop())
 
@@ -124,7 +126,7 @@ def create_twice(client: KazooClient, path: str) -> IAsyncResult:
     return multi.commit_async()
 
 
-def test_a_snapshot_of_a_tree_that_goes_on(mixed: BlockingEnsemble) -> None:
+def test_a_snapshot_of_a_tree_that_goes_on(mixed: Ensemble) -> None:
     """Apache ZooKeeper writes the tree as it changes: the snapshot holds more than it says."""
     mixed.settings["maxSessionTimeout"] = "30000"  # who reads such a tree sends no pings meanwhile
     led_by(mixed, ZKD_FOLLOWS[0], ZKD_FOLLOWS[1])
@@ -133,10 +135,10 @@ def test_a_snapshot_of_a_tree_that_goes_on(mixed: BlockingEnsemble) -> None:
     client.create("/w")
     for top in range(200):
         client.create(f"/w/{top}", b"x" * 100_000)
-    mixed.forget(3)
-    mixed.start(3, ZKD)
+    wipe(mixed.servers[3], 3)
+    mixed.start(3)
     rounds = 0
-    while not mixed.mode(3):
+    while not mixed.modes().get(3):
         for answer in [create_twice(client, f"/w/{top}/{rounds}") for top in range(200)]:
             assert not any(isinstance(result, Exception) for result in answer.get())
         rounds += 1
@@ -144,7 +146,7 @@ def test_a_snapshot_of_a_tree_that_goes_on(mixed: BlockingEnsemble) -> None:
 
 
 @pytest.mark.parametrize("leads", [ZKD, APACHE])
-def test_what_nobody_else_has_is_truncated(mixed: BlockingEnsemble, leads: str) -> None:
+def test_what_nobody_else_has_is_truncated(mixed: Ensemble, leads: str) -> None:
     """A leader logs what no other hears of, and comes back to those who have gone on."""
     others = APACHE if leads == ZKD else ZKD
     kinds = {1: others, 2: others, 3: leads}
@@ -152,17 +154,15 @@ def test_what_nobody_else_has_is_truncated(mixed: BlockingEnsemble, leads: str) 
     client = mixed.client(3)
     client.create("/before")
     for sid in (1, 2):
-        mixed.hold(sid)
+        freeze_tree(mixed.servers[sid].pid)
     lost = [client.create_async(f"/lost-{i}") for i in range(5)]
-    until(lambda: mixed.has_logged(3, b"/lost-4"))
-    for sid in (3, 1, 2):
-        mixed.kill(sid)
-    for sid in (1, 2):
-        mixed.start(sid, kinds[sid])
-    mixed.serves(1, 2)
+    until(lambda: mixed.servers[3].has_logged(b"/lost-4"))
+    mixed.kill(3, 1, 2)
+    mixed.start(1, 2)
+    mixed.serving(1, 2)
     mixed.client(1, 2).create("/after")
-    mixed.start(3, leads)
-    mixed.serves(3)
+    mixed.start(3)
+    mixed.serving(3)
     assert not any(each.ready() and each.exception is None for each in lost)
     back = mixed.client(3)
     assert sorted(back.get_children("/")) == ["after", "before", "zookeeper"]
@@ -171,11 +171,11 @@ def test_what_nobody_else_has_is_truncated(mixed: BlockingEnsemble, leads: str) 
 
 
 def test_a_request_that_the_leader_cannot_read_is_answered_in_its_turn(
-    mixed: BlockingEnsemble,
+    mixed: Ensemble,
 ) -> None:
     """Apache ZooKeeper proposes nothing for it, and says nothing."""
     led_by(mixed, *ZKD_FOLLOWS)
-    client = wire.Client(mixed.ports[3])
+    client = wire.Client(mixed.servers[3].port)
     good = wire.create("/good", b"", wire.OPEN, 0)
     client.send(
         wire.request(50, wire.CREATE, b"\x7f\xff\xff\xff"),
@@ -195,11 +195,12 @@ def test_a_request_that_the_leader_cannot_read_is_answered_in_its_turn(
 
 @pytest.mark.parametrize("leads", [APACHE, ZKD])
 def test_the_plan_of_a_restore_says_whether_the_leader_would_refuse_it(
-    mixed: BlockingEnsemble, leads: str, run_zkd: RunZkd, tmp_path: Path
+    mixed: Ensemble, leads: str, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
-    mixed.start(2, leads)
-    config = mixed.start(1, ZKD).config
-    mixed.serves(1, 2)
+    mixed.put(2, leads)
+    mixed.start(2, 1)
+    config = mixed.servers[1].config
+    mixed.serving(1, 2)
     assert mixed.role(2) == "leader"
     client = mixed.client(1)
     client.create("/app")
@@ -215,10 +216,10 @@ def test_the_plan_of_a_restore_says_whether_the_leader_would_refuse_it(
     assert client.exists("/app") is None
 
 
-def test_apache_takes_the_counters_of_a_copy(mixed: BlockingEnsemble, run_zkd: RunZkd) -> None:
-    mixed.start(2, APACHE)
-    mixed.start(1, ZKD)
-    mixed.serves(1, 2)
+def test_apache_takes_the_counters_of_a_copy(mixed: Ensemble, run_zkd: RunZkd) -> None:
+    mixed.put(2, APACHE)
+    mixed.start(2, 1)
+    mixed.serving(1, 2)
     assert mixed.role(2) == "leader"
     client = mixed.client(2)
     multi = client.transaction()
@@ -227,17 +228,18 @@ def test_apache_takes_the_counters_of_a_copy(mixed: BlockingEnsemble, run_zkd: R
         multi.create("/log/n-", sequence=True)
         multi.delete(f"/log/n-{number:010}")
     multi.commit()
-    status, text = run_zkd("cp", "/log", "/copy", f"127.0.0.1:{mixed.ports[2]}")
+    status, text = run_zkd("cp", "/log", "/copy", mixed.servers[2].hosts)
     assert status == 0, text
     assert client.create("/copy/", sequence=True) == "/copy/0000000300"
 
 
 def test_an_apache_follower_gets_the_versions_of_a_restore(
-    mixed: BlockingEnsemble, run_zkd: RunZkd, tmp_path: Path
+    mixed: Ensemble, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
-    config = mixed.start(2, ZKD).config
-    mixed.start(1, APACHE)
-    mixed.serves(1, 2)
+    mixed.put(1, APACHE)
+    mixed.start(2, 1)
+    config = mixed.servers[2].config
+    mixed.serving(1, 2)
     assert mixed.role(2) == "leader"
     client = mixed.client(1)
     for name in ("gone", "typed"):
@@ -252,4 +254,4 @@ def test_an_apache_follower_gets_the_versions_of_a_restore(
     client.sync("/")
     assert client.exists("/app").cversion > before
     assert (client.exists("/app/typed").version, client.exists("/app/typed").aversion) == (1, 1)
-    assert seen(mixed.ports[1]) == seen(mixed.ports[2])
+    assert seen(mixed.servers[1].port) == seen(mixed.servers[2].port)

@@ -17,7 +17,7 @@ from kazoo.security import make_acl
 
 from tests.harness import wire
 from tests.harness.ensemble import Ensemble
-from tests.harness.servers import Zkd, running
+from tests.harness.servers import Server
 from tests.harness.waiting import until
 from tests.harness.words import complete
 from tests.integration.conftest import RunZkd
@@ -34,15 +34,15 @@ TENANTS = {
 
 
 @pytest.fixture(scope="module", name="server")
-def _server() -> Iterator[Zkd]:
-    with running(Zkd, TENANTS) as server:
+def _server() -> Iterator[Server]:
+    with Server(TENANTS) as server:
         until(lambda: "tenant.counted" in server.log.read_text())  # no size is limited before
         yield server
         assert server.complaints() == []
 
 
 @contextlib.contextmanager
-def kazoo(server: Zkd, **options: object) -> Iterator[KazooClient]:
+def kazoo(server: Server, **options: object) -> Iterator[KazooClient]:
     client = KazooClient(server.hosts, **options)
     client.start()
     try:
@@ -65,7 +65,7 @@ def walked(client: KazooClient, path: str) -> tuple[int, int]:
     return 1 + sum(one[0] for one in below), own + sum(one[1] for one in below)
 
 
-def test_sizes_are_limited_and_deletes_work(server: Zkd, run_zkd: RunZkd) -> None:
+def test_sizes_are_limited_and_deletes_work(server: Server, run_zkd: RunZkd) -> None:
     with kazoo(server, auth_data=[("digest", "alice:secret")]) as alice, kazoo(server) as other:
         alice.create("/apps/shop/a", bytes(60), makepath=True)
         other.create("/cart", bytes(40))
@@ -91,7 +91,7 @@ def test_sizes_are_limited_and_deletes_work(server: Zkd, run_zkd: RunZkd) -> Non
         until(lambda key=key: f"tenant=shop key=tenant.shop.{key}" in server.log.read_text())
 
 
-def test_long_paths_and_acls_are_refused_by_the_name_of_the_limit(server: Zkd) -> None:
+def test_long_paths_and_acls_are_refused_by_the_name_of_the_limit(server: Server) -> None:
     acl = [make_acl("ip", "10.0.{}.{}".format(*divmod(n, 256)), read=True) for n in range(1001)]
     with kazoo(server) as client:
         with pytest.raises(InvalidACLError):
@@ -114,7 +114,7 @@ def test_long_paths_and_acls_are_refused_by_the_name_of_the_limit(server: Zkd) -
     until(lambda: "key=tenant.slow.metadata limit=100" in server.log.read_text())
 
 
-def test_a_rate_holds_for_all_front_ends_together(server: Zkd) -> None:
+def test_a_rate_holds_for_all_front_ends_together(server: Server) -> None:
     began = time.monotonic()
     clients = [wire.Client(server.port) for _ in range(10)]
     for client in clients:
@@ -129,7 +129,7 @@ def test_a_rate_holds_for_all_front_ends_together(server: Zkd) -> None:
         client.close()
 
 
-def test_usage_is_exact_after_a_reload_among_writes_and_after_a_restart(server: Zkd) -> None:
+def test_usage_is_exact_after_a_reload_among_writes_and_after_a_restart(server: Server) -> None:
     chance = random.Random(7)
     paths = [f"/late/{a}{b}" for a in "abcdef" for b in ("", "/x", "/y", "/x/z")]
 

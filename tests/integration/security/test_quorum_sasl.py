@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from tests.harness import apache, kerberos
-from tests.harness.async_ensemble import APACHE, ZKD, BlockingEnsemble
 from tests.harness.ensemble import Ensemble, seen
 from tests.harness.kerberos import environment
 from tests.harness.waiting import until
@@ -68,12 +67,12 @@ def test_a_server_without_the_password_stays_out(users_file: Path, tmp_path: Pat
 # -- with Apache ZooKeeper ---------------------------------------------------------------------
 
 
-def mixed(jaas: Path, **more: object) -> BlockingEnsemble:
+def mixed(jaas: Path, **more: object) -> Ensemble:
     reason = apache.missing()
     if reason is not None:
         pytest.skip(reason)
     settings = REQUIRED | {"java.security.auth.login.config": jaas} | more
-    return BlockingEnsemble(3, **{k: "true" if v is True else str(v) for k, v in settings.items()})
+    return Ensemble("AZA", started=False, **settings)
 
 
 @pytest.fixture
@@ -105,18 +104,17 @@ def test_with_apache_zookeeper(secrets: tuple[Path, dict[str, str]]) -> None:
     """Each kind leads the other once, and logs in at it on both ports."""
     jaas, more = secrets
     with mixed(jaas, **more) as ensemble:
-        ensemble.start(1, APACHE)
-        ensemble.start(2, ZKD)
-        ensemble.serves(1, 2)
+        ensemble.start(1, 2)
+        ensemble.serving(1, 2)
         assert ensemble.role(2) == "leader"
-        ensemble.start(3, APACHE)
-        ensemble.serves(3)
+        ensemble.start(3)
+        ensemble.serving(3)
         client = ensemble.client()
         client.create("/a", b"1")
         ensemble.kill(2)
-        until(lambda: "leader" in (ensemble.mode(1), ensemble.mode(3)))  # or 2 may win again
-        ensemble.start(2, ZKD)
-        ensemble.serves(1, 2, 3)
+        until(lambda: "leader" in ensemble.modes().values())  # or 2 may win again
+        ensemble.start(2)
+        ensemble.serving(1, 2, 3)
         assert ensemble.role(2) == "follower"
         client.create("/b", b"2")
-        assert {"/a", "/b"} <= seen(ensemble.ports[2]).keys()
+        assert {"/a", "/b"} <= seen(ensemble.servers[2].port).keys()

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from kazoo.client import KazooClient
 
-from tests.harness.servers import Zkd
+from tests.harness.servers import Server
 from tests.harness.waiting import until
 from zkd.config.keys import TABLE
 from zkd.testing.ports import stable_ports
@@ -80,7 +80,7 @@ def settings(admin: int, closed: int, titles: Path) -> dict[str, str]:
 
 def test_no_output_has_a_secret(tmp_path: Path) -> None:
     admin, closed = stable_ports(2)
-    zkd = Zkd(tmp_path / "server", settings(admin, closed, tmp_path / "title"))
+    zkd = Server(settings(admin, closed, tmp_path / "title"), folder=tmp_path / "server")
     zkd.start()
     client = KazooClient(zkd.hosts, auth_data=[("digest", f"{PLANTED}login")])
     outputs = {}
@@ -103,7 +103,7 @@ def test_no_output_has_a_secret(tmp_path: Path) -> None:
         for name in ("me", "overview", "timeline", "sessions", "top", "history?path=/a"):
             outputs[name] = got(admin, f"/api/v1/{name}")
         outputs["words"] = client.command(b"conf") + client.command(b"envi")
-        for name, pid in zkd.processes().items():
+        for name, pid in zkd.pids().items():
             outputs[name] = Path(f"/proc/{pid}/cmdline").read_text()
     finally:
         client.stop()

@@ -15,7 +15,7 @@ import pytest
 
 from tests.harness import apache, monitoring, stranger
 from tests.harness.admin import ask
-from tests.harness.secured import is_cut_off, tls_server, zkd
+from tests.harness.secured import is_cut_off, secured, zkd
 from tests.harness.servers import ROOT
 from tests.harness.waiting import until
 
@@ -25,7 +25,7 @@ SERVERS = "zk1:2281,zk2:2281,zk3:2281"
 
 @pytest.fixture(scope="module")
 def ensemble(tmp_path_factory):
-    with tls_server(tmp_path_factory.mktemp("secured")) as running:
+    with secured(tmp_path_factory.mktemp("secured")) as running:
         yield running
 
 

@@ -102,7 +102,7 @@ def started(server: servers.Contestant) -> float:
             client = wire.Client(server.port)
             break
         except ConnectionError:
-            assert server.alive, server.tail()
+            assert server.running, server.tail()
             time.sleep(0.002)  # between two tries
     err, _ = client.call(wire.GET_DATA, wire.watched("/zkbench/keys/00000/000"))
     took_s = time.monotonic() - began
@@ -114,10 +114,10 @@ def started(server: servers.Contestant) -> float:
 def rest(server: servers.Contestant) -> None:
     """Wait until it does nothing: after its first start it looks through the whole tree once, for
     the highest counters."""
-    used, before = cpu_ticks(server.pids()), -BUSY_TICKS
+    used, before = cpu_ticks(server.all_pids()), -BUSY_TICKS
     while used - before >= BUSY_TICKS:
         time.sleep(1.0)  # how much it does in a second
-        used, before = cpu_ticks(server.pids()), used
+        used, before = cpu_ticks(server.all_pids()), used
 
 
 def cpu_ticks(pids: Sequence[int]) -> int:

@@ -20,7 +20,7 @@ from multiprocessing.sharedctypes import Synchronized
 import click
 
 from tests.harness import wire
-from tests.harness.servers import Zkd, running
+from tests.harness.servers import Server
 from tests.harness.waiting import until
 from tests.performance.bench.compare import markdown
 
@@ -119,7 +119,7 @@ def main(seconds: float, rate: int, frontends: int) -> None:
         "tenant.limited.requests": str(rate),
     }
     head = ["flood", "its operations/s", "read p50 ms", "read p99", "write p50", "write p99"]
-    with running(Zkd, settings) as server:
+    with Server(settings) as server:
         click.echo(markdown(head, list(measure(server.port, seconds, rate))))
 
 

@@ -52,15 +52,16 @@ class Contestant(Server):
     """A server that is started by the command it is given and its configuration file."""
 
     kind = "the server"
+    parts = frozenset()
 
     def __init__(self, folder: Path, settings: Mapping[str, str], command: Sequence[str]) -> None:
-        super().__init__(folder, LINES | dict(settings))
+        super().__init__(LINES | dict(settings), folder=folder)
         self._command = command
 
     def command(self) -> list[str]:
         return [*self._command, str(self.config)]
 
-    def processes(self) -> dict[str, int]:
+    def pids(self) -> dict[str, int]:
         return {}
 
 

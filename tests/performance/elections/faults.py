@@ -98,9 +98,9 @@ async def remove(scene: Scene) -> None:
 
 async def kill_process(name: str, scene: Scene) -> None:
     server = scene.members.servers[scene.target]
-    pid = server.processes()[name]
+    pid = server.pids()[name]
     os.kill(pid, signal.SIGKILL)
-    await until_async(lambda: server.processes().get(name, pid) != pid, why=server.tail)
+    await until_async(lambda: server.pids().get(name, pid) != pid, why=server.tail)
     await server.ready()
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tests.compatibility.applications import stage
 from tests.harness import apache, wire
-from tests.harness.async_ensemble import APACHE, ZKD
+from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.network import Network
 from tests.performance.elections import faults, judge
 from tests.performance.elections.crowd import TOP, Crowd, Shape, crowd, install
@@ -57,7 +57,9 @@ def members_of(
         if network is not None:
             stack.enter_context(network.inside())
         lines = SETTINGS | dict(settings)
-        members = stage.Members(directory, ENSEMBLES[ensemble], settings=lines, hosts=network)
+        members = stage.Members(
+            ENSEMBLES[ensemble], folder=directory, settings=lines, hosts=network
+        )
         members.frontends = int(settings.get("frontends", 1))
         stack.callback(lambda: asyncio.run(members.close()))
         asyncio.run(members.start())

@@ -20,7 +20,7 @@ import sys
 from pathlib import Path
 from types import ModuleType
 
-from tests.harness.async_ensemble import APACHE, ZKD
+from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.network import missing
 
 KINDS = {"zkd": ZKD, "apache": APACHE}

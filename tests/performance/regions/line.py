@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.harness.apache import Reference
-from tests.harness.async_ensemble import AsyncEnsemble, ensemble
+from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.network import Network
 
 ROUND_TRIP_MS = 200
@@ -72,6 +72,8 @@ async def regions(
     with RegionLine(far[-1], far) as line, line.inside():
         # A thread stays in the namespace in which it was started.
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(32))
-        async with ensemble(kind * far[-1], observers=far, settings=lines, hosts=line) as members:
+        async with AsyncEnsemble(
+            kind * far[-1], observers=far, settings=lines, hosts=line
+        ) as members:
             members.apache = Reference
             yield members, line

@@ -7,7 +7,7 @@ import time
 from tests.compatibility.applications.kafka import sasl
 from tests.compatibility.applications.kafka.cluster import VERSION, Cluster, install
 from tests.compatibility.applications.stage import Run, Stage
-from tests.harness.async_ensemble import APACHE, ZKD
+from tests.harness.ensemble import APACHE, ZKD
 
 TOPICS, PARTITIONS = 50, 100
 REPLICAS = 2

@@ -18,7 +18,7 @@ from tests.compatibility.applications.solr.cluster import (
 )
 from tests.compatibility.applications.solr.load import MAIN, Load, config_set
 from tests.compatibility.applications.stage import Run, Stage
-from tests.harness.async_ensemble import APACHE, ZKD
+from tests.harness.ensemble import APACHE, ZKD
 
 SAMPLES = 5
 RESTING = ("/configs", "/live_nodes", "/overseer_elect", f"/collections/{MAIN}/leaders")
@@ -106,7 +106,7 @@ def move(stage: Stage) -> None:
 
     def progress() -> None:
         load.progress()
-        if all(server.alive for server in stage.members.servers.values()):
+        if all(server.running for server in stage.members.servers.values()):
             pages.green_status(cluster)
 
     with load.indexing():
