@@ -11,7 +11,8 @@ from zkd.base.jute import election, quorum
 from zkd.base.jute.election import Notification
 from zkd.base.jute.quorum import Kind, Packet, encode
 from zkd.config.servers import parse_membership
-from zkd.server.peer.wire.election_port import ElectionNet, ElectionSettings
+from zkd.server.peer.wire.election_connection import ElectionPortSettings
+from zkd.server.peer.wire.election_port import ElectionNet
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.quorum_port import LearnerListener
 
@@ -44,7 +45,7 @@ class Script:
             s: [(a.host, a.election_port) for a in line.addresses]
             for s, line in self.membership.servers.items()
         }
-        settings = ElectionSettings(sid, ports[sid])
+        settings = ElectionPortSettings(sid, ports[sid])
         self.election = ElectionNet(loop, settings, ports, self, random.Random(sid))
 
     async def __aenter__(self) -> Script:
@@ -76,9 +77,6 @@ class Script:
         assert vote is not None
         assert parse_membership(vote.config).servers == self.membership.servers
         self.votes[sid] = vote
-
-    def on_unreachable(self, sid: int, reason: str) -> None:
-        pass
 
     def on_learner(self, link: Link) -> None:
         self.learners.append(link)

@@ -21,7 +21,7 @@ from zkd.ops.archive.callers import Caller
 from zkd.ops.local import authors, views
 from zkd.ops.local.members import Replies, Silence, checked
 from zkd.plugins.formats import ZkdFormat
-from zkd.server.peer.wire.snapshot_frames import FrameReader, FrameWriter
+from zkd.server.peer.wire.snapshot_child import FrameReader, FrameWriter
 from zkd.storage.apache.conversion import read_stream, write_stream
 from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.reader import TreeReader

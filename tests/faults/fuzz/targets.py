@@ -26,8 +26,9 @@ from zkd.base.jute.codec import Malformed
 from zkd.base.jute.quorum import Kind
 from zkd.base.sasl.digest import SERVERS, DigestClient, DigestServer, keys
 from zkd.server.peer.wire.compression import FRAME_BYTES, Deflater, Inflater, stored
-from zkd.server.peer.wire.login import ERROR, GOES_ON, ServerLogin, packet
-from zkd.server.peer.wire.remote_packets import Position, Terms
+from zkd.server.peer.wire.login import ERROR, IN_PROGRESS, ServerLogin, packet
+from zkd.server.peer.wire.remote import Terms
+from zkd.server.peer.wire.resumable import SnapshotPosition
 from zkd.telemetry.status import four_letter_words
 from zkd.zab import inputs
 from zkd.zab.electing.votes import Notification as Vote
@@ -216,7 +217,7 @@ def remote(data: bytes) -> None:
 
 def remote_learners_say() -> Iterator[bytes]:
     request = quorum.encode(Kind.REQUEST, -1, bytes(40_000), (("digest", "ann:hash"),))
-    yield b"\0" + Terms(3, Position(bytes(16), 7)).after(bytes(4))
+    yield b"\0" + Terms(3, SnapshotPosition(bytes(16), 7)).after(bytes(4))
     yield b"\x09" + Deflater().frames(request) + stored(quorum.encode(Kind.ACK, 1))
     for said in learners_say():
         yield b"\0" + Deflater().frames(said[1:])
@@ -361,8 +362,8 @@ def servers_log_in() -> Iterator[bytes]:
         NONCE,
     )
     response.step(b"")
-    tokens = packet(GOES_ON, b"") + packet(GOES_ON, response.step(told))
-    yield bytes([len(packet(GOES_ON, b""))]) + tokens
+    tokens = packet(IN_PROGRESS, b"") + packet(IN_PROGRESS, response.step(told))
+    yield bytes([len(packet(IN_PROGRESS, b""))]) + tokens
     yield b"\0" + tokens
     yield b"\0" + packet(ERROR, b"x") + learner_info()
 

@@ -27,7 +27,7 @@ from zkd.base.jute.quorum import Kind, LearnerInfo, encode
 from zkd.config.servers import parse_membership
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
-from zkd.server.peer.wire.snapshots import receive_snapshot, send_snapshot
+from zkd.server.peer.wire.snapshots import SnapshotSettings, receive_snapshot, send_snapshot
 from zkd.storage.apache.snapshot_file import SnapshotReader, open_snapshot
 from zkd.storage.engine import Engine
 from zkd.storage.repair.check import check
@@ -142,8 +142,8 @@ async def joined(
 ) -> None:
     leader = await follow(script, role)
     link, epoch, zxid = await join(script, leader, role)
-    got = await receive_snapshot(link, zxid, folder, folder, TREE)
-    assert got.nodes > 300
+    got = await receive_snapshot(link, zxid, SnapshotSettings(folder, folder, TREE))
+    assert got.totals.nodes > 300
     await up_to_date(script, link, epoch)
     engine.switch_generation(zxid, (epoch, epoch))
     await asyncio.to_thread(client.create, "/later", b"after the snapshot")
@@ -235,7 +235,7 @@ async def lead(script: Script, folder: Path, follower: apache.Apache) -> None:
     link.send(encode(Kind.LEADER_INFO, EPOCH << 32, struct.pack(">i", quorum.PROTOCOL_VERSION)))
     _, zxid, data, _ = await script.next(Kind.ACK_EPOCH)
     assert (zxid, quorum.read_int(data, "ACKEPOCH")) == (0, 0)
-    assert await send_snapshot(link, folder, folder) == ZXID
+    assert await send_snapshot(link, SnapshotSettings(folder, folder)) == ZXID
     text = script.membership.text().encode()
     link.send(encode(Kind.NEW_LEADER, EPOCH << 32, text))
     assert (await script.next(Kind.ACK))[1] == EPOCH << 32

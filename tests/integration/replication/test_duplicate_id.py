@@ -13,7 +13,7 @@ from tests.harness.servers import later_states
 from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import mode
-from zkd.server.peer.wire.election_claims import STOOD_S
+from zkd.server.peer.wire.duplicates import STOOD_S
 
 
 def names_two(log: Path) -> str:

@@ -177,7 +177,7 @@ def test_a_history_holds_the_purge_until_it_is_written_or_its_connection_ends(
     three.link.abort("gone")
     assert leading.needed == [20, 10, 20]
     leading.member.driver.core = None
-    asyncio.run(two.link._queue[-1](AsyncMock()))
+    asyncio.run(two.link.writer._queue[-1](AsyncMock()))
     assert leading.needed == [20, 10, 20, MAX_ZXID]
 
 

@@ -22,7 +22,8 @@ from zkd.base.jute.txn import time_of
 
 if TYPE_CHECKING:
     from zkd.base.jute.quorum import Packet
-    from zkd.telemetry.metrics.registry import Metrics, Summary
+    from zkd.telemetry.metrics.instruments import Summary
+    from zkd.telemetry.metrics.registry import Metrics
 
 LOOKED_AT: Final = 25
 

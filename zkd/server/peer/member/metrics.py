@@ -18,8 +18,9 @@ from zkd.storage.txnlog.log import count_between
 from zkd.zab.electing.votes import ServerState
 
 if TYPE_CHECKING:
+    from zkd.telemetry.metrics.instruments import Sizes
     from zkd.telemetry.metrics.moments import Marks
-    from zkd.telemetry.metrics.registry import Metrics, Sizes
+    from zkd.telemetry.metrics.registry import Metrics
 
 TIMED_MAX: Final = 1024
 """This many batches on their way to a quorum are timed, not more."""

@@ -32,13 +32,17 @@ from zkd.server.peer.member.packet_log import PacketLog
 from zkd.server.peer.member.relay_port import BIND_AGAIN_S, RelayPort
 from zkd.server.peer.member.retry_delay import RetryDelay
 from zkd.server.peer.wire.election_port import ElectionNet
-from zkd.server.peer.wire.history import PurgeHolds, history
-from zkd.server.peer.wire.link import Link, Sink
-from zkd.server.peer.wire.progress import Progress
+from zkd.server.peer.wire.history import PurgeHolds, TransferProgress, history
+from zkd.server.peer.wire.link import Link, LinkWriter
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
-from zkd.server.peer.wire.reachability import Connection, Watch
+from zkd.server.peer.wire.reachability import ReachabilityCheck, Watched
 from zkd.server.peer.wire.remote import GREETINGS, Remote
-from zkd.server.peer.wire.snapshots import STALL_S, receive_snapshot, send_snapshot
+from zkd.server.peer.wire.snapshots import (
+    STALL_S,
+    SnapshotSettings,
+    receive_snapshot,
+    send_snapshot,
+)
 from zkd.server.peer.wire.sockets import Address
 from zkd.storage.files import tree_path
 from zkd.storage.treefile.generation import remove_tree
@@ -120,7 +124,7 @@ class Network:
         """The server that brings this learner up to date: the leader, or an observer master."""
         self._others: dict[int, ServerLine] = {}
         """Leaders that the files do not name."""
-        self._watch: Watch | None = None
+        self._watch: ReachabilityCheck | None = None
         init_s = config.init_limit * config.tick_time / 1000
         self.retry_delay = RetryDelay(config.tick_time / 1000, refused_s=init_s / 2)
         sync_ms = config.sync_limit * config.tick_time
@@ -140,7 +144,14 @@ class Network:
         )
         self._stall_s = max(STALL_S, init_s)
         """How long the stream of a snapshot may stand still."""
-        remote = settings.remote_settings(config, tree_settings, self._stall_s)
+        self._snapshots = SnapshotSettings(
+            config.data_dir,
+            config.data_log_dir,
+            tree_settings,
+            self.link_settings.limit,
+            self._stall_s,
+        )
+        remote = settings.remote_settings(config, self._snapshots)
         self.holds = PurgeHolds(needed)
         self.remote = Remote(remote, metrics.compressed, self.holds)
         self.election = ElectionNet(
@@ -153,7 +164,7 @@ class Network:
 
         check_ms = settings.reachability_ms(config)
         if check_ms is not None:
-            self._watch = Watch(self._loop, check_ms, self._connections)
+            self._watch = ReachabilityCheck(self._loop, check_ms, self._connections)
 
     def members_changed(self) -> None:
         """Use the addresses of the present configuration from the next connection on."""
@@ -161,7 +172,7 @@ class Network:
         self.election.set_members(settings.election_addresses(servers))
         self._masters = settings.Masters(self._config, random.Random())
 
-    def _connections(self) -> Iterable[Connection]:
+    def _connections(self) -> Iterable[Watched]:
         return (*self.links.values(), *self.election.connections)
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -198,9 +209,6 @@ class Network:
         vote = (said.leader, said.zxid, said.round, said.peer_epoch, config, said.version)
         roll_call = identities.announces_roll_call(said.config)
         self._driver.feed(i.Notified(sid, Notification(state, *vote, identity, roll_call)))
-
-    def on_unreachable(self, sid: int, reason: str) -> None:
-        """The election repeats itself."""
 
     def notify(self, output: o.Notify) -> None:
         said = output.notification
@@ -402,7 +410,7 @@ class Network:
 
     def _queued(self, conn: int) -> int:
         link = self.links.get(conn)
-        return link.queued_bytes if link is not None else 0
+        return link.writer.queued_bytes if link is not None else 0
 
     def _waiting(self) -> Iterator[tuple[int, int]]:
         """Learners, and how much waits for each to read."""
@@ -410,7 +418,7 @@ class Network:
         if core is not None and isinstance(core.role, Leader):
             for conn, one in core.role.handlers.items():
                 if one.sid is not None and conn in self.links:
-                    yield one.sid, self.links[conn].queued_items
+                    yield one.sid, self.links[conn].writer.queued_items
 
     def watch_learners(self, now: float) -> None:
         """Tell in the log who falls behind."""
@@ -635,7 +643,7 @@ class Network:
     def _tell_sent(self, link: Link, conn: int, after: int) -> None:
         """Notify the core when the queued data have been written. Until then the log keeps its
         rows above `after`."""
-        progress = Progress(link)
+        progress = TransferProgress(link)
         self.holds.hold(progress, after)
 
         def ended(_: object) -> None:
@@ -645,7 +653,7 @@ class Network:
 
         link.ended.add_done_callback(ended)
 
-        async def written(sink: Sink) -> None:
+        async def written(sink: LinkWriter) -> None:
             self.holds.release(progress)
             await sink.drained()
             progress.written()
@@ -668,15 +676,12 @@ class Network:
             self.spawn(self._snapshot(link, output.conn))
 
     async def _snapshot(self, link: Link, conn: int) -> None:
-        config = self._config
         self.holds.hold(link, 0)  # the zxid of the snapshot is not known yet
         try:
             if link in self.remote.opening:
                 zxid = await self.remote.send_snapshot(link)
             else:
-                zxid = await send_snapshot(
-                    link, config.data_dir, config.data_log_dir, stall_s=self._stall_s
-                )
+                zxid = await send_snapshot(link, self._snapshots)
         except (OSError, OperatorError, apsw.Error) as e:
             link.abort(f"the snapshot cannot be sent: {e}")
             self.on_unsent(e)
@@ -701,9 +706,6 @@ class Network:
     async def _receive(
         self, link: Link, conn: int, zxid: int, role: int, asked_by: QuorumPeer | None
     ) -> None:
-        config = self._config
-        folders = config.data_dir, config.data_log_dir
-        limit = self.link_settings.limit
         outcome: i.SnapshotReceived | i.SnapshotFailed = i.SnapshotReceived(zxid)
         try:
             if link.closed:
@@ -714,9 +716,7 @@ class Network:
                     self._held[conn].append(following)
             else:
                 self.remote.discard_received()
-                received = await receive_snapshot(
-                    link, zxid, *folders, self._tree_settings, limit=limit, stall_s=self._stall_s
-                )
+                received = await receive_snapshot(link, zxid, self._snapshots)
                 self._received = received.generation
         except (OSError, OperatorError, apsw.Error) as e:
             outcome = i.SnapshotFailed(str(e))

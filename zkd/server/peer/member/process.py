@@ -43,8 +43,9 @@ from zkd.base.bus.queries import (
     reply,
     unpack,
 )
+from zkd.base.system.parent import SupervisorGone
 from zkd.config.derived import staleness_s
-from zkd.server.child import NOT_SERVING, SupervisorGone
+from zkd.server.child import NOT_SERVING
 from zkd.server.peer import statistics
 from zkd.server.peer.member import belonging, lag, read_only, settings, status
 from zkd.server.peer.member.claims import Claims

@@ -1,7 +1,7 @@
 """Relays questions between this server's processes and the other members.
 
-    zkd/ops/local/members.py -- QUERY --> ask --> wire/asking.py --> other members
-    other members --> wire/askers.py --> answer -- QUERY --> admin process
+    zkd/ops/local/members.py -- QUERY --> ask --> wire/questions.py --> other members
+    other members --> wire/questions.py --> answer -- QUERY --> admin process
 
 The bodies of questions and answers are not read here. The role of this server plays no part, so
 members also answer without a quorum.
@@ -21,8 +21,7 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.election import Notification
 from zkd.base.jute.member_questions import TIMEOUT_S_MAX, Question, Silence, pack_silence
-from zkd.server.peer.wire.askers import Askers
-from zkd.server.peer.wire.asking import Asking, Then
+from zkd.server.peer.wire.questions import Askers, Asking, Then
 from zkd.zab import identities
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from zkd.base.system import textfiles
 from zkd.config.derived import is_observer, own_addresses, reachable, serves_observers
 from zkd.config.tls.contexts import Stores
 from zkd.config.tls.names import stands_for
-from zkd.server.peer.wire import election_port
+from zkd.server.peer.wire.election_connection import ElectionPortSettings
 from zkd.server.peer.wire.quorum_port import LinkSettings
 from zkd.server.peer.wire.remote import RemoteSettings
 from zkd.server.peer.wire.sockets import PLAIN, Address, Security, SocketOptions
@@ -26,7 +26,7 @@ from zkd.zab.settings import ElectionSettings, StoredState, ZabSettings
 if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.config.servers import ServerLine
-    from zkd.tree.settings import TreeSettings
+    from zkd.server.peer.wire.snapshots import SnapshotSettings
 
 QUORUM_QUEUE_BYTES_MAX = 256 << 20
 BRIEF_FINALIZE_MS: Final = 20
@@ -173,13 +173,13 @@ def security(config: Config, loop: asyncio.AbstractEventLoop) -> Security:
     return replace(tls, server_exchange=logins.server, client_exchange=client)
 
 
-def election_settings(config: Config, secured: Security) -> election_port.ElectionSettings:
+def election_settings(config: Config, secured: Security) -> ElectionPortSettings:
     """The election port of this server."""
     assert config.my_id is not None
     handshake_ms = config.quorum_cnxn_timeout
     if handshake_ms < 0:
         handshake_ms = config.sync_limit * config.tick_time
-    return election_port.ElectionSettings(
+    return ElectionPortSettings(
         config.my_id,
         [(address.host, address.election_port) for address in own_addresses(config)],
         multi_address=config.multi_address_enabled,
@@ -212,17 +212,12 @@ def link_settings(config: Config, secured: Security) -> LinkSettings:
     )
 
 
-def remote_settings(config: Config, tree: TreeSettings, stall_s: float) -> RemoteSettings:
-    """The connections to other regions. The servers without a region count as one region."""
+def remote_settings(config: Config, snapshots: SnapshotSettings) -> RemoteSettings:
+    """Return the settings of connections to other regions. Servers without a region count as one
+    region."""
     own = config.region_of(config.my_id or 0)
     return RemoteSettings(
-        is_remote=lambda sid: config.region_of(sid) != own,
-        compress=config.quorum_compression,
-        data_dir=config.data_dir,
-        log_dir=config.data_log_dir,
-        tree=tree,
-        limit=config.jute_maxbuffer + config.jute_maxbuffer_extrasize,
-        stall_s=stall_s,
+        lambda sid: config.region_of(sid) != own, config.quorum_compression, snapshots
     )
 
 

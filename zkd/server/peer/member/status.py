@@ -105,14 +105,14 @@ def ensemble(core: QuorumPeer, links: Mapping[int, Link], *, forget: bool) -> di
             continue
         traffic = link.traffic
         if forget:
-            traffic.forget()
+            traffic.reset()
         observers.append(
             {
                 "remote_socket_address": f"/{link.where}",
                 "sid": learner.sid,
                 "established": traffic.established_ms,
-                "queued_packets": link.queued_items,
-                "queued_packets_size": link.queued_bytes,
+                "queued_packets": link.writer.queued_items,
+                "queued_packets_size": link.writer.queued_bytes,
                 "packets_received": traffic.received,
                 "packets_sent": traffic.sent,
                 "requests": traffic.requests,

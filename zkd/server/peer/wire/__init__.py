@@ -1,1 +1,14 @@
-"""Bytes and sockets between servers: elections, learners, snapshot streams. No protocol logic."""
+"""The sockets between servers. Nothing here knows what a transaction or a vote means.
+
+    election_port, election_connection    the election port, which carries notifications
+    questions                             connections to that port for questions between members
+    duplicates                            two servers with the same server ID
+    quorum_port, link                     the leader's listener, and one connection to it
+    history                               sending the log to a learner that is behind
+    snapshots, snapshot_child             sending and receiving the whole tree
+    remote, resumable, compression        the additions for learners in another region
+    sockets, admission, login             connecting and listening, TLS, SASL
+    reachability                          asking the kernel whether the other side answers
+
+No method blocks, every queue is bounded, and a fault ends its connection with a log entry.
+"""

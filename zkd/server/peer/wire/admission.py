@@ -16,13 +16,13 @@ from zkd.base.addresses import parse_ip
 from zkd.base.system import lookups
 
 REFUSAL: Final = b"zkd refuses: "
-"""Begins the text that a refused server gets on the election port, instead of the protocol."""
+"""The prefix of the text that a refused server receives on the election port."""
 LOOKUPS_MAX: Final = 8
-"""The number of DNS names of one certificate that are looked up."""
+"""The maximum number of DNS names of one certificate that are looked up."""
 _CLOSE_WITHIN_S: Final = 1.0
 
 Allows = Callable[[Mapping[str, Any], str], bool]
-"""Whether a certificate names a member, or the given address of its connection."""
+"""Returns whether a certificate names a member, or the given remote address of its connection."""
 
 
 class Gate(asyncio.Protocol):
@@ -32,7 +32,7 @@ class Gate(asyncio.Protocol):
         self._protocol = protocol
         self._allows = allows
         self._held: Any = None
-        """The transport, while the decision is open."""
+        """The transport of a connection that waits for `decide`."""
         self._address = ""
         self._names: list[tuple[str, str]] = []
         self._serves = False
@@ -49,9 +49,9 @@ class Gate(asyncio.Protocol):
                 return
         self._open(transport)
 
-    async def decide(self, timeout_s: float, *, tells: bool) -> None:
-        """Raise ConnectionRefusedError unless the connection is admitted. `tells`: send the reason
-        to the other side."""
+    async def decide(self, timeout_s: float, *, explain: bool) -> None:
+        """Admit the connection, or raise ConnectionRefusedError. `explain`: send the reason for a
+        refusal to the other side."""
         transport = self._held
         if transport is None:
             return
@@ -66,7 +66,7 @@ class Gate(asyncio.Protocol):
             self._open(transport)
             transport.resume_reading()
             return
-        if tells:
+        if explain:
             transport.write(REFUSAL + reason.encode())
             transport.resume_reading()  # unread bytes would reset the connection, and lose the text
             asyncio.get_running_loop().call_later(_CLOSE_WITHIN_S, transport.abort)
@@ -90,30 +90,30 @@ class Gate(asyncio.Protocol):
         )
         hosts = [name for kind, name in self._names if kind == "DNS" and "*" not in name]
         addresses = [name for kind, name in self._names if kind == "IP Address"]
-        found = await asyncio.gather(*(_look_up(one, timeout_s) for one in hosts[:LOOKUPS_MAX]))
-        for some in (addresses, *found):
-            if any(is_same_machine(one, self._address) for one in some):
-                return ""
-        for host, some in zip(hosts, found, strict=False):
-            reason += f"; {host} resolves to {', '.join(some) or 'no address'}"
+        queries = (_resolve(host, timeout_s) for host in hosts[:LOOKUPS_MAX])
+        resolved = await asyncio.gather(*queries)
+        if any(is_same_machine(ip, self._address) for ips in (addresses, *resolved) for ip in ips):
+            return ""
+        for host, ips in zip(hosts, resolved, strict=False):
+            reason += f"; {host} resolves to {', '.join(ips) or 'no address'}"
         return reason
 
 
-def is_same_machine(one: str, other: str) -> bool:
-    """Whether two addresses are equal, or both loopback: a connection to a loopback address comes
-    from 127.0.0.1, whichever loopback address its server has."""
-    first, second = parse_ip(one.strip()), parse_ip(other.strip())
+def is_same_machine(address: str, other: str) -> bool:
+    """Return whether two addresses are equal or both loopback. A connection to any loopback address
+    comes from 127.0.0.1."""
+    first, second = parse_ip(address.strip()), parse_ip(other.strip())
     if first is None or second is None:
         return False
     return first == second or (first.is_loopback and second.is_loopback)
 
 
-async def _look_up(host: str, timeout_s: float) -> list[str]:
+async def _resolve(host: str, timeout_s: float) -> list[str]:
     try:
-        found = await asyncio.wait_for(lookups.resolve(host, fresh=True), timeout_s)
+        places = await asyncio.wait_for(lookups.resolve(host, fresh=True), timeout_s)
     except OSError:
         return []
-    return [place.host for place in found]
+    return [place.host for place in places]
 
 
 def _is_for_servers(transport: Any) -> bool:

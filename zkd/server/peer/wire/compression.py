@@ -13,7 +13,7 @@ docs/development/quorum-protocol.md 20.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from struct import Struct
 from typing import Final
 
@@ -21,12 +21,13 @@ from zlib_ng import zlib_ng
 
 from zkd.base.checksums import crc32
 from zkd.base.jute.codec import Malformed
+from zkd.base.jute.quorum import Kind, Packet
 
 FRAME_BYTES: Final = 32 << 10
-"""The longest content of a frame."""
+"""The maximum size of a frame's content."""
 LEVEL: Final = 6
 MASKED_ID_MAX: Final = 1024
-"""The number of bytes of an ID that are kept out of the window."""
+"""The maximum number of bytes of an ID that are kept out of the window."""
 
 _RAW: Final = -15
 _HEAD: Final = Struct(">HHI")
@@ -37,7 +38,8 @@ _MASKED: Final = (b"\0\0\0\x06digest", b"\0\0\0\x04auth")
 
 
 def stored(data: bytes) -> bytes:
-    """Frames that contain `data` uncompressed. They may be mixed with the frames of a Deflater."""
+    """Return frames that contain `data` uncompressed. They may be mixed with a Deflater's
+    frames."""
     pieces = (data[at : at + FRAME_BYTES] for at in range(0, len(data), FRAME_BYTES))
     return b"".join(_HEAD.pack(0, len(piece), crc32(piece)) + piece for piece in pieces)
 
@@ -50,8 +52,8 @@ def _id_starts(data: bytes, scheme: bytes) -> Iterator[int]:
 
 
 def _masked_ids(data: bytes) -> Iterator[tuple[int, int]]:
-    """The start and the end of each masked ID, in order and without overlaps. A value that imitates
-    an ID cannot hide a real one."""
+    """Yield the start and the end of each masked ID, in order and without overlaps. A value that
+    imitates an ID cannot hide a real ID."""
     covered = 0
     for at in heapq.merge(*(_id_starts(data, scheme) for scheme in _MASKED)):
         size = min(int.from_bytes(data[at - 4 : at], "big"), MASKED_ID_MAX)
@@ -62,7 +64,7 @@ def _masked_ids(data: bytes) -> Iterator[tuple[int, int]]:
 
 
 class Deflater:
-    """The sending side. It deflates only as much as `take` asks for."""
+    """Turns bytes into frames, only as many at a time as `take` asks for."""
 
     def __init__(self) -> None:
         self._stream = zlib_ng.compressobj(LEVEL, zlib_ng.DEFLATED, _RAW)
@@ -71,13 +73,14 @@ class Deflater:
         """The number of bytes that were fed and are not deflated yet."""
 
     def feed(self, data: bytes) -> None:
-        """Begin with `data`, which must not end within an ACL or an authinfo. Nothing may be
-        waiting."""
+        """Queue `data`, which must not end within an ACL or an authinfo. Call this only when
+        `waiting` is 0."""
         assert not self.waiting
         self._frames, self.waiting = self._deflate(data), len(data)
 
     def take(self, size: int) -> bytes:
-        """The frames of the next bytes that are waiting, less than `size` + FRAME_BYTES of them."""
+        """Deflate the next waiting bytes, fewer than `size` + FRAME_BYTES, and return their
+        frames."""
         count = -(-min(size, self.waiting) // FRAME_BYTES)
         frames = b"".join([next(self._frames) for _ in range(count)])
         self.waiting = max(0, self.waiting - count * FRAME_BYTES)
@@ -86,7 +89,7 @@ class Deflater:
         return frames
 
     def frames(self, data: bytes) -> bytes:
-        """Feed `data`, and take all of it."""
+        """Return the frames of all of `data`."""
         self.feed(data)
         return self.take(len(data))
 
@@ -108,7 +111,7 @@ class Deflater:
 
 
 class Inflater:
-    """The receiving side. It inflates only as much as `take` asks for."""
+    """Turns frames into bytes, only as many at a time as `take` asks for."""
 
     def __init__(self) -> None:
         self._stream = zlib_ng.decompressobj(_RAW)
@@ -127,8 +130,8 @@ class Inflater:
         )
 
     def take(self, size: int) -> bytes:
-        """The content of the complete frames, less than `size` + FRAME_BYTES of it. Raises
-        Malformed, after which the stream is unusable."""
+        """Inflate complete frames to fewer than `size` + FRAME_BYTES bytes. Raises Malformed, after
+        which the stream is unusable."""
         parts: list[bytes] = []
         while size > 0 and self.ready:
             deflated, literal, checksum = _HEAD.unpack_from(self._buffer)
@@ -172,3 +175,39 @@ def _patched(inflated: bytes, patches: bytes) -> bytes:
 
 def _damaged(what: str) -> Malformed:
     return Malformed(f"the compressed stream is damaged: {what}")
+
+
+LONGEST_S: Final = 0.05
+"""The maximum time for which a small write is delayed."""
+SHORTEST_S: Final = 0.002
+"""The shortest delay that the event loop can time."""
+ENOUGH_BYTES: Final = 8 << 10
+"""The number of bytes that fill a segment after compression, and are therefore never delayed."""
+
+
+class Linger:
+    """Delays small writes to an observer in another region, so that they share a TCP segment.
+
+    A segment and its acknowledgment have 132 bytes of headers, about as many as a compressed
+    transaction. After a write, the next write therefore waits for a quarter of the round trip.
+    Times are seconds of a monotonic clock."""
+
+    def __init__(self, round_trip_s: float) -> None:
+        self._round_trip_s = round_trip_s
+        self._interval_s = min(round_trip_s / 4, LONGEST_S)
+        self._next_write = 0.0
+        self._awaited_until = 0.0
+
+    def received(self, packets: Iterable[Packet], now: float) -> None:
+        """Note the observer's packets. For one round trip after a request, no write is delayed."""
+        if any(packet[0] != Kind.PING for packet in packets):
+            self._awaited_until = now + self._round_trip_s
+
+    def wait_s(self, queued_bytes: int, now: float) -> float:
+        """Return how long the queued bytes have to wait. If that is 0, the caller must write
+        them."""
+        left = self._next_write - now
+        if left >= SHORTEST_S and queued_bytes < ENOUGH_BYTES and now >= self._awaited_until:
+            return left
+        self._next_write = now + self._interval_s
+        return 0.0

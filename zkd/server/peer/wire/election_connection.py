@@ -1,13 +1,14 @@
-"""The lifecycle of one election port connection, and the state kept for each peer.
+"""One connection on the election port, the port's settings, and the state kept for each peer.
 
-The bytes before the first notification (who connects, then SASL if that is wanted) are limited in
-number and in time. From then on a connection belongs to one peer, or to a `Talk` of questions
-between members, or it is closed.
+A connection begins with a handshake (the initial message, then SASL if configured), which is
+limited in size and in time. After the handshake, the connection belongs to one peer, or to a `Talk`
+of questions between members, or it is closed.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, cast
 
@@ -15,102 +16,119 @@ from zkd.base.escape import printable
 from zkd.base.jute import election, member_questions
 from zkd.base.jute.codec import Malformed
 from zkd.server.peer.wire.admission import REFUSAL
-from zkd.server.peer.wire.election_claims import ANSWER_S, Replacements
-from zkd.server.peer.wire.election_settings import ElectionSettings
-from zkd.server.peer.wire.reachability import acknowledges, unanswered_ms
-from zkd.server.peer.wire.sockets import Address, Exchange, log
+from zkd.server.peer.wire.reachability import ANSWER_S, acknowledges, unanswered_ms
+from zkd.server.peer.wire.sockets import PLAIN, Address, Exchange, Security, SocketOptions, log
 
 REFUSAL_MAX = 1000
-"""The bytes of another server's refusal that are shown."""
+"""The maximum number of bytes of another server's refusal that are shown."""
 PREAMBLE_MAX = 64 << 10
-"""Bytes before the first notification."""
+"""The maximum size of a handshake in bytes."""
 UNSENT_HIGH = 64 << 10
-"""How many bytes may wait in the socket; beyond that messages wait in their slot."""
+"""The number of bytes in the transport's buffer above which notifications wait in their slot."""
 
 
 def _end(transport: asyncio.BaseTransport, name: str) -> Address:
-    """One of the two addresses of a socket."""
+    """Return the socket's address "peername" or "sockname"."""
     host, port, *_ = transport.get_extra_info(name) or ("", 0)
     return host, port
 
 
+@dataclass(frozen=True)
+class ElectionPortSettings:
+    """Addresses, limits and security of an election port. Times are seconds."""
+
+    my_id: int
+    addresses: Sequence[Address]
+    """This server's election addresses, on which it listens and which it announces."""
+    multi_address: bool = False
+    listen_on_all: bool = False
+    bind_retry: int = 3
+    """The maximum number of attempts to bind the port (electionPortBindRetry); 0: no limit."""
+    connect_timeout_s: float = 5.0
+    handshake_timeout_s: float = 10.0
+    """The time limit for a connection's handshake: syncLimit ticks, or quorumCnxnTimeoutMs."""
+    back_off_s: tuple[float, float] = (0.05, 2.0)
+    """The first and the longest pause between two attempts to connect to one peer."""
+    options: SocketOptions = field(default_factory=SocketOptions)
+    security: Security = PLAIN
+
+
 @dataclass(eq=False)
 class ElectionPeer:
-    """What is known of one other server."""
+    """The election port's state for one other server."""
 
     sid: int
     slot: bytes | None = None
+    """The newest notification for this peer, until it is sent."""
     last: bytes | None = None
+    """The last notification that was sent; it is repeated on a new connection."""
     heard: bytes = b""
-    """The last notification that has come over `connection`."""
+    """The last notification received over `connection`."""
     connection: ElectionConnection | None = None
-    dialling: bool = False
+    dialing: bool = False
     announced: tuple[Address, ...] = ()
-    """Where it said to be reached, good for one attempt."""
+    """The addresses in the peer's initial message, which are used for one attempt."""
     expected: bool = False
-    """Whether it has said that it waits for a connection from here."""
+    """Whether the peer waits for this server to connect back."""
     failures: int = 0
     not_before: float = 0.0
     timer: asyncio.TimerHandle | None = None
-    replacements: Replacements = field(default_factory=Replacements)
-    examined: bool = False
-    """Whether two servers have its number is being found out."""
 
 
 class Talk(Protocol):
     """One end of a connection that carries questions instead of notifications."""
 
     def began(self, connection: ElectionConnection) -> None:
-        """TLS and the login are done."""
+        """Begin to use the connection: TLS and the login are done."""
 
     def received(self, data: bytes) -> None:
-        """Bytes have come. Raises Malformed."""
+        """Handle received bytes. Raises Malformed."""
 
     def ended(self, connection: ElectionConnection) -> None:
-        """The connection has ended, perhaps without `began`."""
+        """Handle the end of the connection, which may come without `began`."""
 
 
 class ConnectionEvents(Protocol):
-    """The election port, as its connections call it, in this order."""
+    """The calls that a connection makes to its election port, in this order."""
 
     closed: bool
 
     def opened(self, connection: ElectionConnection) -> None:
-        """The socket is connected; now come the bytes before the first notification."""
+        """Register a connection whose handshake begins."""
 
     def entered(self, connection: ElectionConnection) -> None:
-        """The bytes before the first notification are over."""
+        """Note that a connection's handshake is complete."""
 
     def introduced(self, connection: ElectionConnection, initial: election.Initial) -> None:
-        """An accepted connection has said who it is."""
+        """Assign an accepted, authenticated connection to the peer that it names, or refuse it."""
 
     def asked(self, connection: ElectionConnection, sid: int) -> Talk | None:
-        """An accepted connection is for questions. Returns who takes them; None if it is closed."""
+        """Return the handler of an accepted connection for questions; None if it was refused."""
 
     def settled(self, peer: ElectionPeer, connection: ElectionConnection) -> None:
-        """A connection opened here is ready for notifications."""
+        """Make `connection` the connection that carries the peer's notifications."""
 
     def received(self, peer: ElectionPeer, message: bytes) -> None:
-        """A notification has come."""
+        """Handle a message that has arrived on a peer's connection."""
 
     def lost(self, connection: ElectionConnection) -> None:
-        """The connection has ended."""
+        """Forget a connection that has ended."""
 
 
 class ElectionConnection(asyncio.Protocol):
-    """One connection, opened here to a peer, or accepted (`peer` is None until it is known)."""
+    """One connection on the election port. If it was accepted, `peer` is None until it is known."""
 
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        settings: ElectionSettings,
+        settings: ElectionPortSettings,
         events: ConnectionEvents,
         where: str,
         peer: ElectionPeer | None,
         host: str,
         talk: Talk | None = None,
     ) -> None:
-        """`talk`: the connection is opened here for questions, and has no peer."""
+        """`talk` is given for a connection that this server opens for questions; it has no peer."""
         self._loop = loop
         self._settings = settings
         self._events = events
@@ -121,10 +139,10 @@ class ElectionConnection(asyncio.Protocol):
         self.rejection = ""
         """Why TLS or the login has failed on a connection that was opened here."""
         self._awaits_first = False
-        """It was opened here with TLS, and the other side has said nothing yet."""
+        """Whether this server has connected with TLS and has received nothing yet."""
         self._opened_at = 0.0
         self.entered = asyncio.Event()
-        """All that comes before the first notification has been said, or it has ended."""
+        """Set when the handshake is complete or the connection has ended."""
         self._outgoing = peer is not None or talk is not None
         self._talk = talk
         self._for_questions = talk is not None
@@ -132,7 +150,7 @@ class ElectionConnection(asyncio.Protocol):
         """Whether the other side has ended the connection."""
         self._transport: asyncio.Transport | None = None
         self.settled = False
-        """Whether all that comes before the first notification has been said."""
+        """Whether the handshake is complete and the connection was kept."""
         self.settled_at = 0.0
         self.address: Address = ("", 0)
         """The other side's IP address, and its election port if that is known."""
@@ -143,7 +161,7 @@ class ElectionConnection(asyncio.Protocol):
         self._paused = False
         self._says_last = False
         self._waits = False
-        """What comes is kept until it is known whether this connection stays."""
+        """Whether received bytes are held until the check for a duplicate ID is over."""
         self._before = b""
         self._initial: election.Initial | None = None
         self._exchange: Exchange | None = None
@@ -182,14 +200,14 @@ class ElectionConnection(asyncio.Protocol):
             self._exchange.woken = self._exchange_woken
             first += self._exchange.begin()
         transport.write(first)
-        self._go_on()
+        self._handshake()
 
     def data_received(self, data: bytes) -> None:
         if self._awaits_first and data:
             self._awaits_first = False
             if data.startswith(REFUSAL):
-                said = data[len(REFUSAL) :][:REFUSAL_MAX].decode("utf-8", "replace")
-                self.rejection = f"this server was refused because {printable(said)}"
+                text = data[len(REFUSAL) :][:REFUSAL_MAX].decode("utf-8", "replace")
+                self.rejection = f"this server was refused because {printable(text)}"
                 self.abort(self.rejection)
                 return
         try:
@@ -201,7 +219,7 @@ class ElectionConnection(asyncio.Protocol):
                     return
                 if len(self._before) > PREAMBLE_MAX:
                     raise Malformed("too many bytes before the first notification")
-                self._go_on()
+                self._handshake()
         except Malformed as e:
             if self._outgoing and not self.settled:
                 self.rejection = str(e)
@@ -234,17 +252,17 @@ class ElectionConnection(asyncio.Protocol):
             self._talk.ended(self)
         self._exchange = self._talk = None  # they refer to this connection
 
-    # -- before the first notification ---------------------------------------------------------
+    # -- the handshake -------------------------------------------------------------------------
 
-    def _go_on(self) -> None:
-        """As far as the bytes go."""
+    def _handshake(self) -> None:
+        """Continue the handshake as far as the received bytes allow."""
         if not self._outgoing and self._initial is None:
             self._for_questions = self._before.startswith(member_questions.MARK)
             read = member_questions.read_greeting if self._for_questions else election.read_initial
-            found = read(self._before)
-            if found is None:
+            greeting = read(self._before)
+            if greeting is None:
                 return
-            self._initial, end = found
+            self._initial, end = greeting
             self._before = self._before[end:]
         if self._exchange is None or self._exchanged(self._exchange):
             self._settle()
@@ -254,7 +272,7 @@ class ElectionConnection(asyncio.Protocol):
             self.data_received(b"")
 
     def _exchanged(self, exchange: Exchange) -> bool:
-        """Give the exchange what has come; whether it is over."""
+        """Feed the received bytes to the login, and return whether the login is over."""
         data, self._before = self._before, b""
         answer = exchange.feed(data)
         if answer and self._transport is not None:
@@ -293,19 +311,19 @@ class ElectionConnection(asyncio.Protocol):
             self._take_rest()
 
     def _take_rest(self) -> None:
-        """Notifications that came before this connection could take any."""
+        """Handle the bytes that arrived before the connection could accept notifications."""
         rest, self._before = self._before, b""
         if rest and not self.reason:
             self.data_received(rest)
 
     def wait(self) -> None:
-        """Keep notifications until `stop_waiting`."""
+        """Hold received notifications until `stop_waiting`."""
         self._waits = True
         if self._transport is not None:
             self._transport.pause_reading()
 
     def stop_waiting(self) -> None:
-        """Take them, if this connection has become the peer's."""
+        """Resume reading. The held notifications count if this connection has become the peer's."""
         self._waits = False
         if self._transport is not None and not self.reason:
             self._transport.resume_reading()
@@ -331,7 +349,7 @@ class ElectionConnection(asyncio.Protocol):
             self._events.received(peer, message)
 
     def flush(self) -> None:
-        """Send what waits, if the socket takes it."""
+        """Send the notification in the peer's slot, unless the transport's buffer is full."""
         peer = self.peer
         if peer is None or peer.slot is None or self._paused or self._transport is None:
             return
@@ -340,27 +358,27 @@ class ElectionConnection(asyncio.Protocol):
         self._transport.write(election.frame(message))
 
     def refuse(self, reason: str) -> None:
-        """Close it, and say why in the log."""
+        """Close the connection, and log the reason."""
         log.warning("election.refused", peer=self.where, reason=reason)
         self.abort(reason)
 
     def same_server(self, other: ElectionConnection) -> bool:
-        """Whether both connections belong to one server, as far as addresses tell."""
+        """Return whether both connections come from one server, judging by their addresses."""
         ports = self.address[1] == other.address[1] or not (self.port_known and other.port_known)
         return self.address[0] == other.address[0] and ports
 
     @property
     def ended(self) -> bool:
-        """Nothing can be sent any more."""
+        """Whether the transport is missing or closing, so that nothing can be sent."""
         return self._transport is None or self._transport.is_closing()
 
     async def works(self) -> bool:
-        """Whether the machine at the other end still knows this connection."""
+        """Return whether the kernel at the other end still knows this connection."""
         transport = self._transport
         return transport is not None and await acknowledges(transport, ANSWER_S)
 
     def say_last(self, message: bytes, reason: str) -> None:
-        """Send this and close, before long even if the peer does not read."""
+        """Send a last message and close; abort after ANSWER_S if the peer does not read."""
         self._says_last = True
         self.reason = self.reason or reason
         if self._transport is not None and not self.ended:
@@ -369,7 +387,8 @@ class ElectionConnection(asyncio.Protocol):
             self._loop.call_later(ANSWER_S, self._transport.abort)
 
     def say(self, message: bytes) -> None:
-        """Send this beside the notifications."""
+        """Send a message that bypasses the slot. It is dropped if the transport's buffer is
+        full."""
         if self._transport is not None and not (self._paused or self.ended):
             self._transport.write(election.frame(message))
 
@@ -379,17 +398,16 @@ class ElectionConnection(asyncio.Protocol):
             self._transport.write(data)
 
     def unsent_bytes(self) -> int:
-        """The bytes that wait for the socket."""
+        """Return the number of bytes in the transport's buffer."""
         if self._transport is None or self.reason or self.ended:
             return 0
         return self._transport.get_write_buffer_size()
 
     def unanswered_ms(self) -> int:
-        """See `reachability.py`."""
         return unanswered_ms(self._transport)
 
     def abort(self, reason: str) -> None:
-        """Close it at once."""
+        """Close the connection at once, unless it is still sending the message of `say_last`."""
         if self._says_last and not self._events.closed:
             return
         self.reason = self.reason or reason

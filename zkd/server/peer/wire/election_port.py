@@ -1,19 +1,13 @@
 """The election port: one connection for each pair of servers, notifications in both directions.
 
-    of two servers, only the connection that the one with the larger sid opened stays
-    slot: what is to be sent to a peer, at most one message, the newest
-    last: what was sent to it last; sent again when a connection comes up and the slot is empty
+Only the connection that the server with the higher ID has opened is kept. The server with the lower
+ID connects only to announce itself: it sends its initial message and closes, and the other server
+connects back.
 
-A server with the smaller sid connects only to say that it is there: it sends its first message and
-closes, and the other one connects back. Messages are handed over as they come, there is no queue
-behind the socket's. A connection that says nothing, or nonsense, is closed after a line in the
-log; it takes nothing from the others.
-Two servers that say they have the same server ID are both named in the log
-(election_duplicates.py). Attempts to connect to one peer are at least a back-off apart, and go on
-as long as a message waits. Questions between members have connections of their own (asking.py,
-askers.py).
-Source: `quorum/QuorumCnxManager.java` of Apache ZooKeeper;
-docs/development/quorum-protocol.md 11.
+Each peer has a slot for one outgoing notification, which a newer notification replaces. Attempts to
+connect continue, with a back-off, while a slot is full. A connection that is silent or malformed is
+logged and closed, and does not affect other connections.
+Source: `quorum/QuorumCnxManager.java` of Apache ZooKeeper; docs/development/quorum-protocol.md 11.
 """
 
 from __future__ import annotations
@@ -22,43 +16,43 @@ import asyncio
 import random
 import socket
 import ssl
-from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
-from typing import Any, Protocol
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Protocol
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute import election
 from zkd.base.system.network import show
 from zkd.server.peer.wire import sockets
-from zkd.server.peer.wire.election_connection import ElectionConnection, ElectionPeer, Talk
-from zkd.server.peer.wire.election_duplicates import Duplicates
-from zkd.server.peer.wire.election_settings import ElectionSettings
+from zkd.server.peer.wire.duplicates import Duplicates
+from zkd.server.peer.wire.election_connection import (
+    ElectionConnection,
+    ElectionPeer,
+    ElectionPortSettings,
+    Talk,
+)
 from zkd.server.peer.wire.sockets import Address, log
 
-__all__ = ["ElectionEvents", "ElectionNet", "ElectionSettings"]
-
 HANDSHAKES_MAX = 128
-"""Connections that have not said yet who they are."""
+"""The maximum number of connections whose handshake is not complete."""
 STRANGERS_MAX = 64
-"""Servers that are in no configuration, connected or being connected to."""
+"""The maximum number of peers that are in no configuration."""
 
 
 class ElectionEvents(Protocol):
-    """Who receives the notifications. Called from the loop, never from within `send`."""
+    """The receiver of the port's messages. It is called from the loop, never from `send`."""
 
     def on_message(self, sid: int, message: bytes) -> None:
-        """A notification, also one to oneself."""
-
-    def on_unreachable(self, sid: int, reason: str) -> None:
-        """An attempt to connect has failed; it will be tried again while a message waits."""
+        """Handle a message from server `sid`, which may be this server."""
 
 
 class ElectionNet:
-    """An election port with all its connections. All methods are for the loop's own thread."""
+    """An election port with its connections. It implements `ConnectionEvents` and `DuplicatesPort`.
+    Call its methods only in the loop's thread."""
 
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        settings: ElectionSettings,
+        settings: ElectionPortSettings,
         members: Mapping[int, Sequence[Address]],
         events: ElectionEvents,
         rng: random.Random,
@@ -68,23 +62,23 @@ class ElectionNet:
         self.settings = settings
         self.events = events
         self.rng = rng
-        self._members = {sid: tuple(found) for sid, found in members.items()}
+        self._members = {sid: tuple(addresses) for sid, addresses in members.items()}
         self._peers: dict[int, ElectionPeer] = {}
         self._entering: set[ElectionConnection] = set()
         self._admitting: set[ElectionConnection] = set()
-        """Accepted; perhaps still without TLS or the first byte."""
+        """Accepted connections that may still wait for TLS or for their first byte."""
         self._connections: set[ElectionConnection] = set()
         self._acceptor: sockets.Acceptor | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
+        self.tasks = sockets.Tasks(loop)
         self._next_anonymous = -1
         self._rejections: dict[int, str] = {}
         self._duplicates = Duplicates(loop, settings, self)
         self.admit_asker: Callable[[ElectionConnection, int], Talk | None] | None = None
-        """Takes the accepted connections for questions; see `asked`."""
+        """The handler of `asked`; None: connections for questions are refused."""
         self.closed = False
 
     async def start(self) -> None:
-        """Listen. OperatorError if the port cannot be had."""
+        """Listen. Raises OperatorError if the port cannot be bound."""
         settings = self.settings
         tries = 0
         while True:
@@ -103,17 +97,17 @@ class ElectionNet:
             await asyncio.sleep(sockets.BIND_PAUSE_S)
         self._acceptor = sockets.Acceptor(self.loop, socks, settings.options, self._accepted)
         if settings.listen_on_all:
-            self.spawn(self._duplicates.look_for_own_address())
+            self.tasks.spawn(self._duplicates.check_own_address())
 
     @property
     def listening(self) -> list[Address]:
-        """Where this port listens."""
+        """The addresses on which the port listens."""
         return self._acceptor.addresses if self._acceptor else []
 
-    # -- what the election asks ----------------------------------------------------------------
+    # -- for the election ----------------------------------------------------------------------
 
     def send(self, sid: int, message: bytes) -> None:
-        """Send a notification, instead of one that still waits; connects if need be."""
+        """Send a notification, replacing an unsent notification. Connect if necessary."""
         if sid == self.settings.my_id:
             self.loop.call_soon(self._to_myself, message)
             return
@@ -125,8 +119,8 @@ class ElectionNet:
             self._connect(peer)
 
     def say(self, sid: int, message: bytes) -> None:
-        """Send a message that is no notification. Without a connection it is dropped, and one
-        attempt is made to connect."""
+        """Send a message that is not a notification. Without a connection, drop the message and
+        make one attempt to connect."""
         peer = self._peer(sid)
         if peer.connection is not None:
             peer.connection.say(message)
@@ -134,66 +128,65 @@ class ElectionNet:
             self._connect(peer)
 
     def delivered(self) -> bool:
-        """Whether at least one peer has nothing waiting: then the other side is slow, or there is
-        nobody, and the election sends again; otherwise it connects to all."""
+        """Return whether some peer's slot is empty (`QuorumCnxManager.haveDelivered`). If so, a
+        stalled election sends its vote again; otherwise it calls `connect_all`."""
         return any(peer.slot is None for peer in self._peers.values())
 
     def connect_all(self) -> None:
-        """Connect to every peer that was ever spoken to and has no connection."""
+        """Connect to every known peer that has no connection."""
         for peer in list(self._peers.values()):
             if peer.connection is None:
                 self._connect(peer)
 
     def connected(self) -> frozenset[int]:
-        """The peers with a connection."""
+        """Return the IDs of the connected peers."""
         return frozenset(sid for sid, peer in self._peers.items() if peer.connection)
 
     def connected_at(self, sid: int) -> float:
-        """Since when the connection to a peer stands, by the loop's clock; 0 without one."""
+        """Return the loop's time at which the connection to a peer was established; 0 without a
+        connection."""
         peer = self._peers.get(sid)
         return peer.connection.settled_at if peer and peer.connection else 0.0
 
     def last_notification(self, sid: int) -> bytes:
-        """The last notification on the connection to a peer; empty without either."""
+        """Return the last notification on the current connection to a peer; empty if none has
+        arrived."""
         peer = self._peers.get(sid)
         return peer.heard if peer and peer.connection else b""
 
     def rejection(self) -> str:
-        """Why TLS or the login fails with a member that runs; empty if it fails with none."""
-        known = (one for one in sorted(self._rejections.items()) if one[0] in self._members)
-        return next(
-            (f"server {sid} and this server cannot connect: {why}" for sid, why in known), ""
-        )
+        """Return why TLS or the login fails with a running member; empty if neither fails."""
+        for sid, reason in sorted(self._rejections.items()):
+            if sid in self._members:
+                return f"server {sid} and this server cannot connect: {reason}"
+        return ""
 
     def addresses(self, sid: int) -> Sequence[Address]:
-        """Where the configurations have a member's election port; none for a stranger."""
+        """Return a member's election addresses; empty for a server that is in no configuration."""
         return self._members.get(sid, ())
 
     @property
     def connections(self) -> Collection[ElectionConnection]:
-        """All of them, whoever the peer is."""
         return self._connections
 
     def set_members(self, members: Mapping[int, Sequence[Address]]) -> None:
-        """Another configuration: addresses count from the next attempt. Connections stay."""
-        self._members = {sid: tuple(found) for sid, found in members.items()}
+        """Use these addresses for later attempts to connect. Existing connections stay."""
+        self._members = {sid: tuple(addresses) for sid, addresses in members.items()}
         for peer in list(self._peers.values()):
             self._forget_stranger(peer)
 
     async def close(self) -> None:
-        """End everything."""
+        """Stop listening, and close all connections."""
         self.closed = True
         if self._acceptor is not None:
             await self._acceptor.close()
-        for task in list(self._tasks):
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self.tasks.cancel()
         for peer in self._peers.values():
             if peer.timer is not None:
                 peer.timer.cancel()
         for connection in list(self._connections):
             connection.abort("the server is shutting down")
-        while self._connections:  # each learns of its end in one of the loop's next rounds
+        while self._connections:  # `lost` is called in a later iteration of the loop
             await asyncio.sleep(0)
 
     # -- peers ---------------------------------------------------------------------------------
@@ -209,16 +202,16 @@ class ElectionNet:
         return peer
 
     def _forget_stranger(self, peer: ElectionPeer) -> None:
-        """A server of no configuration is kept as long as there is a connection, or may be one."""
-        if peer.sid in self._members or peer.connection or peer.dialling or peer.announced:
+        """Forget a peer that is in no configuration, unless it is connected or about to be."""
+        if peer.sid in self._members or peer.connection or peer.dialing or peer.announced:
             return
         if peer.timer is not None:
             peer.timer.cancel()
         self._peers.pop(peer.sid, None)
 
     def _connect(self, peer: ElectionPeer) -> None:
-        """Begin an attempt, or see to it that one comes when the back-off is over."""
-        if peer.dialling or self.closed:  # two at a time might end each other
+        """Start an attempt to connect, or schedule it for the end of the back-off."""
+        if peer.dialing or self.closed:  # two parallel attempts could replace each other
             return
         wait = peer.not_before - self.loop.time()
         if wait > 0:
@@ -234,29 +227,23 @@ class ElectionNet:
             peer.slot = None
             self._forget_stranger(peer)
             return
-        peer.dialling = True
-        self.spawn(self._dial(peer, tries))
+        peer.dialing = True
+        self.tasks.spawn(self._dial(peer, tries))
 
     def _back_off_over(self, peer: ElectionPeer) -> None:
         peer.timer = None
         if peer.connection is None and (peer.slot is not None or peer.expected):
             self._connect(peer)
 
-    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        """Do this beside everything else, until `close`."""
-        task = self.loop.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
     async def open(self, peer: ElectionPeer, addresses: Sequence[Address]) -> ElectionConnection:
-        """Connect to the first of these addresses that answers, and do all that comes before the
-        first notification. OSError if none answers."""
+        """Connect to the first address that answers, and wait for the end of the handshake. Raises
+        OSError if no address answers."""
         connection = await self._open(addresses, peer, None)
         await connection.entered.wait()
         return connection
 
     async def open_for_questions(self, addresses: Sequence[Address], talk: Talk) -> None:
-        """Connect as `open` does, for questions. Raises OSError, or else `talk` hears the rest."""
+        """Connect for questions. Raises OSError if that fails; later events go to `talk`."""
         await self._open(addresses, None, talk)
 
     async def _open(
@@ -281,21 +268,20 @@ class ElectionNet:
                 reason = str(e)
                 self._note_rejection(peer, reason if isinstance(e, ssl.SSLError) else "")
                 continue
-            larger = peer.sid > self.settings.my_id  # it connects back
+            larger = peer.sid > self.settings.my_id  # the peer connects back
             reason = "" if larger or connection.settled else connection.reason or "closed"
             if not reason:
                 break
-        peer.dialling = False
+        peer.dialing = False
         self._pause(peer)
         if reason:
             log.warning("election.unreachable", per=peer.sid, sid=peer.sid, reason=reason)
-            self.events.on_unreachable(peer.sid, reason)
         if (peer.slot is not None or peer.expected) and peer.connection is None:
             self._connect(peer)  # when the back-off is over
         self._forget_stranger(peer)
 
     def _note_rejection(self, peer: ElectionPeer, reason: str) -> None:
-        """Keep the reason for `rejection`, and log a new one. An empty reason ends the last."""
+        """Keep the reason for `rejection`, and log it if it is new. An empty reason clears it."""
         before = self._rejections.pop(peer.sid, "")
         if reason and peer.sid in self._members:
             self._rejections[peer.sid] = reason
@@ -303,7 +289,7 @@ class ElectionNet:
                 log.warning("election.rejected", per=peer.sid, sid=peer.sid, reason=reason)
 
     def _pause(self, peer: ElectionPeer) -> None:
-        """The next attempt has to wait, each time longer until a connection stands."""
+        """Delay the next attempt. The delay doubles until a connection is established."""
         first, longest = self.settings.back_off_s
         pause = min(longest, first * 2**peer.failures)
         peer.failures = min(peer.failures + 1, 30)
@@ -316,14 +302,14 @@ class ElectionNet:
             log.warning("election.too-many-connections", peer=where)
             sock.close()
             return
-        self.spawn(self._admit(sock, where))
+        self.tasks.spawn(self._admit(sock, where))
 
     async def _admit(self, sock: socket.socket, where: str) -> None:
         connection = ElectionConnection(self.loop, self.settings, self, where, None, "")
         self._admitting.add(connection)
         try:
             await sockets.adopt(
-                self.loop, connection, sock, self.settings.security, None, tells=True
+                self.loop, connection, sock, self.settings.security, None, explain=True
             )
         except OSError as e:
             log.warning("election.refused", peer=where, reason=str(e))
@@ -331,7 +317,6 @@ class ElectionNet:
             self._admitting.discard(connection)
 
     def introduced(self, connection: ElectionConnection, initial: election.Initial) -> None:
-        """An accepted connection has said who it is, and is authenticated if need be."""
         my_id = self.settings.my_id
         sid = initial.sid
         if sid == election.ANONYMOUS:
@@ -353,7 +338,6 @@ class ElectionNet:
             self.welcome(peer, connection, initial)
 
     def asked(self, connection: ElectionConnection, sid: int) -> Talk | None:
-        """An accepted connection is for questions, and is authenticated if need be."""
         if self.admit_asker is None:
             connection.refuse("this server takes no questions")
             return None
@@ -362,7 +346,7 @@ class ElectionNet:
     def welcome(
         self, peer: ElectionPeer, connection: ElectionConnection, initial: election.Initial
     ) -> None:
-        """An accepted connection is the peer's newest one."""
+        """Keep an accepted connection from a higher ID; answer a lower ID by connecting back."""
         peer.failures, peer.not_before = 0, 0.0
         if peer.sid < self.settings.my_id and initial.sid != election.ANONYMOUS:
             peer.announced, peer.expected = initial.addresses, True
@@ -374,7 +358,6 @@ class ElectionNet:
         self.settled(peer, connection)
 
     def settled(self, peer: ElectionPeer, connection: ElectionConnection) -> None:
-        """From now on this is the peer's connection."""
         old, peer.connection = peer.connection, connection
         connection.peer, peer.heard = peer, b""
         connection.settled_at = self.loop.time()
@@ -388,7 +371,6 @@ class ElectionNet:
         connection.flush()
 
     def received(self, peer: ElectionPeer, message: bytes) -> None:
-        """A message has come over a peer's connection."""
         self._rejections.pop(peer.sid, None)
         if len(message) >= election.MESSAGE_MIN:
             peer.heard = message
@@ -396,16 +378,13 @@ class ElectionNet:
             self.events.on_message(peer.sid, message)
 
     def opened(self, connection: ElectionConnection) -> None:
-        """A connection stands, and is not settled yet."""
         self._entering.add(connection)
         self._connections.add(connection)
 
     def entered(self, connection: ElectionConnection) -> None:
-        """A connection has said all that comes before the first notification."""
         self._entering.discard(connection)
 
     def lost(self, connection: ElectionConnection) -> None:
-        """A connection has ended."""
         self._entering.discard(connection)
         self._connections.discard(connection)
         peer = connection.peer

@@ -1,13 +1,13 @@
 """SASL authentication between servers, before the first packet on either port.
 
-    QuorumAuthPacket: long magic, int status (0 goes on, 1 success, -1 error), buffer token
+    QuorumAuthPacket: long magic, int status (0 in progress, 1 success, -1 error), buffer token
 
-The side that connects logs in if `quorum.auth.learnerRequireSasl` says so. The other one sees it by
-the magic number; who does not log in stays until `quorum.auth.serverRequireSasl` is true. So an
-ensemble changes over one server at a time. Who has logged in must be a member: by DIGEST-MD5 a user
-of the group `servers`; by Kerberos a principal SERVICE/HOST@REALM whose host is in a server line,
-never one without a host (CVE-2023-44981).
-A step may ask a KDC, so it runs in a thread; the other connections go on.
+The connecting side logs in if `quorum.auth.learnerRequireSasl` is true. The accepting side
+recognizes a login by the magic number, and admits a server without a login unless
+`quorum.auth.serverRequireSasl` is true. So an ensemble can change over one server at a time.
+The login must identify a member: with DIGEST-MD5 a user of the group `servers`; with Kerberos a
+principal SERVICE/HOST@REALM whose host is in a server line, never a principal without a host
+(CVE-2023-44981). Each step runs in a thread, because it may ask a KDC.
 Sources: server/quorum/auth/ of Apache ZooKeeper (QuorumAuth, SaslQuorumAuthServer,
 SaslQuorumAuthLearner, SaslQuorumServerCallbackHandler); docs/development/quorum-protocol.md 15.1.
 """
@@ -39,25 +39,25 @@ if TYPE_CHECKING:
 
 _HEAD: Final = Struct(">8sii")
 MAGIC: Final = bytes.fromhex("5f2435013501edcc")
-GOES_ON, SUCCESS, ERROR = 0, 1, -1
+IN_PROGRESS, SUCCESS, ERROR = 0, 1, -1
 TOKEN_MAX: Final = 60 << 10
 _NO_SUCH_NAME: Final = (1, 4, socket.EAI_NONAME)
-"""The first two are HOST_NOT_FOUND and NO_DATA of netdb.h."""
+"""The errors for an unknown name. The first two are HOST_NOT_FOUND and NO_DATA of netdb.h."""
 STEPS_MAX: Final = 6
-"""How many tokens one side may send; Kerberos takes three."""
+"""The maximum number of tokens that one side may send; Kerberos needs three."""
 LAST_WORD_S: Final = 0.05
-"""Between telling the other side that it has failed and closing the connection."""
+"""The pause between sending the error status and closing the connection."""
 NAME_WAIT_S: Final = 2.0
 """How long a login waits for the first canonical name of a host."""
 
 
 def packet(status: int, token: bytes | None) -> bytes:
-    """A QuorumAuthPacket."""
+    """Encode a QuorumAuthPacket."""
     return _HEAD.pack(MAGIC, status, -1 if token is None else len(token)) + (token or b"")
 
 
 class _Side(ABC):
-    """What both sides do: read packets, step the mechanism in a thread, say what comes of it."""
+    """The `Exchange` of either side: reads packets, and steps the mechanism in a thread."""
 
     _threads: ThreadPoolExecutor | None = None
 
@@ -74,25 +74,24 @@ class _Side(ABC):
         return b""
 
     def feed(self, data: bytes) -> bytes:
-        """See sockets.Exchange."""
         self._data += data
-        said = b""
+        answer = b""
         if self._step is not None:
             if not self._step.done():
                 return b""
             step, self._step = self._step, None
-            said = self._stepped(step)
-        if not said and not self.done:
-            self._look()
+            answer = self._stepped(step)
+        if not answer and not self.done:
+            self._read_next()
         if self.done:
             self.rest, self._data = self._data, b""
-        return said
+        return answer
 
-    def _look(self) -> None:
-        """Take the next packet, if it is there."""
-        found = self._packet()
-        if found is not None:
-            self._take(*found)
+    def _read_next(self) -> None:
+        """Handle the next packet, if it is complete."""
+        received = self._packet()
+        if received is not None:
+            self._take(*received)
 
     def _packet(self) -> tuple[int, bytes] | None:
         if len(self._data) < _HEAD.size:
@@ -121,12 +120,12 @@ class _Side(ABC):
 
     def _ended(self, step: asyncio.Future[bytes | None]) -> None:
         if not step.cancelled():
-            step.exception()  # looked at, also if the connection is gone meanwhile
+            step.exception()  # marks it as retrieved, because the connection may be gone
         self.woken()
 
 
 class ServerLogin(_Side):
-    """The side that was connected to."""
+    """The login of an accepted connection."""
 
     def __init__(
         self,
@@ -136,8 +135,8 @@ class ServerLogin(_Side):
         *,
         required: bool,
     ) -> None:
-        """`begin`: the mechanism for a first token. `refusal`: why somebody who has logged in may
-        not join, or nothing. Both are called in a thread."""
+        """`begin` creates the mechanism for a first token. `refusal` returns why an authenticated
+        peer may not join, or "". Both are called in a thread."""
         super().__init__(loop)
         self._begin = begin
         self._refusal = refusal
@@ -145,7 +144,7 @@ class ServerLogin(_Side):
         self._mechanism: ServerSide | None = None
         self._failure = ""
 
-    def _look(self) -> None:
+    def _read_next(self) -> None:
         if self._failure:
             raise Malformed(self._failure)
         if self._mechanism is None and not MAGIC.startswith(self._data[: len(MAGIC)]):
@@ -153,7 +152,7 @@ class ServerLogin(_Side):
                 raise Malformed("it does not authenticate, but quorum.auth.serverRequireSasl=true")
             self.done = True
             return
-        super()._look()
+        super()._read_next()
 
     def _take(self, status: int, token: bytes) -> None:
         self._start(self._work, token)
@@ -174,13 +173,14 @@ class ServerLogin(_Side):
             return self._failed(f"its authentication failed: {error}")
         assert self._mechanism is not None
         if not self._mechanism.done:
-            return packet(GOES_ON, answer)
+            return packet(IN_PROGRESS, answer)
         self.done = True
         log.info("quorum.logged_in", who=self._mechanism.who)
         return packet(SUCCESS, answer)
 
     def _failed(self, reason: str) -> bytes:
-        """Say so, then close; or let it in all the same, if it need not have tried."""
+        """Return the error packet. Close the connection soon if a login is required; otherwise
+        admit the peer."""
         if self._required:
             self._failure = reason
             self._loop.call_later(LAST_WORD_S, self.woken)
@@ -191,13 +191,13 @@ class ServerLogin(_Side):
 
 
 class ClientLogin(_Side):
-    """The side that has connected."""
+    """The login of a connection that this server has opened."""
 
     _threads = ThreadPoolExecutor(thread_name_prefix="outgoing login")
-    """Steps that wait for a KDC must leave threads for accepted connections, which need none."""
+    """A pool of its own: steps that wait for a KDC must not delay accepted connections."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, begin: Callable[[], Mechanism]) -> None:
-        """`begin`: the mechanism; called in a thread."""
+        """`begin` creates the mechanism, and is called in a thread."""
         super().__init__(loop)
         self._begin = begin
         self._mechanism: Mechanism | None = None
@@ -214,7 +214,7 @@ class ClientLogin(_Side):
 
     def _take(self, status: int, token: bytes) -> None:
         assert self._mechanism is not None
-        if status not in (GOES_ON, SUCCESS):
+        if status not in (IN_PROGRESS, SUCCESS):
             raise Malformed("it rejected this server's credentials")
         self._success = status == SUCCESS
         if not self._mechanism.done:
@@ -231,7 +231,7 @@ class ClientLogin(_Side):
             error.__traceback__ = None  # a cycle through `step`
             raise Malformed(f"this server cannot authenticate: {error}") from None
         if not self._success:
-            return packet(GOES_ON, answer or b"")
+            return packet(IN_PROGRESS, answer or b"")
         if answer is not None or self._mechanism is None or not self._mechanism.done:
             raise Malformed("it ended the authentication too early")
         self.done = True
@@ -239,10 +239,10 @@ class ClientLogin(_Side):
 
 
 class QuorumLogins:
-    """What the configuration says about logins between servers."""
+    """Creates the logins between servers from the configuration."""
 
     def __init__(self, config: Config, loop: asyncio.AbstractEventLoop) -> None:
-        """Reads the files with the logins. OperatorError if one that is needed is not there."""
+        """Read the credentials. Raises OperatorError if required credentials are missing."""
         self._config = config
         self._loop = loop
         self._names: dict[str, Known[str]] = {}
@@ -252,14 +252,14 @@ class QuorumLogins:
         known, own = self._servers.get(), self._learner.get()
         if not known.users and known.kerberos is None:
             what = "no other server would be able to authenticate to this server"
-            raise _nobody("quorum.auth.enableSasl", _because(what, self._servers))
+            raise _no_credentials("quorum.auth.enableSasl", _because(what, self._servers))
         if known.kerberos is not None:
             gss.credentials(known.kerberos, accept=True)
         if not config.quorum_auth_learner_require_sasl:
             return
         if own.own is None and own.kerberos is None:
             what = "this server has no credentials of its own"
-            raise _nobody("quorum.auth.learnerRequireSasl", _because(what, self._learner))
+            raise _no_credentials("quorum.auth.learnerRequireSasl", _because(what, self._learner))
         if own.own is not None and flag(raw, "fips-mode", False):
             raise OperatorError(
                 "fips-mode=true forbids DIGEST-MD5, which this server would use to authenticate "
@@ -269,12 +269,12 @@ class QuorumLogins:
             )
 
     def server(self) -> Exchange:
-        """For a connection that was accepted."""
+        """Create the login for an accepted connection."""
         required = self._config.quorum_auth_server_require_sasl
         return ServerLogin(self._loop, self._accept, self._refusal, required=required)
 
     def client(self, host: str) -> Exchange:
-        """For a connection to a host."""
+        """Create the login for a connection to `host`."""
         return ClientLogin(self._loop, lambda: self._log_in(host))
 
     def _accept(self, token: bytes) -> ServerSide:
@@ -305,7 +305,8 @@ class QuorumLogins:
         return {self._canonical(host).lower() for host in hosts}
 
     def _canonical(self, host: str, wait_s: float = NAME_WAIT_S) -> str:
-        """The name of a host in principals. While DNS is down, the last name is used."""
+        """Return the name that a host has in principals. While DNS is down, return its last known
+        name."""
         if not self._config.kerberos_canonicalize_host_names:
             return host
         name = self._names.setdefault(host, Known(lambda: canonical_name(host), 0))
@@ -327,7 +328,8 @@ class QuorumLogins:
 
 
 def canonical_name(host: str) -> str:
-    """The name by reverse DNS, or `host` if DNS knows none. Raises OSError if DNS is down."""
+    """Return a host's name by reverse DNS, or `host` if it has none. Raises OSError if DNS is
+    down."""
     try:
         return socket.gethostbyaddr(host)[0]
     except (socket.herror, socket.gaierror) as error:
@@ -337,7 +339,7 @@ def canonical_name(host: str) -> str:
 
 
 def _for_host(principal: str, host: str) -> str:
-    """SERVICE/_HOST with the name of a host (util/SecurityUtils.java getServerPrincipal)."""
+    """Replace _HOST in SERVICE/_HOST with a host name (`SecurityUtils.getServerPrincipal`)."""
     service, slash, pattern = principal.partition("/")
     return f"{service}/{host.lower()}" if slash and pattern == "_HOST" else principal
 
@@ -346,7 +348,7 @@ def _because(what: str, logins: Logins) -> str:
     return f"{what} ({logins.missing_section})" if logins.missing_section else what
 
 
-def _nobody(key: str, what: str) -> OperatorError:
+def _no_credentials(key: str, what: str) -> OperatorError:
     return OperatorError(
         f"{key}=true, but {what}",
         "sasl.users, sasl.keytab, java.security.auth.login.config",

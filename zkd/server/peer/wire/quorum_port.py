@@ -1,12 +1,9 @@
 """The quorum port: the leader's listener and the learner's connection attempts.
 
-The quorum port exists only while this server leads (and the observer master port only while it
-follows): a `LearnerListener` is started and closed with the role. In a region it stays open
-(member/relay_port.py). A learner connects by `connect`, in several attempts, since the leader may
-not listen yet.
-A learner that connects again takes the place of its older connection, which the core ends. If that
-one still works, two servers have the same server ID: the log names both, and the one at the
-configured address stays (election_duplicates.py does the same on the election port).
+A `LearnerListener` is started and closed with a role (member/ports.py). A learner connects with
+`connect`, in several attempts, because the leader may not listen yet. A learner's new connection
+replaces its old connection, which the core ends, unless two servers have the same ID
+(duplicates.py).
 Source: `quorum/Leader.java` (`LearnerCnxAcceptor`), `quorum/Learner.java` (`connectToLeader`) of
 Apache ZooKeeper; docs/development/quorum-protocol.md 2 and 16.
 """
@@ -15,9 +12,9 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import Protocol
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import DEFAULT_LIMIT, Malformed
@@ -25,13 +22,15 @@ from zkd.base.jute.election import ANONYMOUS
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet
 from zkd.base.system.network import show
 from zkd.server.peer.wire import sockets
-from zkd.server.peer.wire.election_claims import ANSWER_S, Replacements, fit
+from zkd.server.peer.wire.duplicates import Replacements, fit
 from zkd.server.peer.wire.link import QUEUE_BYTES_MAX, Link, LinkEvents
+from zkd.server.peer.wire.reachability import ANSWER_S
 from zkd.server.peer.wire.sockets import Address, log
 
 LINKS_MAX = 1024
+"""The maximum number of learners on one listener."""
 UNKNOWN_MAX = 128
-"""Connections that have not sent their first packet."""
+"""The maximum number of connections that have not sent their first packet."""
 REDIAL_S = 0.005
 """The pause before a port that does not listen yet is dialed again, in the first attempt."""
 
@@ -41,11 +40,11 @@ class LinkSettings:
     """Limits, timeouts and security of the links. Times are seconds."""
 
     limit: int = DEFAULT_LIMIT
-    """Longest data of a packet: jute.maxbuffer and its extra size."""
+    """The maximum size of a packet's data: jute.maxbuffer plus its extra size."""
     queue_bytes_max: int = QUEUE_BYTES_MAX
-    """A peer for which more waits is too slow."""
+    """The maximum number of bytes that may wait for a peer before its link is ended."""
     read_timeout_s: float = 20.0
-    """Until another is set: initLimit ticks."""
+    """How long a peer may be silent: initLimit ticks, until `Link.set_read_timeout`."""
     options: sockets.SocketOptions = field(default_factory=sockets.SocketOptions)
     security: sockets.Security = sockets.PLAIN
 
@@ -55,15 +54,15 @@ class HandshakeFailed(Exception):
 
 
 class LearnerEvents(LinkEvents, Protocol):
-    """What a listener reports beyond what its links do."""
+    """The receiver of the events of a listener and of its links."""
 
     def on_learner(self, link: Link) -> None:
-        """A learner has sent its first packet, which `on_packets` brings next. Of connections that
-        do not come to that there is only a line in the log."""
+        """Handle a new learner. `on_packets` follows with its first packet. A connection that fails
+        before its first packet is only logged."""
 
 
 class LearnerListener:
-    """A port for learners. Its links end with it."""
+    """A listening port for learners. Closing it ends its links."""
 
     def __init__(
         self,
@@ -73,23 +72,23 @@ class LearnerListener:
         addresses: Callable[[int], Sequence[Address]] = lambda sid: (),
         asked: Callable[[Link, Packet], None] = lambda link, _: link.abort("no answer"),
     ) -> None:
-        """`addresses`: those that the configuration has for a member. `asked` gets each connection
-        that begins with NEIGHBOUR, and ends it."""
+        """`addresses` returns a member's configured addresses. `asked` gets each connection that
+        begins with NEIGHBOUR, and must end it."""
         self.asked = asked
         self.loop = loop
         self.addresses = addresses
         self.settings = settings
         self.events = events
         self.links: set[Link] = set()
-        """The learners, from their first packet on."""
+        """The links that have sent their first packet."""
         self._entering: set[Link] = set()
         self._learners: dict[int, _Learner] = {}
         self._acceptor: sockets.Acceptor | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = sockets.Tasks(loop)
 
     async def start(self, addresses: Sequence[Address], *, everywhere: bool = False) -> None:
-        """Listen on the addresses, or (quorumListenOnAllIPs) on their ports everywhere.
-        OperatorError if a port cannot be had."""
+        """Listen on the addresses; with `everywhere` (quorumListenOnAllIPs), on all interfaces.
+        Raises OperatorError if a port cannot be bound."""
         try:
             socks = await sockets.bind(addresses, everywhere=everywhere)
         except OSError as e:
@@ -102,7 +101,7 @@ class LearnerListener:
 
     @property
     def listening(self) -> list[Address]:
-        """Where it listens."""
+        """The addresses on which the port listens."""
         return self._acceptor.addresses if self._acceptor else []
 
     def _accepted(self, sock: socket.socket, where: str) -> None:
@@ -110,12 +109,7 @@ class LearnerListener:
             log.warning("learner.too-many-connections", peer=where)
             sock.close()
             return
-        self._spawn(self._admit(sock, where))
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = self.loop.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.spawn(self._admit(sock, where))
 
     async def _admit(self, sock: socket.socket, where: str) -> None:
         settings = self.settings
@@ -142,18 +136,19 @@ class LearnerListener:
             raise
 
     def entered(self, link: Link, packets: list[Packet]) -> None:
-        """The first packet of a link has come: it is a learner's, perhaps with another one's
-        number."""
-        if packets[0][0] == Kind.NEIGHBOUR:
+        """Handle the first packets of a link: pass on a neighbor's question, or admit a learner
+        after the check for a duplicate ID."""
+        kind, _, data, _ = packets[0]
+        if kind == Kind.NEIGHBOUR:
             self._entering.discard(link)
             link.events = _Ignored()
             self.asked(link, packets[0])
             return
         try:
-            sid = None if packets[0][0] == Kind.SIDE else LearnerInfo.read(packets[0][2]).sid
+            sid = None if kind == Kind.SIDE else LearnerInfo.read(data).sid
         except Malformed:  # the core answers it
             sid = None
-        if sid is None or not 0 <= sid < ANONYMOUS:  # observers without a number may be many
+        if sid is None or not 0 <= sid < ANONYMOUS:  # several observers may have no ID
             self._welcome(link, packets)
             return
         learner = self._learners.setdefault(sid, _Learner())
@@ -165,13 +160,14 @@ class LearnerListener:
             self._welcome(link, packets)
             return
         link.pause_reading()
-        self._spawn(self._examine(sid, old, link, packets))
+        self._tasks.spawn(self._examine(sid, old, link, packets))
 
     async def _examine(self, sid: int, old: Link, link: Link, packets: list[Packet]) -> None:
-        """Find out whether two servers have this number, and which one to listen to."""
+        """Check whether two servers have this ID, and admit `link` unless the old link has to
+        stay."""
         if await old.works(ANSWER_S) and not old.closed:
             learner, addresses = self._learners[sid], self.addresses(sid)
-            fits = [await fit((_host(one), 0), addresses) for one in (old, link)]
+            fits = [await fit((_host(candidate), 0), addresses) for candidate in (old, link)]
             stays, goes = (old, link) if fits[0] > fits[1] else (link, old)
             if learner.replacements.due(self.loop.time()):
                 log.error(
@@ -194,18 +190,17 @@ class LearnerListener:
             self.events.on_packets(link, packets)
 
     async def close(self, reason: str) -> None:
-        """Free the port and end all links."""
+        """Free the port, and wait until all links have ended."""
         await self.free(reason)
         while self.links or self._entering:
             await asyncio.sleep(0.001)
 
     async def free(self, reason: str) -> None:
-        """Free the port; links end when their peers have read what was sent."""
+        """Stop listening and close the links, which end when their peers have read the last
+        packets."""
         if self._acceptor is not None:
             await self._acceptor.close()
-        for task in list(self._tasks):
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.cancel()
         self._acceptor = None  # it refers to this listener, as the links do
         self._learners.clear()
         for link in list(self.links):
@@ -215,7 +210,7 @@ class LearnerListener:
 
 
 class _Learner:
-    """The newest link of a learner's number."""
+    """The newest link with one server ID."""
 
     def __init__(self) -> None:
         self.link: Link | None = None
@@ -228,7 +223,7 @@ def _host(link: Link) -> str:
 
 
 class _Ignored:
-    """The events of a link that has sent all that is wanted of it."""
+    """Drops the events of a link after its question."""
 
     def on_packets(self, link: Link, packets: list[Packet]) -> None:
         pass
@@ -238,7 +233,8 @@ class _Ignored:
 
 
 class _Entrance:
-    """The events of an accepted link: known to the listener's own events from its first packet."""
+    """Routes the events of an accepted link: to the listener until it is admitted, then to the
+    listener's `events`."""
 
     def __init__(self, listener: LearnerListener) -> None:
         self.listener = listener
@@ -271,9 +267,10 @@ async def connect(
     tries: int = 5,
     pause_s: float = 0.1,
 ) -> Link:
-    """Connect to a leader (or observer master) at one of its addresses. A link that is ready for
-    the first packet; OSError if there is none after `tries` attempts, `pause_s` apart, or
-    `within_s`. An attempt that finds no listener dials again until the next one is due."""
+    """Connect to a leader or an observer master, and return a link that is ready for packets.
+
+    Makes up to `tries` attempts, `pause_s` apart, within `within_s`; then raises OSError. An
+    attempt that finds no listener dials again until the next attempt is due."""
     end = loop.time() + within_s
     for attempt in range(1, tries + 1):
         next_at = loop.time() + (pause_s if attempt < tries else 0.0)
@@ -297,7 +294,7 @@ async def connect_once(
     events: LinkEvents,
     timeout_s: float,
 ) -> Link:
-    """One attempt of `connect`, which is not logged. Raises OSError or HandshakeFailed."""
+    """Make one attempt to connect, without logging. Raises OSError or HandshakeFailed."""
     sock, address = await sockets.dial(loop, addresses, timeout_s, settings.options)
     try:
         return await _link(loop, sock, address, settings, events)
@@ -313,7 +310,8 @@ async def _dial(
     again_until: float,
     end: float,
 ) -> tuple[socket.socket, Address]:
-    """A new leader begins to listen at about the time when its learners begin to dial."""
+    """Dial until `again_until`: a new leader starts to listen at about the time when its learners
+    dial."""
     while True:
         try:
             return await sockets.dial(loop, addresses, end - loop.time(), settings.options)
@@ -349,22 +347,22 @@ async def _link(
     except asyncio.CancelledError:  # in `adopt`, uvloop does not call `connection_lost`
         link.abort("no longer needed")
         raise
-    inner.given = link.ready.exception() is None
+    inner.established = link.ready.exception() is None
     if link.closed:
         raise ConnectionError(link.reason)
     return link
 
 
 class _Connecting:
-    """The events of a link that is being made; one that fails reports none."""
+    """Passes on a link's events, but not the end of a link whose login has failed."""
 
     def __init__(self, events: LinkEvents) -> None:
         self.events = events
-        self.given = False
+        self.established = False
 
     def on_packets(self, link: Link, packets: list[Packet]) -> None:
         self.events.on_packets(link, packets)
 
     def on_closed(self, link: Link, reason: str) -> None:
-        if self.given:
+        if self.established:
             self.events.on_closed(link, reason)

@@ -1,10 +1,9 @@
-"""Fast detection of a failed network, for servers that are connected by more than one.
+"""Asks the kernel whether the other end of a connection answers, and how fast.
 
-A server whose kernel acknowledges is reached, however slow its process is. So a connection is given
-up if something was sent again, or a probe, and nothing at all has come back for the time of
-`multiAddress.reachabilityCheckTimeoutMs`. What follows is the end of any connection: the next one
-takes the address that answers.
-Source: `QuorumCnxManager.java` of Apache ZooKeeper, which asks the addresses by ICMP.
+A server whose kernel acknowledges is reachable, however slow its process is. With several networks,
+a connection is given up if a retransmission or a probe has had no answer for
+`multiAddress.reachabilityCheckTimeoutMs`. The next connection then uses an address that answers.
+Source: `QuorumCnxManager.java` of Apache ZooKeeper, which tests the addresses by ICMP.
 """
 
 from __future__ import annotations
@@ -23,22 +22,27 @@ _INFO: Final = Struct("=2xBB40xI8xI")
 _MIN_RTT: Final = Struct("=148xI")
 """tcpi_min_rtt, in microseconds; all ones before the first measurement."""
 UNDER_WAY_MS: Final = 200
-"""The answer to what was sent so recently may still come."""
+"""The time after sending during which a missing answer is not suspicious."""
+
+ANSWER_S: Final = 2.0
+"""The time without an acknowledgment after which a probed machine is presumed dead."""
 _PROBING: Final = (
     (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL),
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE),
     (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE),
 )
-"""In this order: to set TCP_KEEPIDLE sends the probe at once if the connection is idle."""
+"""The options that start probing, in this order: setting TCP_KEEPIDLE on an idle connection sends a
+probe at once."""
 JIFFY_MS: Final = 10
-"""The kernel's clock is not finer."""
-LOOK_AGAIN_S: Final = 0.02
-LOOKS: Final = 4
-"""How many times a connection is looked at within the time."""
+"""The resolution of the kernel's TCP clock."""
+POLL_S: Final = 0.02
+CHECKS: Final = 4
+"""The number of checks of each connection within one timeout."""
 
 
 def unanswered_ms(transport: asyncio.Transport | None) -> int:
-    """For how long nothing has come back although there was something to answer; 0: all is well."""
+    """Return how long retransmissions or probes have gone unanswered; 0 if the peer is
+    reachable."""
     if transport is None or transport.is_closing():
         return 0
     try:
@@ -53,8 +57,8 @@ def unanswered_ms(transport: asyncio.Transport | None) -> int:
 
 
 async def acknowledges(transport: asyncio.Transport, within_s: float) -> bool:
-    """Whether the kernel at the other end still knows this connection. It is asked by a keep-alive
-    probe, which is sent as soon as the connection has been idle for a second."""
+    """Return whether the kernel at the other end answers a keep-alive probe within the time. The
+    probe leaves as soon as the connection has been idle for a second."""
     sock = None if transport.is_closing() else transport.get_extra_info("socket")
     if sock is None:
         return False
@@ -69,20 +73,21 @@ async def acknowledges(transport: asyncio.Transport, within_s: float) -> bool:
                 for level, key, value in before:
                     sock.setsockopt(level, key, value)
                 return True
-            await asyncio.sleep(LOOK_AGAIN_S)
-    except OSError:  # it has just ended
+            await asyncio.sleep(POLL_S)
+    except OSError:  # the connection has just ended
         pass
     return False
 
 
 def silent_ms(sock: socket.socket) -> int:
-    """For how long the kernel at the other end has acknowledged nothing."""
+    """Return the time since the last acknowledgment from the other end."""
     *_, silent = _INFO.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO_BYTES))
     return int(silent)
 
 
 def round_trip_s(sock: socket.socket | None) -> float:
-    """The shortest round trip that the kernel has recently measured; 0 if it has none."""
+    """Return the shortest round trip that the kernel has recently measured; 0 without a
+    measurement."""
     try:
         info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _MIN_RTT.size) if sock else b""
     except OSError:
@@ -91,32 +96,32 @@ def round_trip_s(sock: socket.socket | None) -> float:
     return 0.0 if microseconds == 0xFFFFFFFF else float(microseconds) / 1e6
 
 
-class Connection(Protocol):
+class Watched(Protocol):
     """A connection of the quorum port or of the election port."""
 
     def unanswered_ms(self) -> int: ...
     def abort(self, reason: str) -> None: ...
 
 
-class Watch:
-    """Looks at all connections until it is stopped."""
+class ReachabilityCheck:
+    """Periodically aborts the connections whose network has failed, until `stop`."""
 
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
         timeout_ms: int,
-        connections: Callable[[], Iterable[Connection]],
+        connections: Callable[[], Iterable[Watched]],
     ) -> None:
         self._loop = loop
         self._timeout_ms = timeout_ms
         self._connections = connections
-        self._timer = loop.call_soon(self._look)
+        self._timer = loop.call_soon(self._check)
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         for connection in list(self._connections()):
             if connection.unanswered_ms() > self._timeout_ms:
                 connection.abort("no response over this network")
-        self._timer = self._loop.call_later(self._timeout_ms / 1000 / LOOKS, self._look)
+        self._timer = self._loop.call_later(self._timeout_ms / 1000 / CHECKS, self._check)
 
     def stop(self) -> None:
         self._timer.cancel()

@@ -16,26 +16,56 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from pathlib import Path
-from typing import Any, Final
+from struct import Struct
+from typing import Any, Final, NamedTuple
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode, name
-from zkd.server.peer.wire import snapshot_spool
-from zkd.server.peer.wire.history import PurgeHolds
-from zkd.server.peer.wire.linger import Linger
+from zkd.server.peer.wire import resumable
+from zkd.server.peer.wire.compression import Linger
+from zkd.server.peer.wire.history import PROGRESS_S, PurgeHolds
 from zkd.server.peer.wire.link import Link
-from zkd.server.peer.wire.progress import PROGRESS_S
 from zkd.server.peer.wire.reachability import round_trip_s
-from zkd.server.peer.wire.remote_packets import COMPRESSION, PARTS, Position, Terms
-from zkd.server.peer.wire.snapshot_parts import Assembly
-from zkd.server.peer.wire.snapshots import Received
+from zkd.server.peer.wire.resumable import Assembly, SnapshotPosition
+from zkd.server.peer.wire.snapshots import ReceivedTree, SnapshotSettings
 from zkd.server.peer.wire.sockets import log
-from zkd.tree.settings import TreeSettings
 
 GREETINGS: Final = frozenset({Kind.LEADER_INFO, Kind.ACK_EPOCH})
 """The packets that `Remote.greet` sends."""
+
+
+PARTS: Final = 1
+"""A feature: snapshots are sent in parts and can be resumed."""
+COMPRESSION: Final = 2
+"""A feature: the connection is compressed after ACKEPOCH, and so are snapshots."""
+
+_TAG: Final = b"zkdR"
+_AFTER: Final = 4
+"""The size of the int with which LEADERINFO and ACKEPOCH begin."""
+_FEATURES: Final = Struct(">4sI")
+
+
+class Terms(NamedTuple):
+    """The features that LEADERINFO offers or ACKEPOCH accepts."""
+
+    features: int
+    position: SnapshotPosition | None = None
+    """In ACKEPOCH: how much of a snapshot the learner already has."""
+
+    def after(self, data: bytes | None) -> bytes:
+        """Return the usual data of the packet, followed by these terms."""
+        position = b"" if self.position is None else self.position.encode()
+        return (data or b"") + _FEATURES.pack(_TAG, self.features) + position
+
+    @classmethod
+    def read(cls, data: bytes | None) -> Terms:
+        """Return the terms in a packet's data; no features if it has no terms. Raises Malformed."""
+        added = (data or b"")[_AFTER:]
+        if len(added) < _FEATURES.size or not added.startswith(_TAG):
+            return cls(0)
+        rest = added[_FEATURES.size :]
+        return cls(_FEATURES.unpack_from(added)[1], SnapshotPosition.read(rest) if rest else None)
 
 
 @dataclass(frozen=True)
@@ -43,15 +73,9 @@ class RemoteSettings:
     """The part of the configuration that connections between regions need."""
 
     is_remote: Callable[[int], bool]
-    """Whether a server ID belongs to another region."""
+    """Returns whether a server ID belongs to another region."""
     compress: bool
-    data_dir: Path
-    log_dir: Path
-    tree: TreeSettings
-    limit: int
-    """The longest data of a packet."""
-    stall_s: float
-    """How long the child that writes a snapshot may stand still."""
+    snapshots: SnapshotSettings
 
 
 @dataclass
@@ -64,10 +88,11 @@ class _Opening:
     observes: bool = False
     """Whether the server at the other end has connected as an observer."""
     offered: int = 0
+    """The features that the leader offers in LEADERINFO."""
     terms: Terms | None = None
-    """The answer in ACKEPOCH."""
+    """The learner's answer in ACKEPOCH; None before it."""
     snapshot: deque[Packet] | None = None
-    """From SNAPBEGIN on: the packets that have arrived and were not taken."""
+    """The packets from SNAPBEGIN on that are not handled yet; None before SNAPBEGIN."""
     arrived: asyncio.Event = field(default_factory=asyncio.Event)
 
 
@@ -83,27 +108,22 @@ class Remote:
         self._source: int | None = None
         """The server that has sent the last snapshot."""
         self.resumable_from: int | None = None
-        """The server that can continue this learner's unfinished snapshot. It is forgotten at
-        the next connection, because that server may refuse this learner."""
+        """The server that can continue this learner's unfinished snapshot. It is forgotten at the
+        next connection, because that server may refuse this learner."""
         self.agreed = False
         """Whether this learner's last leader has offered the features of this module."""
         self._settings = settings
         self._counted = counted
         self._features = PARTS | (COMPRESSION if settings.compress else 0)
-        self._spools = snapshot_spool.Spools(
-            settings.data_dir,
-            settings.log_dir,
-            holds,
-            limit=settings.limit,
-            stall_s=settings.stall_s,
-        )
+        self._spools = resumable.Spools(settings.snapshots, holds)
         self._assembly: Assembly | None = None
         self._expiry: asyncio.TimerHandle | None = None
 
     # -- negotiation ---------------------------------------------------------------------------
 
     def opened(self, link: Link, leader: int | None = None) -> None:
-        """A connection was made to the server `leader`, or (None) accepted from a learner."""
+        """Register a connection to the server `leader`; None: an accepted connection from a
+        learner."""
         self.opening[link] = _Opening(leads=leader is None, sid=leader)
         if leader is not None:
             self.resumable_from = None
@@ -130,7 +150,7 @@ class Remote:
         log.info("quorum.remote", peer=link.where, sid=opening.sid, compressed=compressed)
 
     def received(self, link: Link, packets: list[Packet]) -> list[Packet]:
-        """The packets that the core is to see, of a connection in `opening`."""
+        """Handle the packets of a connection in `opening`, and return the packets for the core."""
         opening = self.opening[link]
         try:
             if opening.leads:
@@ -163,7 +183,7 @@ class Remote:
         if others:  # the ACK of NEWLEADER; the core refuses any other packet
             self._spools.delivered(opening.sid, link)
             if opening.observes:
-                link.linger = Linger(round_trip_s(link.socket()))
+                link.writer.linger = Linger(round_trip_s(link.socket()))
             del self.opening[link]
         else:
             link.progressed()
@@ -194,7 +214,8 @@ class Remote:
     # -- snapshots, of a connection in `opening` -----------------------------------------------
 
     async def send_snapshot(self, link: Link) -> int:
-        """The counterpart of `snapshots.send_snapshot`."""
+        """Queue a snapshot in parts, resuming it if possible, and return its zxid. Raises the same
+        errors as `snapshots.send_snapshot`."""
         opening = self.opening.get(link)
         if opening is None or opening.sid is None or opening.terms is None:
             raise ConnectionError(link.reason)
@@ -203,8 +224,8 @@ class Remote:
         return await self._spools.send(link, opening.sid, position, compress=compress)
 
     async def receive_snapshot(self, link: Link) -> list[Packet]:
-        """The counterpart of `snapshots.receive_snapshot`; returns the packets that have
-        followed. The tree remains this object's until `installing` or `discard_received`."""
+        """Receive a snapshot in parts, and return the packets that have followed it. The caller
+        must then call `installing` or `discard_received`."""
         opening = self.opening.get(link)
         if opening is None or opening.snapshot is None:
             raise ConnectionError(link.reason)
@@ -219,18 +240,15 @@ class Remote:
             if isinstance(e, Malformed):
                 raise OperatorError(str(e)) from e
             raise
-        sizes = {"nodes": received.nodes, "size": received.size, "peak": received.peak}
-        seconds = round(link.loop.time() - assembly.began, 3)
-        zxid = hex(received.zxid)
-        log.info("snapshot.received", peer=link.where, zxid=zxid, seconds=seconds, **sizes)
+        received.totals.log("snapshot.received", link, received.zxid, assembly.began)
         self.opening.pop(link, None)
         link.resume_reading()
         return list(packets)
 
     def _begin(self, link: Link, sid: int | None, packet: Packet) -> Assembly:
-        """The snapshot that SNAPBEGIN names: the unfinished one, or a new one."""
-        zxid, position = packet[1], Position.read(packet[2])
-        settings, assembly, preferred = self._settings, self._assembly, sid
+        """Return the assembly for a SNAPBEGIN: the unfinished snapshot, or a new snapshot."""
+        _, zxid, data, _ = packet
+        position, assembly, preferred = SnapshotPosition.read(data), self._assembly, sid
         if assembly is not None and (assembly.zxid, assembly.position) == (zxid, position):
             self._cancel_expiry()
             log.info("snapshot.resumed", peer=link.where, zxid=hex(zxid), offset=position.offset)
@@ -240,14 +258,14 @@ class Remote:
             if assembly is not None and sid == self._source:
                 preferred = None  # this server has failed to resume: its tree may be damaged
             self.discard_received()
-            directories = settings.data_dir, settings.log_dir
-            assembly = Assembly(position.id, zxid, directories, settings.tree, settings.limit)
+            assembly = Assembly(position.id, zxid, self._settings.snapshots)
         self._assembly, self._source, self.resumable_from = assembly, sid, preferred
         link.ended.add_done_callback(lambda _: self._keep(assembly, link.loop))
         return assembly
 
-    async def _assemble(self, link: Link, opening: _Opening, assembly: Assembly) -> Received:
-        """Pass the parts on, until the tree is complete or the child or the connection ends."""
+    async def _assemble(self, link: Link, opening: _Opening, assembly: Assembly) -> ReceivedTree:
+        """Feed the parts to the assembly until the tree is complete, or the child or the connection
+        ends."""
         feeding = link.loop.create_task(self._feed(link, opening, assembly))
         try:
             awaited: set[asyncio.Future[Any]] = {feeding, assembly.outcome, link.ended}
@@ -291,7 +309,7 @@ class Remote:
     def _keep(self, assembly: Assembly, loop: asyncio.AbstractEventLoop) -> None:
         if self._assembly is assembly:
             self._cancel_expiry()
-            self._expiry = loop.call_later(snapshot_spool.KEEP_S, self.discard_received)
+            self._expiry = loop.call_later(resumable.KEEP_S, self.discard_received)
 
     def _cancel_expiry(self) -> None:
         if self._expiry is not None:
@@ -299,7 +317,7 @@ class Remote:
             self._expiry = None
 
     def installing(self) -> None:
-        """The received tree belongs to storage from now on."""
+        """Forget the received tree without removing it: storage installs it."""
         self._cancel_expiry()
         self._assembly = self.resumable_from = None
 
@@ -310,7 +328,7 @@ class Remote:
         self.installing()
 
     def clear(self) -> list[asyncio.Task[Any]]:
-        """Discard all snapshots; returns the tasks that wait for the children."""
+        """Discard all snapshots, and return the tasks that wait for their children."""
         tasks = [] if self._assembly is None else [self._assembly.outcome]
         self.discard_received()
         return [*tasks, *self._spools.clear()]

@@ -1,27 +1,27 @@
-"""The process that encodes or decodes a snapshot: `python -m zkd.server.peer.wire.snapshot_child`.
+"""The process that encodes or decodes one snapshot: `python -m
+zkd.server.peer.wire.snapshot_child`.
 
-It lives for one SNAP. Its only argument is JSON; it talks with its parent over a Unix socket:
+Its only argument is a `Job` in JSON. It exchanges lines of JSON with its parent (snapshots.py) over
+a Unix socket. A server of an older release may start it, so this protocol must not change:
 
     sending     child: {"zxid": T, "generation": n}   it holds that tree in a read transaction
                 parent: {"go": true} and the descriptor to write to
                 child: {"nodes": n, "bytes": n, "peak": n}
     receiving   parent: {"rest": n}, the descriptor to read from, and n bytes from it that the
                 parent has read already
-                child: {"end": true}     only if `drain`: the stream is over, the rest is wanted
+                child: {"end": true}     only with `drain`: the stream is over
                 child: the same, {"digest": d, "rest": n}, and n bytes from beyond the end
     either      child: {"error": [what, where, mend], "damaged": whether the sender's tree is}
 
-Messages are lines; `peak` is the memory that this process has needed, in bytes. The descriptor is
-a socket that others use too (non-blocking, so it is polled), or under TLS a pipe to the parent.
-With `drain` it is read up to its end, so that nothing is lost; of the peer's own socket only what
-one read gave beyond the stream comes back as rest.
-With `framed` the descriptor is a file or a pipe, and has the form of snapshot_frames.py.
-It ends when its parent ends, and when nothing moves for `stall_s`.
+`peak` is the maximum memory of this process in bytes. The descriptor is the link's non-blocking
+socket, a socket to the parent, or a spool file. The process ends with its parent, and when no byte
+moves for `stall_s`.
 """
 
 from __future__ import annotations
 
 import errno
+import hashlib
 import json
 import os
 import resource
@@ -31,16 +31,17 @@ import sys
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import apsw
 
 from zkd.base.errors import OperatorError
+from zkd.base.jute.codec import Malformed
 from zkd.base.system.parent import SupervisorGone, die_with_parent
 from zkd.base.units import WAIT_MAX_S
-from zkd.server.peer.wire.snapshot_frames import FrameReader, FrameWriter
+from zkd.server.peer.wire.compression import Deflater, Inflater, stored
 from zkd.storage.apache.conversion import read_stream, write_stream
-from zkd.storage.apache.snapshot_file import FormatError
+from zkd.storage.apache.snapshot_file import CHUNK, FormatError, Readable, Writable
 from zkd.storage.errors import MEND_READ, TreeDamaged
 from zkd.storage.files import LOG_NAME
 from zkd.storage.treefile.generation import GenerationWriter
@@ -54,26 +55,29 @@ LINE_MAX = 64 << 10
 
 @dataclass(frozen=True)
 class Job:
-    """What the argument says."""
+    """The argument of the process."""
 
     send: bool
     control: int
-    """Descriptor of the socket to the parent."""
+    """The descriptor of the socket to the parent."""
     parent: int
     data_dir: str
     log_dir: str
     stall_s: float | None
     zxid: int = 0
-    """Receiving: the SNAP's."""
+    """When receiving, the zxid of the SNAP."""
     limit: int = 0
     drain: bool = False
+    """Whether to read the descriptor to its end, so that no byte after the stream is lost."""
     settings: dict[str, Any] | None = None
     framed: bool = False
+    """Whether the stream is in the form of `FrameWriter`."""
     compress: bool = False
 
 
 class Descriptor:
-    """Reads and writes a descriptor that may be non-blocking, with a limit on standing still."""
+    """Reads and writes a descriptor that may be non-blocking. Raises OperatorError if no byte moves
+    for `stall_s`."""
 
     def __init__(self, fd: int, stall_s: float | None, before: bytes = b"") -> None:
         self.fd = fd
@@ -88,7 +92,7 @@ class Descriptor:
             raise OperatorError(f"no data was transferred for {self._stall_s:g} s")
 
     def read(self, size: int, /) -> bytes:
-        """At most `size` bytes; none at the end."""
+        """Return the next bytes; b"" at the end."""
         if self._before:
             data, self._before = self._before, b""
             return data
@@ -102,7 +106,7 @@ class Descriptor:
                 raise _ended(e) from e
 
     def write(self, data: bytes, /) -> None:
-        """All of `data`."""
+        """Write all of `data`."""
         view = memoryview(data)
         while view:
             self._wait(select.POLLOUT)
@@ -122,20 +126,76 @@ def _ended(error: OSError) -> OperatorError:
     return OperatorError(f"the connection was closed: {error.strerror}")
 
 
+SEAL_BYTES: Final = 32
+_WHERE: Final = "the snapshot from another region"
+
+
+class FrameWriter:
+    """A file for `write_stream` that writes a snapshot for another region. Call `seal` at the end.
+
+    The output is the stream and a seal, in frames (compression.py). The seal is the SHA-256 of the
+    zxid and the stream: it proves that parts from several connections are one snapshot."""
+
+    def __init__(self, file: Writable, zxid: int, *, compress: bool) -> None:
+        self._file = file
+        self._frames = Deflater().frames if compress else stored
+        self._hash = hashlib.sha256(zxid.to_bytes(8, "big", signed=True))
+
+    def write(self, data: bytes, /) -> None:
+        self._hash.update(data)
+        self._file.write(self._frames(data))
+
+    def seal(self) -> None:
+        self._file.write(stored(self._hash.digest()))
+
+
+class FrameReader:
+    """A file for `read_stream` that reads a FrameWriter's output. Call `verify` after the stream.
+    Both methods raise OperatorError."""
+
+    def __init__(self, file: Readable, zxid: int) -> None:
+        self._file = file
+        self._inflater = Inflater()
+        self._hash = hashlib.sha256(zxid.to_bytes(8, "big", signed=True))
+        self._last = b""
+        """The last bytes that were read. They are not hashed yet, because they may be the seal."""
+
+    def read(self, size: int, /) -> bytes:
+        while not self._inflater.ready:
+            if not (data := self._file.read(CHUNK)):
+                return b""
+            self._inflater.feed(data)
+        try:
+            content = self._inflater.take(size)
+        except Malformed as e:
+            raise OperatorError(str(e), _WHERE) from e
+        unhashed = self._last + content
+        self._hash.update(unhashed[:-SEAL_BYTES])
+        self._last = unhashed[-SEAL_BYTES:]
+        return content
+
+    def verify(self, rest: bytes) -> None:
+        """Check the seal. `rest`: the bytes that were read beyond the end of the stream."""
+        while len(rest) <= SEAL_BYTES and (more := self.read(1)):
+            rest += more
+        if rest != self._hash.digest():
+            raise OperatorError("the checksum of the whole snapshot is wrong", _WHERE)
+
+
 class Control:
     """The child's end of the socket to its parent."""
 
     def __init__(self, fd: int) -> None:
         self.sock = socket.socket(fileno=fd)
 
-    def say(self, more: bytes = b"", **message: Any) -> None:
+    def send(self, more: bytes = b"", **message: Any) -> None:
         try:
             self.sock.sendall(json.dumps(message).encode() + b"\n" + more)
         except (BrokenPipeError, ConnectionResetError):
             raise SupervisorGone from None
 
-    def hear(self) -> tuple[dict[str, Any], int, bytes]:
-        """A message, the descriptor that came with it, and what follows the line so far."""
+    def receive(self) -> tuple[dict[str, Any], int, bytes]:
+        """Receive a message; return it with its descriptor and the bytes that follow its line."""
         data, fds, _, _ = socket.recv_fds(self.sock, LINE_MAX, 1)
         line, newline, more = data.partition(b"\n")
         if not newline or not fds:
@@ -144,25 +204,26 @@ class Control:
 
 
 def send(job: Job, control: Control) -> None:
-    """Write the tree to the descriptor that comes."""
+    """Write the tree to the descriptor that the parent sends."""
     reader = open_tree(Path(job.data_dir), Path(job.log_dir), cache_bytes=CACHE_BYTES)
     with closing(reader):
-        control.say(zxid=reader.zxid, generation=reader.generation)
-        _, fd, _ = control.hear()
+        control.send(zxid=reader.zxid, generation=reader.generation)
+        _, fd, _ = control.receive()
         out = Descriptor(fd, job.stall_s)
         frames = FrameWriter(out, reader.zxid, compress=job.compress) if job.framed else None
         nodes = write_stream(frames or out, reader)
         if frames is not None:
             frames.seal()
         os.close(fd)
-        control.say(nodes=nodes, bytes=out.moved, peak=_peak())
+        control.send(nodes=nodes, bytes=out.moved, peak=_peak())
 
 
 def receive(job: Job, control: Control) -> None:
-    """Read a tree from the descriptor that comes into the next generation."""
+    """Read a tree from the descriptor that the parent sends, and store it as the next
+    generation."""
     with closing(LogReader(Path(job.log_dir) / LOG_NAME)) as log:
         meta = log.meta()
-    message, fd, before = control.hear()
+    message, fd, before = control.receive()
     while len(before) < message["rest"]:
         part = control.sock.recv(message["rest"] - len(before))
         if not part:
@@ -179,7 +240,7 @@ def receive(job: Job, control: Control) -> None:
             frames.verify(rest)
             rest = b""
         if job.drain:
-            control.say(end=True)
+            control.send(end=True)
             while part := file.read(1 << 16):
                 rest += part
         os.close(fd)
@@ -188,7 +249,7 @@ def receive(job: Job, control: Control) -> None:
         writer.abandon()
         raise
     sizes = {"nodes": end.nodes, "bytes": end.size, "peak": _peak()}
-    control.say(rest, digest=digest, rest=len(rest), **sizes)
+    control.send(rest, digest=digest, rest=len(rest), **sizes)
 
 
 def _peak() -> int:
@@ -196,7 +257,8 @@ def _peak() -> int:
 
 
 def main(argument: str) -> int:
-    """Exit status 0 if the work was done, 1 if it was not, and the parent knows why."""
+    """Do the job, and return the exit status: 0, or 1 after a failure, which is reported to the
+    parent."""
     job = Job(**json.loads(argument))
     control = Control(job.control)
     try:
@@ -204,14 +266,14 @@ def main(argument: str) -> int:
         error = _attempt(job, control)
         if error is not None:
             damaged = job.send and isinstance(error, TreeDamaged)
-            control.say(error=[error.what, error.where, error.mend], damaged=damaged)
+            control.send(error=[error.what, error.where, error.mend], damaged=damaged)
     except SupervisorGone:
         return 1
     return 0 if error is None else 1
 
 
 def _attempt(job: Job, control: Control) -> OperatorError | None:
-    """Do the job; returns the error if it fails."""
+    """Do the job, and return its error; None if it succeeds."""
     try:
         (send if job.send else receive)(job, control)
     except FormatError as e:

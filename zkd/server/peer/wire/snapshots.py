@@ -1,8 +1,8 @@
-"""Sending and receiving a whole tree over a link: the parent's side of snapshot_child.py.
+"""Sends and receives a whole tree over a link: the parent's side of snapshot_child.py.
 
-The tree is never in this process, and its bytes are only under TLS: otherwise the child reads or
-writes the link's own socket, while the link neither reads nor writes. A child never outlives the
-link that it works for.
+The tree is never in this process. Without TLS, the child reads or writes the link's own socket
+while the link is idle. Under TLS, the bytes pass through this process. The child ends with its
+link. Between regions, resumable.py uses the same child in another way.
 """
 
 from __future__ import annotations
@@ -14,15 +14,14 @@ import os
 import socket
 import sys
 from collections import deque
-from collections.abc import Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import DEFAULT_LIMIT
 from zkd.base.jute.quorum import Kind, encode
-from zkd.server.peer.wire.link import Link, Sink
+from zkd.server.peer.wire.link import Link, LinkWriter
 from zkd.server.peer.wire.snapshot_child import Job
 from zkd.server.peer.wire.sockets import log
 from zkd.storage.errors import RowDamaged
@@ -33,194 +32,192 @@ from zkd.tree.settings import TreeSettings
 
 MODULE = "zkd.server.peer.wire.snapshot_child"
 PIECE = 256 << 10
+"""The maximum number of bytes of one read from the child."""
 STALL_S = 30.0
+"""The default for the time that a snapshot's stream may make no progress."""
 
 
 @dataclass(frozen=True)
-class Received:
-    """The next generation of the tree; `Engine.switch_generation(zxid, epochs)` makes it valid."""
+class SnapshotSettings:
+    """The directories and limits of this server's snapshot transfers."""
+
+    data_dir: Path
+    log_dir: Path
+    tree: TreeSettings = field(default_factory=TreeSettings)
+    limit: int = DEFAULT_LIMIT
+    """The maximum size of a packet's data, and of a value in a snapshot."""
+    stall_s: float = STALL_S
+    """How long a stream may make no progress."""
+
+
+class HeldTree(NamedTuple):
+    """The tree that a sending child holds in a read transaction."""
+
+    zxid: int
+    generation: int
+
+
+class StreamTotals(NamedTuple):
+    """The figures of a complete snapshot stream."""
+
+    nodes: int
+    size: int
+    """The number of bytes of the stream."""
+    peak: int
+    """The maximum memory of the child in bytes."""
+
+    @classmethod
+    def read(cls, message: dict[str, Any]) -> StreamTotals:
+        """Take the figures from the child's last message."""
+        return cls(message["nodes"], message["bytes"], message["peak"])
+
+    def log(self, event: str, link: Link, zxid: int, began: float) -> None:
+        """Log the end of a transfer that started at the loop's time `began`."""
+        seconds = round(link.loop.time() - began, 3)
+        log.info(event, peer=link.where, zxid=hex(zxid), seconds=seconds, **self._asdict())
+
+
+class ReceivedTree(NamedTuple):
+    """The next generation of the tree. `Engine.switch_generation` makes it the current tree."""
 
     zxid: int
     generation: int
     digest: int
-    """Over all nodes, unsigned; compare it with the digest of the next transactions."""
-    nodes: int
-    size: int
-    """Bytes of the stream."""
-    peak: int
-    """Bytes of memory that the child has needed."""
+    """The unsigned digest of all nodes."""
+    totals: StreamTotals
 
 
-async def send_snapshot(
-    link: Link, data_dir: Path, log_dir: Path, *, stall_s: float = STALL_S
-) -> int:
-    """Queue SNAP and the tree as it is on disk now; its zxid T. What is sent to the link from then
-    on follows the stream. OperatorError or OSError if the tree cannot be read; an error that
-    comes later, while the stream is written, ends the link with its text."""
-    child = await Child.start(link.loop, True, data_dir, log_dir, stall_s)
-    try:
-        zxid: int = (await child.hear())["zxid"]
-        if link.closed:
-            raise ConnectionError(link.reason)
-    except BaseException:
-        await child.stop()
-        raise
-    stream = _Stream(child, link.where, zxid)
+async def send_snapshot(link: Link, settings: SnapshotSettings) -> int:
+    """Queue SNAP and the tree on disk, and return the tree's zxid. Later packets follow the stream.
+
+    Raises OperatorError or OSError if the tree cannot be read. An error while the stream is written
+    ends the link."""
+    child, held = await SnapshotChild.sender(link, settings)
+    stream = _Stream(child, link, held.zxid)
     link.ended.add_done_callback(stream.link_ended)
-    link.send(encode(Kind.SNAP, zxid))
+    link.send(encode(Kind.SNAP, held.zxid))
     link.produce(stream)
-    return zxid
+    return held.zxid
 
 
 class _Stream:
     """The producer of a snapshot's bytes."""
 
-    def __init__(self, child: Child, where: str, zxid: int) -> None:
-        self.child, self.where, self.zxid = child, where, zxid
+    def __init__(self, child: SnapshotChild, link: Link, zxid: int) -> None:
+        self._child, self._link, self._zxid = child, link, zxid
         self._begun = False
         self._stopping: asyncio.Task[None] | None = None
 
     def link_ended(self, _: asyncio.Future[None]) -> None:
-        """Once begun, it is cancelled by the link; before that there is only the child."""
-        self.child.kill()
+        """Kill the child. A producer that has begun is canceled by the link, and reaps it."""
+        self._child.kill()
         if not self._begun:
-            self._stopping = self.child.loop.create_task(self.child.stop())
+            self._stopping = self._child.loop.create_task(self._child.stop())
 
-    async def __call__(self, sink: Sink) -> None:
+    async def __call__(self, writer: LinkWriter) -> None:
         self._begun = True
-        child, began = self.child, self.child.loop.time()
+        child, began = self._child, self._child.loop.time()
         try:
-            await sink.drained()
-            fd = sink.fileno()
+            await writer.drained()
+            fd = writer.fileno()
             if fd is None:
-                await self._pump(sink)
+                with child.pipe(go=True) as pipe:
+                    while data := await child.loop.sock_recv(pipe, PIECE):
+                        await writer.write(data)
             else:
-                child.hand_over(fd, go=True)
-            result = await child.hear()
+                child.send_fd(fd, go=True)
+            totals = StreamTotals.read(await child.receive())
         finally:
             await child.stop()
-        sizes = {"nodes": result["nodes"], "size": result["bytes"], "peak": result["peak"]}
-        seconds = round(child.loop.time() - began, 3)
-        log.info("snapshot.sent", peer=self.where, zxid=hex(self.zxid), seconds=seconds, **sizes)
-
-    async def _pump(self, sink: Sink) -> None:
-        """Under TLS: what the child writes goes through here."""
-        loop = self.child.loop
-        with _pair() as (mine, its):
-            self.child.hand_over(its.fileno(), go=True)
-            its.close()
-            while data := await loop.sock_recv(mine, PIECE):
-                await sink.write(data)
+        totals.log("snapshot.sent", self._link, self._zxid, began)
 
 
-async def receive_snapshot(
-    link: Link,
-    zxid: int,
-    data_dir: Path,
-    log_dir: Path,
-    settings: TreeSettings,
-    *,
-    limit: int = DEFAULT_LIMIT,
-    stall_s: float = STALL_S,
-) -> Received:
-    """After a SNAP of `zxid`: read the stream into the next generation beside the present tree,
-    durably, then let the link go on with packets. OperatorError (with the place in the stream, if
-    that makes no sense) or OSError: the link is ended, there is no new file, nothing is changed."""
+async def receive_snapshot(link: Link, zxid: int, settings: SnapshotSettings) -> ReceivedTree:
+    """Store the stream after a SNAP durably as the next generation; then the link reads packets.
+
+    After OperatorError or OSError, the link has ended and the directory is unchanged."""
     drain, began = link.under_tls, link.loop.time()
-    more = {"zxid": zxid, "limit": limit, "drain": drain, "settings": asdict(settings)}
-    generation = generation_of(log_dir) + 1
-    child: Child | None = None
+    generation = generation_of(settings.log_dir) + 1
+    child: SnapshotChild | None = None
     try:
-        child = await Child.start(link.loop, False, data_dir, log_dir, stall_s, **more)
+        child = started = await SnapshotChild.receiver(zxid, settings, drain=drain)
         if link.closed:
             raise ConnectionError(link.reason)
-        made = child
-        link.ended.add_done_callback(lambda _: made.kill())
+        link.ended.add_done_callback(lambda _: started.kill())
         result, rest = await (_from_tls(link, child) if drain else _from_socket(link, child))
     except BaseException as e:
         reason = link.reason if link.closed else ""
         link.abort(f"the snapshot was not received: {e}")
         if child is not None:
             await child.stop()
-        remove_tree(tree_path(data_dir, generation))
+        remove_tree(tree_path(settings.data_dir, generation))
         if reason and isinstance(e, OperatorError):
             raise ConnectionError(reason) from e
         raise
     await child.stop()
     link.end_stream(rest)
-    sizes = {"nodes": result["nodes"], "size": result["bytes"], "peak": result["peak"]}
-    seconds = round(link.loop.time() - began, 3)
-    log.info("snapshot.received", peer=link.where, zxid=hex(zxid), seconds=seconds, **sizes)
-    return Received(zxid, generation, result["digest"], **sizes)
+    totals = StreamTotals.read(result)
+    totals.log("snapshot.received", link, zxid, began)
+    return ReceivedTree(zxid, generation, result["digest"], totals)
 
 
 def generation_of(log_dir: Path) -> int:
-    """The generation of the tree that the log names."""
+    """Return the generation of the current tree, as recorded in the log."""
     with contextlib.closing(LogReader(log_dir / LOG_NAME)) as reader:
         return reader.meta().generation
 
 
-async def _from_socket(link: Link, child: Child) -> tuple[dict[str, Any], bytes]:
-    """The child reads the link's socket itself."""
+async def _from_socket(link: Link, child: SnapshotChild) -> tuple[dict[str, Any], bytes]:
+    """Let the child read the link's socket. Return its last message and the bytes after the
+    stream."""
     before, fd = link.begin_stream()
-    child.hand_over(fd, rest=len(before))
+    child.send_fd(fd, rest=len(before))
     if before:
         await child.loop.sock_sendall(child.control, before)
-    result = await child.hear()
+    result = await child.receive()
     return result, await child.take(result["rest"])
 
 
-async def _from_tls(link: Link, child: Child) -> tuple[dict[str, Any], bytes]:
-    """What the link reads is given to the child, at the pace at which it takes it."""
+async def _from_tls(link: Link, child: SnapshotChild) -> tuple[dict[str, Any], bytes]:
+    """Pass the link's bytes to the child at the child's pace. Return as `_from_socket` does."""
     arrived: deque[bytes] = deque()
     more = asyncio.Event()
     over = False
 
     def on_bytes(data: bytes) -> None:
-        link.hold_stream(True)
+        link.pause_stream(True)
         arrived.append(data)
         more.set()
 
-    async def pump(mine: socket.socket) -> None:
+    async def pump(pipe: socket.socket) -> None:
         while not over or arrived:
             await more.wait()
             more.clear()
             while arrived:
-                await child.loop.sock_sendall(mine, arrived.popleft())
+                await child.loop.sock_sendall(pipe, arrived.popleft())
             if not over:
-                link.hold_stream(False)
-        mine.shutdown(socket.SHUT_WR)
+                link.pause_stream(False)
+        pipe.shutdown(socket.SHUT_WR)
 
-    with _pair() as (mine, its):
-        before, _ = link.begin_stream(on_bytes)
-        child.hand_over(its.fileno(), rest=0)
-        its.close()
+    before, _ = link.begin_stream(on_bytes)
+    with child.pipe(rest=0) as pipe:
         if before:
             on_bytes(before)
-        pumping = child.loop.create_task(pump(mine))
+        pumping = child.loop.create_task(pump(pipe))
         try:
-            await child.hear()  # that the stream is over: it takes the rest until the pump ends
+            await child.receive()  # "end": the child now drains the pipe until the pump ends
             over = True
-            link.hold_stream(True)
+            link.pause_stream(True)
             more.set()
-            result = await child.hear()
+            result = await child.receive()
             return result, await child.take(result["rest"]) + b"".join(arrived)
         finally:
             pumping.cancel()
             await asyncio.gather(pumping, return_exceptions=True)
 
 
-@contextlib.contextmanager
-def _pair() -> Iterator[tuple[socket.socket, socket.socket]]:
-    """Two connected sockets, this process's end non-blocking."""
-    mine, its = socket.socketpair()
-    mine.setblocking(False)
-    with mine, its:
-        yield mine, its
-
-
-class Child:
-    """A running child and the socket to it."""
+class SnapshotChild:
+    """A running snapshot process and the socket to it."""
 
     def __init__(
         self,
@@ -234,41 +231,69 @@ class Child:
         self._buffer = b""
 
     @classmethod
-    async def start(
-        cls,
-        loop: asyncio.AbstractEventLoop,
-        send: bool,
-        data_dir: Path,
-        log_dir: Path,
-        stall_s: float | None,
-        **more: Any,
-    ) -> Child:
-        mine, its = socket.socketpair()
-        mine.setblocking(False)
-        with its:
-            fd = its.fileno()
-            job = Job(send, fd, os.getpid(), str(data_dir), str(log_dir), stall_s, **more)
+    async def sender(
+        cls, link: Link, settings: SnapshotSettings, **options: Any
+    ) -> tuple[SnapshotChild, HeldTree]:
+        """Start a child, and wait until it holds the tree. `options` are fields of `Job`. The
+        caller must send it a descriptor to write to, and `stop` it."""
+        child = await cls._start(True, settings, settings.stall_s, **options)
+        try:
+            message = await child.receive()
+            if link.closed:
+                raise ConnectionError(link.reason)
+        except BaseException:
+            await child.stop()
+            raise
+        return child, HeldTree(message["zxid"], message["generation"])
+
+    @classmethod
+    async def receiver(
+        cls, zxid: int, settings: SnapshotSettings, *, drain: bool = False, framed: bool = False
+    ) -> SnapshotChild:
+        """Start a child that stores a tree. The caller must send it a descriptor to read from, and
+        `stop` it. A framed stream may pause between connections, so it has no time limit."""
+        job = {"zxid": zxid, "limit": settings.limit, "settings": asdict(settings.tree)}
+        stall_s = None if framed else settings.stall_s
+        return await cls._start(False, settings, stall_s, drain=drain, framed=framed, **job)
+
+    @classmethod
+    async def _start(
+        cls, send: bool, settings: SnapshotSettings, stall_s: float | None, /, **options: Any
+    ) -> SnapshotChild:
+        control, theirs = socket.socketpair()
+        control.setblocking(False)
+        with theirs:
+            fd, directories = theirs.fileno(), (str(settings.data_dir), str(settings.log_dir))
+            job = Job(send, fd, os.getpid(), *directories, stall_s, **options)
+            command = sys.executable, "-m", MODULE, json.dumps(asdict(job))
             try:
                 process = await asyncio.create_subprocess_exec(
-                    sys.executable,
-                    "-m",
-                    MODULE,
-                    json.dumps(asdict(job)),
-                    stdin=asyncio.subprocess.DEVNULL,
-                    pass_fds=(fd,),
+                    *command, stdin=asyncio.subprocess.DEVNULL, pass_fds=(fd,)
                 )
             except BaseException:
-                mine.close()
+                control.close()
                 raise
-        return cls(loop, process, mine)
+        return cls(asyncio.get_running_loop(), process, control)
 
-    def hand_over(self, fd: int, **message: Any) -> None:
+    def pipe(self, **message: Any) -> socket.socket:
+        """Send a message with one end of a new socket pair; return the other, non-blocking end."""
+        ours, theirs = socket.socketpair()
+        ours.setblocking(False)
+        with theirs:
+            try:
+                self.send_fd(theirs.fileno(), **message)
+            except BaseException:
+                ours.close()
+                raise
+        return ours
+
+    def send_fd(self, fd: int, **message: Any) -> None:
         """Send a message with a descriptor."""
         socket.send_fds(self.control, [json.dumps(message).encode() + b"\n"], [fd])
 
-    async def hear(self) -> dict[str, Any]:
-        """The next message. OperatorError: the child has failed, or ended without a word.
-        RowDamaged: the tree that it sends is damaged."""
+    async def receive(self) -> dict[str, Any]:
+        """Return the child's next message. Raises RowDamaged if the tree to send is damaged, and
+        OperatorError if the child has failed otherwise or has exited."""
         while b"\n" not in self._buffer:
             await self._more()
         line, _, self._buffer = self._buffer.partition(b"\n")
@@ -278,7 +303,7 @@ class Child:
         return message
 
     async def take(self, size: int) -> bytes:
-        """Raw bytes behind a message."""
+        """Return the `size` raw bytes that follow a message."""
         while len(self._buffer) < size:
             await self._more()
         taken, self._buffer = self._buffer[:size], self._buffer[size:]
@@ -295,13 +320,12 @@ class Child:
         self._buffer += data
 
     def kill(self) -> None:
-        """End it at once."""
         if self._process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 self._process.kill()
 
     async def stop(self) -> None:
-        """See to it that it is gone; it may have ended by itself."""
+        """Kill the child if it still runs, and wait for its exit."""
         if self.control.fileno() < 0:
             return
         self.control.close()

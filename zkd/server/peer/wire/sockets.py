@@ -1,8 +1,8 @@
 """Socket code shared by the ports between servers: addresses, options, connecting and listening.
 
-Names are resolved at every attempt: a server may come back under another address.
-A name that cannot be resolved, or that takes too long, costs one attempt of one address.
-Nothing here reads the configuration, and no event loop is found by itself: it comes as an argument.
+Names are resolved at every attempt, because a server may return with another address. A name that
+cannot be resolved in time fails only that attempt of that address. Nothing here reads the
+configuration, and the event loop is always an argument.
 """
 
 from __future__ import annotations
@@ -28,37 +28,37 @@ from zkd.telemetry import logs
 from zkd.telemetry.metrics.descriptors import Reserve
 
 Address = tuple[str, int]
-"""Host (a name or a number) and port, as a server line has them."""
+"""A host (name or IP address) and a port, as in a server line."""
 _Attempt = Callable[[], Coroutine[Any, Any, socket.socket]]
 
 ACCEPT_PAUSE_S = 0.5
-"""Wait so long when no connection can be accepted (no file descriptors left)."""
+"""The pause after `accept` has failed, for example for lack of file descriptors."""
 BIND_PAUSE_S = 1.0
 TLS_HANDSHAKE = b"\x16"
-"""What every TLS connection begins with, and no protocol between servers."""
+"""The first byte of every TLS connection. No protocol between servers begins with it."""
 NEXT_ADDRESS_S = 0.1
-"""An address of several is given so long before the next one is tried beside it."""
+"""The time that one address of a server gets before the next address is tried in parallel."""
 PROBE_MAX_S = 32767
-"""Linux refuses a longer keep-alive time (MAX_TCP_KEEPIDLE in include/net/tcp.h)."""
+"""The longest keep-alive time that Linux accepts (MAX_TCP_KEEPIDLE in include/net/tcp.h)."""
 
 log = logs.get("peer")
 
 
 @dataclass(frozen=True)
 class SocketOptions:
-    """How connections between servers are set up."""
+    """The TCP options of connections between servers."""
 
     nodelay: bool = True
     keep_alive: bool = False
-    """`zookeeper.tcpKeepAlive`: the system's own, slow, keep-alive."""
+    """`zookeeper.tcpKeepAlive`: use keep-alive probes at the system's slow default rate."""
     dead_after_s: float | None = None
-    """A peer that acknowledges nothing for so long is taken for dead (Linux: TCP_USER_TIMEOUT,
-    with keep-alive probes so that it is noticed on an idle connection too). None: never."""
+    """The time without an acknowledgment after which the kernel ends the connection
+    (TCP_USER_TIMEOUT, with keep-alive probes for idle connections). None: no limit."""
     probe_after_s: float | None = None
-    """An idle connection is probed so often; None: thrice in that time."""
+    """The interval between probes of an idle connection; None: a third of `dead_after_s`."""
 
     def apply(self, sock: socket.socket) -> None:
-        """Set up a connected, or connecting, socket."""
+        """Set the options on a connected or connecting socket."""
         if self.nodelay:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self.keep_alive or self.dead_after_s is not None:
@@ -72,51 +72,81 @@ class SocketOptions:
 
 
 class Exchange(Protocol):
-    """Bytes that two servers exchange before their protocol begins: SASL. Bytes in, bytes out.
-    `feed` raises `Malformed` if the other side is refused."""
+    """One side of the SASL login that precedes the protocol between two servers. It does no I/O."""
 
     done: bool
     """True as soon as the protocol may begin."""
     rest: bytes
-    """What was fed and belongs to the protocol; complete when `done`."""
+    """The received bytes that follow the login; valid when `done`."""
     woken: Callable[[], None]
-    """Set by the connection: an exchange that needs time for an answer calls it, in the loop, when
-    `feed(b"")` gives it."""
+    """A callback that the connection sets. The exchange calls it in the loop when a delayed answer
+    is ready; the connection must then call `feed(b"")`."""
 
     def begin(self) -> bytes:
-        """What this side says first, if it does."""
+        """Return the bytes that this side sends first; empty if it waits for the other side."""
         ...
 
     def feed(self, data: bytes) -> bytes:
-        """Take what has come; what to answer."""
+        """Take received bytes and return the answer. Raises Malformed if the other side is
+        refused."""
         ...
 
 
 @dataclass(frozen=True)
 class Security:
-    """How connections are protected. None: not at all."""
+    """The TLS and SASL settings of connections. A field that is None turns its protection off."""
 
     server_tls: Callable[[], ssl.SSLContext] | None = None
     client_tls: Callable[[], ssl.SSLContext] | None = None
-    """Both are asked for each connection: the files may have changed."""
+    """Both functions are called for each connection, because the certificate files may change."""
     either: bool = False
-    """Whether accepted connections may be plain, too; their first byte tells."""
+    """Whether accepted connections may also be plain (port unification). Their first byte
+    decides."""
     first_byte_s: float = 5.0
-    """One that says nothing for so long is a plain one."""
+    """With `either`, a connection that is silent for this long is treated as plain."""
     allows: Allows | None = None
-    """Whether the certificate of an accepted peer, at an address, is a server certificate."""
+    """Decides whether the certificate of an accepted connection names a server."""
     server_exchange: Callable[[], Exchange] | None = None
-    """A new exchange for an accepted connection."""
+    """Creates the login of an accepted connection."""
     client_exchange: Callable[[str], Exchange] | None = None
-    """A new exchange for a connection to a host."""
+    """Creates the login of a connection to the given host."""
     tls_timeout_s: float = 5.0
 
 
 PLAIN = Security()
 
 
+class Tasks:
+    """Background tasks that end with their owner."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, failed: Callable[[BaseException], None] | None = None
+    ) -> None:
+        """`failed` gets the exception of a task; by default the loop's exception handler does."""
+        self._loop = loop
+        self._failed = failed
+        self._running: set[asyncio.Task[None]] = set()
+
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = self._loop.create_task(work)
+        self._running.add(task)
+        task.add_done_callback(self._done)
+        return task
+
+    def _done(self, task: asyncio.Task[None]) -> None:
+        self._running.discard(task)
+        if self._failed and not task.cancelled() and (error := task.exception()) is not None:
+            self._failed(error)
+
+    async def cancel(self) -> None:
+        """Cancel all tasks, and wait until they have ended."""
+        for task in list(self._running):
+            task.cancel()
+        await asyncio.gather(*self._running, return_exceptions=True)
+
+
 def other_side(sock: socket.socket) -> str:
-    """Whom a socket is connected to, for the log; "gone" if they have left already."""
+    """Return the socket's remote address for the log; "gone" if it is no longer connected."""
     try:
         return show(sock.getpeername())
     except OSError:
@@ -140,10 +170,11 @@ async def dial(
     timeout_s: float,
     options: SocketOptions,
 ) -> tuple[socket.socket, Address]:
-    """Connect to one of the addresses, to the next one too when the last one does not answer at
-    once; the first socket that is connected, and by which address. OSError (TimeoutError too) if
-    none is within the time."""
-    attempts = [(one, partial(_dial_host, loop, one, options)) for one in addresses]
+    """Connect to one of the addresses, and return the socket and that address.
+
+    If an address does not answer at once, the next is tried in parallel. Raises OSError (or
+    TimeoutError) if no address answers in time."""
+    attempts = [(address, partial(_dial_host, loop, address, options)) for address in addresses]
     try:
         async with asyncio.timeout(timeout_s):
             return await _first(loop, attempts)
@@ -155,7 +186,8 @@ async def dial(
 async def _first(
     loop: asyncio.AbstractEventLoop, attempts: Sequence[tuple[Address, _Attempt]]
 ) -> tuple[socket.socket, Address]:
-    """The socket and the address of the first attempt that succeeds."""
+    """Run the attempts with staggered starts; return the socket and the address of the first
+    success."""
     left = list(attempts)
     tasks: dict[asyncio.Task[socket.socket], Address] = {}
     failures: list[str] = []
@@ -185,7 +217,7 @@ async def _first(
 def _only(
     winner: asyncio.Task[socket.socket], done: Iterable[asyncio.Task[socket.socket]]
 ) -> socket.socket:
-    """The winner's socket; others that came in the same moment are closed."""
+    """Return the winner's socket, and close the other sockets that connected at the same time."""
     for task in done:
         if task is not winner and task.exception() is None:
             task.result().close()
@@ -195,9 +227,9 @@ def _only(
 async def _drop(tasks: set[asyncio.Task[socket.socket]]) -> None:
     for task in tasks:
         task.cancel()
-    for found in await asyncio.gather(*tasks, return_exceptions=True):
-        if isinstance(found, socket.socket):
-            found.close()
+    for outcome in await asyncio.gather(*tasks, return_exceptions=True):
+        if isinstance(outcome, socket.socket):
+            outcome.close()
 
 
 async def _dial_host(
@@ -207,7 +239,7 @@ async def _dial_host(
     if len(places) == 1:
         return await _dial_place(loop, places[0], options)
     attempts = [
-        ((one.host, address[1]), partial(_dial_place, loop, one, options)) for one in places
+        ((place.host, address[1]), partial(_dial_place, loop, place, options)) for place in places
     ]
     return (await _first(loop, attempts))[0]
 
@@ -238,11 +270,12 @@ async def adopt(
     security: Security,
     host: str | None,
     *,
-    tells: bool = False,
+    explain: bool = False,
 ) -> None:
-    """Give a connected socket to a protocol, under TLS if that is wanted. `host`: what the socket
-    was connected to, None for an accepted one. `tells`: a peer whose certificate is refused gets
-    the reason. OSError (ssl.SSLError too) if it fails."""
+    """Attach `protocol` to a connected socket, under TLS if `security` requires that.
+
+    `host`: the host to which the socket has connected; None for an accepted socket. `explain`: send
+    the reason to a peer whose certificate is refused. Raises OSError (or ssl.SSLError)."""
     timeout_s = security.tls_timeout_s
     server = None if host is not None else await _server_tls(loop, sock, security)
     gate = Gate(protocol, security.allows) if server and security.allows else None
@@ -265,22 +298,23 @@ async def adopt(
             )
     except BaseException as error:
         if isinstance(loop, uvloop.Loop):
-            sock.detach()  # uvloop has closed it, and the number may be another one's by now
+            sock.detach()  # uvloop has closed it, and another file may have the descriptor by now
         else:
             sock.close()
         if isinstance(error, ConnectionResetError) and not error.args:  # as the loops raise it
             error.args = ("the connection was closed during the TLS handshake",)
         raise
     if isinstance(loop, uvloop.Loop) and transport.is_closing():
-        sock.detach()  # it has come to its end before uvloop took the object: as above
+        sock.detach()  # the connection ended before uvloop took the object, as above
     if gate is not None:
-        await gate.decide(timeout_s, tells=tells)
+        await gate.decide(timeout_s, explain=explain)
 
 
 async def _server_tls(
     loop: asyncio.AbstractEventLoop, sock: socket.socket, security: Security
 ) -> ssl.SSLContext | None:
-    """What an accepted connection is to be taken with. Closes it when it raises."""
+    """Return the TLS context for an accepted socket; None if it is plain. Closes the socket on
+    error."""
     if security.server_tls is None or not security.either:
         return security.server_tls() if security.server_tls else None
     heard = asyncio.Event()
@@ -303,30 +337,33 @@ async def _server_tls(
 
 
 async def bind(addresses: Sequence[Address], *, everywhere: bool = False) -> list[socket.socket]:
-    """Listening sockets on the addresses, or (`everywhere`) on their ports on all addresses of the
-    machine. All, or OSError; of several addresses some may be missing now, with their network."""
+    """Return listening sockets for the addresses; with `everywhere`, for their ports on all
+    interfaces.
+
+    An address whose network is absent is logged and tolerated if another address exists. Any other
+    failure raises OSError."""
     present: list[Place] = []
     missing: dict[Address, list[Place]] = {}
     failure = OSError(errno.EADDRNOTAVAIL, "there is no address")
     for host, port in addresses:
-        found: list[Place] = []
+        places: list[Place] = []
         try:
-            found = await lookups.resolve("" if everywhere else host, port)
-            present += network.local(found)
+            places = await lookups.resolve("" if everywhere else host, port)
+            present += network.local(places)
         except OSError as e:
-            missing[host, port], failure = found, OSError(*e.args)
+            missing[host, port], failure = places, OSError(*e.args)
     if not present:
         raise failure
     later: list[Place] = []
-    for address, found in missing.items():
+    for address, places in missing.items():
         log.warning("quorum.address_absent", per=address, address=show(address))
-        later += [place for place in found if network.is_local(place, later=True)]
+        later += [place for place in places if network.is_local(place, later=True)]
     return network.listen(list(dict.fromkeys(present + later)), later=later)
 
 
 class Acceptor:
-    """Accepts on listening sockets until it is closed; hands each connection to `on_socket`,
-    a coroutine function that owns the socket from then on."""
+    """Accepts connections until `close`, and passes each socket to `on_socket`, which then owns
+    it."""
 
     def __init__(
         self,
@@ -344,7 +381,7 @@ class Acceptor:
 
     @property
     def addresses(self) -> list[Address]:
-        """Where it listens."""
+        """The addresses of the listening sockets."""
         return [sock.getsockname()[:2] for sock in self._listeners]
 
     async def _run(self, loop: asyncio.AbstractEventLoop, listener: socket.socket) -> None:
@@ -362,14 +399,14 @@ class Acceptor:
                 continue
             try:
                 self._options.apply(sock)
-            except OSError:  # it is gone already
+            except OSError:  # the connection has already ended
                 sock.close()
                 continue
             self._on_socket(sock, show(where))
 
     async def close(self) -> None:
-        """Free the ports. Connections that were accepted are not touched."""
-        for sock in self._listeners:  # asyncio would lose one that it accepts for a cancelled task
+        """Close the listening sockets. Accepted connections stay open."""
+        for sock in self._listeners:  # asyncio would leak a socket accepted for a canceled task
             if sock.fileno() >= 0:
                 self._loop.remove_reader(sock)
         for task in self._tasks:
@@ -381,8 +418,9 @@ class Acceptor:
 
 
 def is_from_canceled_handshake(error: BaseException) -> bool:
-    """Whether uvloop has continued the TLS handshake of a canceled attempt to connect, whose socket
-    it has closed or the other side has reset. No other connection is concerned."""
+    """Return whether uvloop has raised `error` by continuing the TLS handshake of a canceled
+    connection attempt, whose socket is closed or reset. Such an error affects no other
+    connection."""
     files = [frame.f_code.co_filename for frame, _ in traceback.walk_tb(error.__traceback__)]
     is_uvloops = bool(files) and all(file.startswith("uvloop/") for file in files)
     return (

@@ -12,7 +12,8 @@ from net_support import LOOPS, free_port, run
 
 from zkd.base.jute.codec import Malformed
 from zkd.server.peer.wire import sockets
-from zkd.server.peer.wire.election_port import ElectionNet, ElectionSettings
+from zkd.server.peer.wire.election_connection import ElectionPortSettings
+from zkd.server.peer.wire.election_port import ElectionNet
 
 LOCAL = "127.0.0.1"
 BACK_OFF = (0.01, 0.05)
@@ -21,14 +22,9 @@ BACK_OFF = (0.01, 0.05)
 class Recorder:
     def __init__(self) -> None:
         self.messages: list[tuple[int, bytes]] = []
-        self.unreachable: list[int] = []
 
     def on_message(self, sid: int, message: bytes) -> None:
         self.messages.append((sid, message))
-
-    def on_unreachable(self, sid: int, reason: str) -> None:
-        assert reason
-        self.unreachable.append(sid)
 
     def of(self, sid: int) -> list[bytes]:
         return [message for told, message in self.messages if told == sid]
@@ -50,7 +46,7 @@ class Group:
             await self.stop(sid)
 
     async def start(self, sid: int, **more: Any) -> ElectionNet:
-        settings = ElectionSettings(
+        settings = ElectionPortSettings(
             sid, self.members[sid], **{"back_off_s": BACK_OFF, "handshake_timeout_s": 5.0} | more
         )
         self.nets[sid] = made = ElectionNet(

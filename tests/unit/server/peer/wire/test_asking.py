@@ -12,9 +12,8 @@ from net_support import until
 
 from zkd.base.jute import member_questions as wire
 from zkd.base.jute.member_questions import Frame, Question, Silence
-from zkd.server.peer.wire import askers, asking
-from zkd.server.peer.wire.askers import Askers
-from zkd.server.peer.wire.asking import Asking
+from zkd.server.peer.wire import questions
+from zkd.server.peer.wire.questions import Askers, Asking
 
 __all__ = ["on_loop"]
 
@@ -155,9 +154,9 @@ def test_open_questions_are_limited_and_end_with_the_membership(on_loop: OnLoop)
         async with Group() as group:
             line, member = await pair(group)
             member.waits = {BODY}
-            waiting = [ask(line) for _ in range(asking.OPEN_MAX)]
-            assert str(asking.OPEN_MAX) in ask(line).result().text
-            await until(lambda: len(member.waiting) == asking.OPEN_MAX)
+            waiting = [ask(line) for _ in range(questions.OPEN_MAX)]
+            assert str(questions.OPEN_MAX) in ask(line).result().text
+            await until(lambda: len(member.waiting) == questions.OPEN_MAX)
             line.close()
             assert {one.result().reason for one in waiting} == {"unreachable"}
             await until(lambda: not member.askers.connections)
@@ -170,7 +169,7 @@ def test_open_questions_are_limited_and_end_with_the_membership(on_loop: OnLoop)
 def test_a_bad_asker_loses_only_its_own_connection(
     on_loop: OnLoop, fault: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(askers, "CONNECTIONS_MAX", 1 if fault == "too many" else 2)
+    monkeypatch.setattr(questions, "CONNECTIONS_MAX", 1 if fault == "too many" else 2)
 
     async def work() -> None:
         async with Group() as group:

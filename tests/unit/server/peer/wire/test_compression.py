@@ -128,7 +128,7 @@ def test_a_compressed_link_inflates_a_slice_at_a_time(
             pair.learner.pause_reading()
             for zxid in range(200):
                 pair.leader.send(encode(Kind.PROPOSAL, zxid, bytes(100_000)))
-            await until(lambda: pair.leader.queued_items == 0)
+            await until(lambda: pair.leader.writer.queued_items == 0)
             assert not pair.at_learner.packets
             pair.learner.resume_reading()
             await until(lambda: len(pair.at_learner.packets) == 200)
@@ -174,12 +174,14 @@ def test_a_large_batch_is_compressed_over_many_rounds(on_loop: OnLoop, way: str)
             for zxid in range(40, 60):
                 pair.leader.put(encode(Kind.COMMIT, zxid))
                 pair.leader.flush()
-            assert pair.leader.queued_bytes + rounds[0] == 400 + len(batch) * (way == "flush")
+            assert pair.leader.writer.queued_bytes + rounds[0] == 400 + len(batch) * (
+                way == "flush"
+            )
             while len(pair.at_learner.packets) < 60:
                 rounds.append(0)
                 await asyncio.sleep(0)
             assert [packet[1] for packet in pair.at_learner.packets] == list(range(60))
-            assert (pair.leader.queued_bytes, pair.leader.queued_items) == (0, 0)
+            assert (pair.leader.writer.queued_bytes, pair.leader.writer.queued_items) == (0, 0)
 
     on_loop(work())
     assert sum(rounds) == len(batch) + 400

@@ -14,8 +14,9 @@ from election_ports import on_loop as on_loop
 from net_support import free_port, until
 
 from zkd.base.jute.election import encode_initial, frame
-from zkd.server.peer.wire import election_claims as claims
-from zkd.server.peer.wire.election_port import ElectionNet, ElectionSettings
+from zkd.server.peer.wire import duplicates as claims
+from zkd.server.peer.wire.election_connection import ElectionPortSettings
+from zkd.server.peer.wire.election_port import ElectionNet
 
 
 @pytest.fixture(autouse=True)
@@ -28,7 +29,7 @@ def soon(monkeypatch: pytest.MonkeyPatch) -> None:
 async def copied(group: Group, sid: int) -> AsyncIterator[tuple[ElectionNet, Recorder]]:
     """Another server with this number, which has its own address in its server list."""
     own, events = [(LOCAL, free_port())], Recorder()
-    settings = ElectionSettings(sid, own, back_off_s=BACK_OFF)
+    settings = ElectionPortSettings(sid, own, back_off_s=BACK_OFF)
     members = group.members | {sid: own}
     loop = asyncio.get_running_loop()
     made = ElectionNet(loop, settings, members, events, random.Random(7))
@@ -72,15 +73,15 @@ def test_the_server_at_the_configured_address_keeps_its_connections(
                 addresses["true"] = f"{LOCAL}:{group.members[2][0][1]}"
                 addresses["other"] = f"{LOCAL}:{other.listening[0][1]}"
 
-                seen = [group.nets[sid]._peers[2] for sid in (1, 3)]
+                seen = [group.nets[sid]._duplicates.replacements[2] for sid in (1, 3)]
 
                 def named() -> bool:
                     other.send(1, b"false vote")
                     other.send(3, b"false vote")
-                    return all(peer.replacements.named_at > 0 for peer in seen)
+                    return all(peer.named_at > 0 for peer in seen)
 
                 await until(named)
-                await until(lambda: not any(peer.examined for peer in seen))
+                await until(lambda: not any(peer.checking for peer in seen))
                 assert {sid: group.nets[sid]._peers[2].connection for sid in true} == true
                 group.nets[2].send(1, b"again")
                 group.nets[2].send(3, b"again")

@@ -18,7 +18,23 @@ from zkd.base.system import lookups
 from zkd.server.peer.wire import sockets
 
 
-def test_every_pair_talks_over_the_connection_of_the_larger_id(on_loop: OnLoop) -> None:
+@pytest.fixture
+def unreachable(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The server of each failed attempt to connect."""
+    sids: list[int] = []
+
+    def warning(event: str, /, **fields: Any) -> None:
+        if event == "election.unreachable":
+            assert fields["reason"]
+            sids.append(fields["sid"])
+
+    monkeypatch.setattr(sockets.log, "warning", warning)
+    return sids
+
+
+def test_every_pair_talks_over_the_connection_of_the_larger_id(
+    on_loop: OnLoop, unreachable: list[int]
+) -> None:
     async def work() -> None:
         async with Group() as group:
             for sid in group.members:
@@ -38,7 +54,7 @@ def test_every_pair_talks_over_the_connection_of_the_larger_id(on_loop: OnLoop) 
                     assert peer.connection is not None
                     assert peer.connection._outgoing == (sid > other)
                 group.nets[sid].connect_all()  # does nothing
-            assert not any(events.unreachable for events in group.events.values())
+            assert not unreachable
 
     on_loop(work())
 
@@ -65,14 +81,16 @@ def test_the_last_message_is_sent_again_when_the_peer_comes_back(on_loop: OnLoop
     on_loop(work())
 
 
-def test_of_what_waits_for_a_peer_only_the_newest_is_sent(on_loop: OnLoop) -> None:
+def test_of_what_waits_for_a_peer_only_the_newest_is_sent(
+    on_loop: OnLoop, unreachable: list[int]
+) -> None:
     async def work() -> None:
         async with Group((1, 2)) as group:
             for mine, other in ((2, 1), (1, 2)):
                 own = await group.start(mine)
                 for number in range(50):
                     own.send(other, b"%d" % number)
-                await until(lambda m=mine: len(group.events[m].unreachable) >= 3)
+                await until(lambda o=other: unreachable.count(o) >= 3)
                 assert not own.delivered()
                 await group.start(other)
                 await until(lambda o=other: group.events[o].messages)
@@ -113,7 +131,7 @@ def test_attempts_are_a_back_off_apart(on_loop: OnLoop, monkeypatch: pytest.Monk
 
 
 def test_a_name_is_resolved_at_every_attempt(
-    on_loop: OnLoop, monkeypatch: pytest.MonkeyPatch
+    on_loop: OnLoop, unreachable: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     dead, asked = free_port(), []
     resolve = lookups.resolve
@@ -135,23 +153,27 @@ def test_a_name_is_resolved_at_every_attempt(
             own.send(1, b"hello")
             await until(lambda: group.events[1].messages)
             assert len(asked) == 3
-            assert group.events[2].unreachable == [1, 1]
+            assert unreachable == [1, 1]
 
     on_loop(work())
 
 
-def test_a_name_that_is_unknown_costs_an_attempt_only(on_loop: OnLoop) -> None:
+def test_a_name_that_is_unknown_costs_an_attempt_only(
+    on_loop: OnLoop, unreachable: list[int]
+) -> None:
     async def work() -> None:
         async with Group((1, 2)) as group:
             group.members[1] = [("no-such-host.invalid", 3888), ("x" * 70 + ".invalid", 1)]
             own = await group.start(2)
             own.send(1, b"hello")
-            await until(lambda: group.events[2].unreachable)
+            await until(lambda: unreachable)
 
     on_loop(work())
 
 
-def test_of_several_addresses_the_one_that_answers_is_used(on_loop: OnLoop) -> None:
+def test_of_several_addresses_the_one_that_answers_is_used(
+    on_loop: OnLoop, unreachable: list[int]
+) -> None:
     async def work() -> None:
         async with Group((1, 2)) as group:
             await group.start(1)
@@ -159,7 +181,7 @@ def test_of_several_addresses_the_one_that_answers_is_used(on_loop: OnLoop) -> N
             own = await group.start(2, multi_address=True)
             own.send(1, b"hello")
             await until(lambda: group.events[1].messages)
-            assert group.events[2].unreachable == []
+            assert unreachable == []
 
     on_loop(work())
 

@@ -12,7 +12,7 @@ from net_support import until
 from test_learner_net import LOCAL, Events, OnLoop, Pair, on_loop, tls  # noqa: F401  (fixtures)
 
 from zkd.server.peer.wire import sockets
-from zkd.server.peer.wire.link import Sink
+from zkd.server.peer.wire.link import LinkWriter
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings
 
 
@@ -29,8 +29,8 @@ def test_a_learner_leaves_before_it_has_read_the_end_of_its_history(
         settings, tasks = LinkSettings(security=security), []
         async with Pair(settings, settings) as pair:
 
-            async def produce(sink: Sink) -> None:
-                while not pair.leader.queued_bytes:
+            async def produce(sink: LinkWriter) -> None:
+                while not pair.leader.writer.queued_bytes:
                     await sink.write(bytes(32 << 10))
                     await asyncio.sleep(0.001)
                 tasks.append(asyncio.current_task())
@@ -57,7 +57,7 @@ def test_a_producer_runs_between_the_end_of_a_transport_and_its_report(
         asyncio.get_running_loop().set_exception_handler(lambda _, what: failures.append(what))
         async with Pair(settings, settings) as pair:
 
-            async def produce(sink: Sink) -> None:
+            async def produce(sink: LinkWriter) -> None:
                 tasks.append(asyncio.current_task())
                 while True:
                     await sink.drained()

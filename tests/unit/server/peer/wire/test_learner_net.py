@@ -21,9 +21,9 @@ from tests.harness.waiting import quickest
 from zkd.base.errors import OperatorError
 from zkd.base.jute import quorum
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode
-from zkd.server.peer.wire import election_claims, sockets
+from zkd.server.peer.wire import duplicates, sockets
 from zkd.server.peer.wire.history import history
-from zkd.server.peer.wire.link import Link, Sink
+from zkd.server.peer.wire.link import Link, LinkWriter
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
 from zkd.storage.txnlog.log import LogWriter
 
@@ -90,13 +90,13 @@ def test_packets_travel_both_ways_in_order_and_in_one_write_a_turn(on_loop: OnLo
             await until(lambda: len(pair.at_leader.packets) == 200)
             assert [p[1] for p in pair.at_learner.packets] == list(range(1, 200))
             assert pair.at_learner.batches == 1
-            assert pair.leader.queued_bytes == 0
+            assert pair.leader.writer.queued_bytes == 0
             pair.leader.close("enough")
             await until(lambda: pair.at_learner.closed and pair.at_leader.closed)
             assert pair.at_leader.closed == ["enough"]
             assert pair.at_learner.closed == ["the peer has closed the connection"]
             pair.leader.send(b"nobody reads it")
-            assert pair.leader.queued_bytes == 0
+            assert pair.leader.writer.queued_bytes == 0
             assert not pair.listener.links
 
     on_loop(work())
@@ -128,7 +128,7 @@ def test_what_the_kernel_still_holds_for_a_dead_link_never_arrives(on_loop: OnLo
             packet = encode(Kind.REQUEST, -1, bytes(10_000))
             pair.leader.pause_reading()
             handed = 0
-            while not pair.learner.queued_bytes:
+            while not pair.learner.writer.queued_bytes:
                 pair.learner.send(packet)
                 pair.learner.flush()
                 handed += 1
@@ -146,7 +146,7 @@ def test_a_producer_writes_before_what_was_queued_after_it(on_loop: OnLoop) -> N
         async with Pair() as pair:
             body = b"x" * 3000
 
-            async def produce(sink: Sink) -> None:
+            async def produce(sink: LinkWriter) -> None:
                 for zxid in range(100, 400):
                     await sink.write(encode(Kind.PROPOSAL, zxid, body))
                 await sink.drained()
@@ -157,7 +157,7 @@ def test_a_producer_writes_before_what_was_queued_after_it(on_loop: OnLoop) -> N
             pair.leader.send(quorum.encode_commits([500]))
             pair.leader.produce(produce)
             pair.leader.send(quorum.encode_commits([501]))
-            assert pair.leader.queued_bytes > 0
+            assert pair.leader.writer.queued_bytes > 0
             await until(lambda: len(pair.at_learner.packets) == 603)
             zxids = [p[1] for p in pair.at_learner.packets]
             run_ = list(range(100, 400))
@@ -177,7 +177,7 @@ def test_a_slow_learner_holds_up_nobody_and_is_told_when_too_much_waits(on_loop:
             while not pair.leader.closed:
                 zxid += 1
                 pair.leader.send(encode(Kind.PROPOSAL, zxid, body))
-                assert pair.leader.queued_bytes <= 6_500_000
+                assert pair.leader.writer.queued_bytes <= 6_500_000
                 await asyncio.sleep(0)
             took_s = loop.time() - began
             await until(lambda: pair.at_leader.closed)
@@ -203,11 +203,11 @@ def test_a_learner_that_catches_up_gets_everything(on_loop: OnLoop) -> None:
             for zxid in range(200):
                 pair.leader.send(encode(Kind.PROPOSAL, zxid, body))
                 await asyncio.sleep(0)
-            await until(lambda: pair.leader.queued_bytes > 5_000_000)
+            await until(lambda: pair.leader.writer.queued_bytes > 5_000_000)
             pair.learner.resume_reading()
             await until(lambda: len(pair.at_learner.packets) == 200)
             assert [p[1] for p in pair.at_learner.packets] == list(range(200))
-            await until(lambda: pair.leader.queued_bytes == 0)
+            await until(lambda: pair.leader.writer.queued_bytes == 0)
 
     on_loop(work())
 
@@ -217,7 +217,7 @@ def test_a_producer_that_fails_ends_the_link(on_loop: OnLoop, error: Exception) 
     async def work() -> None:
         async with Pair() as pair:
 
-            async def produce(sink: Sink) -> None:
+            async def produce(sink: LinkWriter) -> None:
                 await sink.write(quorum.encode_commits([1]))
                 raise error
 
@@ -233,7 +233,7 @@ def test_a_producer_ends_with_its_link(on_loop: OnLoop) -> None:
         async with Pair() as pair:
             ended: list[str] = []
 
-            async def produce(sink: Sink) -> None:
+            async def produce(sink: LinkWriter) -> None:
                 try:
                     while True:
                         await sink.write(b"\0" * 1000)
@@ -245,7 +245,7 @@ def test_a_producer_ends_with_its_link(on_loop: OnLoop) -> None:
 
             pair.learner.pause_reading()
             pair.leader.produce(produce)
-            await until(lambda: pair.leader.queued_bytes > 100_000)
+            await until(lambda: pair.leader.writer.queued_bytes > 100_000)
             pair.leader.abort("no longer needed")
             await until(lambda: ended[-1:] == ["over"])
 
@@ -480,7 +480,7 @@ def test_links_work_under_tls(on_loop: OnLoop, tls: sockets.Security) -> None:
         settings = LinkSettings(security=tls)
         async with Pair(settings, settings) as pair:
 
-            async def produce(sink: Sink) -> None:
+            async def produce(sink: LinkWriter) -> None:
                 assert sink.fileno() is None
                 await sink.write(b"stream" * 100_000)
                 await sink.drained()
@@ -547,7 +547,7 @@ def test_of_two_learners_with_one_number_the_log_names_both(
 ) -> None:
     """The first one stays if only its address is the configured one; else the newer one, as when a
     learner has moved. (The core ends the older connection then.)"""
-    monkeypatch.setattr(election_claims, "STOOD_S", -1.0)  # uvloop counts whole ms
+    monkeypatch.setattr(duplicates, "STOOD_S", -1.0)  # uvloop counts whole ms
 
     async def work() -> None:
         events = Events()

@@ -9,7 +9,7 @@ from net_support import until
 from test_learner_net import OnLoop, Pair, on_loop  # noqa: F401  (fixture)
 
 from zkd.base.jute.quorum import Kind, encode
-from zkd.server.peer.wire.linger import ENOUGH_BYTES, Linger
+from zkd.server.peer.wire.compression import ENOUGH_BYTES, Linger
 from zkd.server.peer.wire.reachability import round_trip_s
 
 
@@ -46,7 +46,7 @@ def test_a_link_delivers_what_has_waited(on_loop: OnLoop, monkeypatch, end):  # 
             assert 0 < round_trip_s(pair.leader.socket()) < 10
             pair.leader.compress(lambda before, _: writes.append(before))
             pair.learner.compress(lambda *_: None)
-            pair.leader.linger = linger = Linger(0.2)
+            pair.leader.writer.linger = linger = Linger(0.2)
             now = [asyncio.get_running_loop().time()]
             wait_s = linger.wait_s
             monkeypatch.setattr(linger, "wait_s", lambda size, _: wait_s(size, now[0]))

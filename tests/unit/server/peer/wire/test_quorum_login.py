@@ -98,7 +98,7 @@ def test_outgoing_logins_that_wait_for_a_kdc_delay_no_incoming_one(config: MakeC
         server, stepped = QuorumLogins(config(), loop).server(), asyncio.Event()
         server.woken = stepped.set
         try:
-            server.feed(login.packet(login.GOES_ON, b""))
+            server.feed(login.packet(login.IN_PROGRESS, b""))
             await asyncio.wait_for(stepped.wait(), 10)
             assert b"nonce" in server.feed(b"")
         finally:

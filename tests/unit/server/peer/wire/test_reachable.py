@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 
-from zkd.server.peer.wire.reachability import Watch, unanswered_ms
+from zkd.server.peer.wire.reachability import ReachabilityCheck, unanswered_ms
 
 TIMEOUT_MS = 100
 
@@ -30,7 +30,7 @@ def test_a_peer_that_reads_nothing_for_long_is_reached_all_the_same() -> None:
         transport, _ = await loop.create_connection(asyncio.Protocol, *where)
         connection = _Connection(transport)
         transport.write(bytes(32 << 20))
-        watch = Watch(loop, TIMEOUT_MS, lambda: [connection])
+        watch = ReachabilityCheck(loop, TIMEOUT_MS, lambda: [connection])
         await asyncio.sleep(12 * TIMEOUT_MS / 1000)  # what is tested: so long nobody reads
         watch.stop()
         assert transport.get_write_buffer_size() > 0

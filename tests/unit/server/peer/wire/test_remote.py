@@ -19,16 +19,16 @@ from test_snapshots import AFTER, TREE, ZXID, children, contents, engine_of
 from tests.harness.data_files import new_generation
 from tests.harness.wire import RAW_STAT
 from zkd.base.errors import OperatorError
-from zkd.base.jute.codec import DEFAULT_LIMIT
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode
-from zkd.server.peer.wire import snapshot_spool
+from zkd.server.peer.wire import resumable
 from zkd.server.peer.wire.compression import stored
 from zkd.server.peer.wire.history import PurgeHolds
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
-from zkd.server.peer.wire.remote import Remote, RemoteSettings
-from zkd.server.peer.wire.remote_packets import COMPRESSION, PARTS, Position, Terms
-from zkd.server.peer.wire.snapshot_frames import FrameReader, FrameWriter
+from zkd.server.peer.wire.remote import COMPRESSION, PARTS, Remote, RemoteSettings, Terms
+from zkd.server.peer.wire.resumable import SnapshotPosition
+from zkd.server.peer.wire.snapshot_child import FrameReader, FrameWriter
+from zkd.server.peer.wire.snapshots import SnapshotSettings
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader
 
 VERSION, EPOCH = b"\0\1\0\0", b"\0\0\0\3"
@@ -62,8 +62,9 @@ class Side(Events):
 
     def __init__(self, directory: Path, *, compress: bool = True) -> None:
         super().__init__()
-        places = directory, directory
-        settings = RemoteSettings(FAR.__eq__, compress, *places, TREE, DEFAULT_LIMIT, 30)
+        settings = RemoteSettings(
+            FAR.__eq__, compress, SnapshotSettings(directory, directory, TREE)
+        )
         self.needed: list[int] = []
         self.remote = Remote(settings, lambda *_: None, PurgeHolds(self.needed.append))
         self.directory = directory
@@ -124,7 +125,7 @@ class Two:
         following = await self.learner.remote.receive_snapshot(self.up)
         await until(lambda: len(following) + len(self.learner.packets) == 3)
         assert (self.learner.packets + following)[2][0] == Kind.NEW_LEADER
-        return Position.read(self.learner.raw[1][2]).offset
+        return SnapshotPosition.read(self.learner.raw[1][2]).offset
 
     async def cut_transfer(self, at: int = CUT_AT) -> None:
         def cut(link: Link, packet: Packet) -> Packet:
@@ -207,7 +208,7 @@ def test_only_a_remote_zkd_changes_the_protocol(tmp_path: Path, learner, offer, 
             await until(lambda: both.leader.packets[2:] == [(Kind.ACK, 7, None, None)])
             assert not both.leader.remote.opening
             assert not both.learner.remote.opening
-            assert (both.down.linger is None, both.up.linger) == (bool(learner), None)
+            assert (both.down.writer.linger is None, both.up.writer.linger) == (bool(learner), None)
 
     run("uvloop", work())
 
@@ -259,7 +260,7 @@ def test_both_sides_discard_a_snapshot_that_is_not_resumed(
     transfers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def scene(both: Two) -> None:
-        monkeypatch.setattr(snapshot_spool, "KEEP_S", 0.05)
+        monkeypatch.setattr(resumable, "KEEP_S", 0.05)
         await both.cut_transfer()
         await until(lambda: not spool_files(both.leader.directory) and not children())
         assert [path.name for path in both.learner.directory.glob("tree-*.db")] == ["tree-1.db"]

@@ -116,7 +116,7 @@ def test_a_peer_that_is_gone_when_its_certificate_is_looked_at_is_refused() -> N
     transport = Gone()
     gate.connection_made(transport)
     with pytest.raises(ConnectionRefusedError):
-        asyncio.run(gate.decide(5, tells=False))
+        asyncio.run(gate.decide(5, explain=False))
     assert transport.aborted
 
 

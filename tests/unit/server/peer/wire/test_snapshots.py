@@ -19,9 +19,9 @@ from tests.harness.wire import RAW_STAT
 from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import Kind, encode
 from zkd.server.peer.wire import sockets
-from zkd.server.peer.wire.link import Sink
+from zkd.server.peer.wire.link import LinkWriter
 from zkd.server.peer.wire.quorum_port import LinkSettings
-from zkd.server.peer.wire.snapshots import MODULE, receive_snapshot, send_snapshot
+from zkd.server.peer.wire.snapshots import MODULE, SnapshotSettings, receive_snapshot, send_snapshot
 from zkd.storage.apache.conversion import write_stream
 from zkd.storage.engine import Engine
 from zkd.storage.repair.check import check
@@ -110,18 +110,20 @@ def test_a_tree_arrives_whole_and_packets_go_on(
     async def work() -> None:
         async with Pair(settings, settings) as pair:
             pair.leader.set_read_timeout(30)
-            assert await send_snapshot(pair.leader, leader, leader) == ZXID
+            assert await send_snapshot(pair.leader, SnapshotSettings(leader, leader)) == ZXID
             for zxid in range(ZXID + 1, ZXID + 400):
                 pair.leader.send(encode(Kind.PROPOSAL, zxid, b"x" * 500))
             pair.leader.send(AFTER)
             await until(lambda: pair.at_learner.packets)
             assert pair.at_learner.packets == [(Kind.SNAP, ZXID, None, None)]
-            got = await receive_snapshot(pair.learner, ZXID, learner, learner, TREE)
-            assert (got.zxid, got.generation, got.nodes) == (ZXID, 2, COUNT + 4)
-            assert got.size == len(stream_of(leader))
+            got = await receive_snapshot(
+                pair.learner, ZXID, SnapshotSettings(learner, learner, TREE)
+            )
+            assert (got.zxid, got.generation, got.totals.nodes) == (ZXID, 2, COUNT + 4)
+            assert got.totals.size == len(stream_of(leader))
             await until(lambda: len(pair.at_learner.packets) == 401)
             assert pair.at_learner.packets[-1][0] == Kind.NEW_LEADER
-            await until(lambda: pair.leader.queued_bytes == 0)
+            await until(lambda: pair.leader.writer.queued_bytes == 0)
             engine.switch_generation(ZXID, (4, 4))
             assert engine.tree.digest == got.digest
             pair.learner.send(encode(Kind.ACK, 4 << 32))
@@ -146,7 +148,7 @@ def test_a_tree_that_is_large_is_sent_at_the_pace_of_the_learner(
     async def work() -> float:
         async with Pair() as pair:
             pair.learner.pause_reading()
-            assert await send_snapshot(pair.leader, leader, leader) == ZXID
+            assert await send_snapshot(pair.leader, SnapshotSettings(leader, leader)) == ZXID
             pair.leader.send(AFTER)
             loop = asyncio.get_running_loop()
             longest = last = 0.0
@@ -158,8 +160,10 @@ def test_a_tree_that_is_large_is_sent_at_the_pace_of_the_learner(
             assert pair.at_learner.packets == []
             pair.learner.resume_reading()
             await until(lambda: pair.at_learner.packets)
-            got = await receive_snapshot(pair.learner, ZXID, learner, learner, TREE)
-            assert got.nodes == 60_004
+            got = await receive_snapshot(
+                pair.learner, ZXID, SnapshotSettings(learner, learner, TREE)
+            )
+            assert got.totals.nodes == 60_004
             await until(lambda: len(pair.at_learner.packets) == 2)
             return longest
 
@@ -198,7 +202,9 @@ def test_a_bad_or_cut_stream_leaves_everything_as_it_was(
             pair.leader.send(encode(Kind.SNAP, ZXID + 1) + stream)
             await until(lambda: pair.at_learner.packets)
             with pytest.raises((OperatorError, ConnectionError), match=why):
-                await receive_snapshot(pair.learner, ZXID + 1, learner, learner, TREE, stall_s=0.3)
+                await receive_snapshot(
+                    pair.learner, ZXID + 1, SnapshotSettings(learner, learner, TREE, stall_s=0.3)
+                )
             assert pair.learner.closed
             await until(lambda: pair.at_leader.closed)
         assert children() == []
@@ -217,7 +223,7 @@ def test_a_leader_that_goes_away_is_noticed(on_loop: OnLoop, tmp_path: Path) -> 
             pair.leader.send(encode(Kind.SNAP, ZXID + 1) + stream[:-100])
             await until(lambda: pair.at_learner.packets)
             receiving = asyncio.ensure_future(
-                receive_snapshot(pair.learner, ZXID + 1, learner, learner, TREE)
+                receive_snapshot(pair.learner, ZXID + 1, SnapshotSettings(learner, learner, TREE))
             )
             await until(lambda: children())
             pair.leader.close("leads no more")
@@ -236,18 +242,18 @@ def test_a_learner_that_goes_away_ends_the_sending(on_loop: OnLoop, tmp_path: Pa
     async def work() -> None:
         async with Pair() as pair:
             pair.learner.pause_reading()
-            await send_snapshot(pair.leader, leader, leader)
-            await until(lambda: pair.leader._producing is not None)
+            await send_snapshot(pair.leader, SnapshotSettings(leader, leader))
+            await until(lambda: pair.leader.writer.producing is not None)
             pair.learner.abort("no longer needed")
             await until(lambda: pair.at_leader.closed)
             await until(lambda: not children())
         async with Pair() as pair:  # it waits behind something that never ends
 
-            async def never(sink: Sink) -> None:
+            async def never(sink: LinkWriter) -> None:
                 await asyncio.Event().wait()
 
             pair.leader.produce(never)
-            await send_snapshot(pair.leader, leader, leader)
+            await send_snapshot(pair.leader, SnapshotSettings(leader, leader))
             assert children()
             pair.leader.abort("no longer needed")
             await until(lambda: not children())
@@ -262,7 +268,7 @@ def test_a_learner_that_does_not_read_is_given_up(on_loop: OnLoop, tmp_path: Pat
     async def work() -> None:
         async with Pair() as pair:
             pair.learner.pause_reading()
-            await send_snapshot(pair.leader, leader, leader, stall_s=0.2)
+            await send_snapshot(pair.leader, SnapshotSettings(leader, leader, stall_s=0.2))
             await until(lambda: pair.at_leader.closed)
             assert "no data was transferred" in pair.at_leader.closed[0]
 
@@ -278,10 +284,12 @@ def test_a_million_nodes_need_no_more_memory_than_few(tmp_path: Path) -> None:
     async def work() -> None:
         for leader in (few, many):
             async with Pair() as pair:
-                await send_snapshot(pair.leader, leader, leader)
+                await send_snapshot(pair.leader, SnapshotSettings(leader, leader))
                 await until(lambda p=pair: p.at_learner.packets)
-                got = await receive_snapshot(pair.learner, ZXID, learner, learner, TREE)
-                peaks.append(got.peak)
+                got = await receive_snapshot(
+                    pair.learner, ZXID, SnapshotSettings(learner, learner, TREE)
+                )
+                peaks.append(got.totals.peak)
 
     run("uvloop", work())
     assert peaks[1] < peaks[0] + (64 << 20) < 192 << 20, "SQLite's cache, and little else"
@@ -291,7 +299,7 @@ def test_a_tree_that_cannot_be_opened_is_told_at_once(on_loop: OnLoop, tmp_path:
     async def work() -> None:
         async with Pair() as pair:
             with pytest.raises(OperatorError, match="CantOpen"):
-                await send_snapshot(pair.leader, tmp_path, tmp_path)
+                await send_snapshot(pair.leader, SnapshotSettings(tmp_path, tmp_path))
             assert not pair.leader.closed
         assert children() == []
 

@@ -20,7 +20,7 @@ from test_quorum_login import MakeConfig, config  # noqa: F401  (a fixture)
 
 from zkd.base.jute import member_questions
 from zkd.server.peer.wire import login
-from zkd.server.peer.wire.askers import Askers
+from zkd.server.peer.wire.questions import Askers
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
 from zkd.server.peer.wire.sockets import Security
 

@@ -1,14 +1,7 @@
-"""The connection over which this server asks one other member.
+"""Connections for questions between members (docs/development/quorum-protocol.md 21).
 
-It is opened by the first question, and kept. Every question gets exactly one body: the member's
-answer, or the reason for its silence. Two memories keep a silent member from delaying anybody:
-
-    late: it has let a question time out, and has sent nothing since. Questions fail at once, and
-          pings find out when it is back
-    held: it does not take such connections. It is not connected to again for a while, because each
-          attempt is an entry in its log
-
-Both end when the election gets a new connection to the member, which has then probably restarted.
+They use the TLS, the admission and the login of the election port. `Asking` is the side that asks,
+`Askers` the side that answers. member/questions.py connects both to the bus.
 """
 
 from __future__ import annotations
@@ -19,25 +12,28 @@ import os
 import re
 import ssl
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 from zkd.base.jute import member_questions as wire
 from zkd.base.jute.member_questions import Frame, FrameDecoder, Question, Silence
 from zkd.server.peer.wire.election_connection import ElectionConnection
 from zkd.server.peer.wire.election_port import ElectionNet
-from zkd.server.peer.wire.sockets import Address
+from zkd.server.peer.wire.sockets import Address, log
 
 OPEN_MAX: Final = 32
-"""The questions to one member that wait for their answers."""
+"""The maximum number of unanswered questions to one member."""
 PING_EVERY_S: Final = 1.0
 PING_FOR_S: Final = 60.0
 """A late member is pinged for this long after the last question."""
 HOLD_REFUSED_S: Final = 30.0
+"""How long a member is held after TLS or the login has failed."""
 HOLD_UNKNOWN_S: Final = 600.0
-"""For a member that closes the connection without a word."""
+"""How long a member is held that closes the connection without sending anything."""
 _PING_NUMBER: Final = 0
 
 Then = Callable[[bytes], None]
+"""Receives the body of an answer."""
 
 
 class _Open(NamedTuple):
@@ -47,7 +43,16 @@ class _Open(NamedTuple):
 
 
 class Asking:
-    """Asks one member. No method blocks."""
+    """Asks one member, over a connection that the first question opens. No method blocks.
+
+    Every question gets exactly one body: the member's answer, or the reason for its silence. Two
+    states keep a silent member from delaying callers:
+
+        late: it has let a question time out, and has sent nothing since. Questions fail at once,
+              and pings detect its return
+        held: it refuses such connections. It is not dialed for a while, because it logs each try
+
+    A new election connection to the member ends both states: the member has probably restarted."""
 
     def __init__(
         self,
@@ -67,17 +72,18 @@ class Asking:
         self._connection: ElectionConnection | None = None
         self._frames = FrameDecoder(wire.ANSWER_BYTES_MAX)
         self._attempt_at: float | None = None
-        """When the present connection, or the attempt to get one, was begun."""
+        """When the attempt for the current connection began; None without a connection or an
+        attempt."""
         self._welcomed = False
         self._hung_up = False
-        """The last connection was closed before its welcome."""
+        """Whether the member has closed the last connection before its WELCOME."""
         self._asked_at = 0.0
         self._heard_at = 0.0
         self._late: Silence | None = None
         self._held: Silence | None = None
         self._held_until = 0.0
         self._election_at = 0.0
-        """`ElectionNet.connected_at` when the member became late or held."""
+        """The value of `ElectionNet.connected_at` when the member became late or held."""
         self._pinger: asyncio.TimerHandle | None = None
         self._closed = False
 
@@ -107,7 +113,7 @@ class Asking:
             self._connect()
 
     def close(self) -> None:
-        """The member has left the configuration, or has another address."""
+        """Fail all questions and disconnect: the member has left the configuration or has moved."""
         self._closed, self._late = True, None
         self._fail_all(Silence("unreachable", "the configuration has just changed"))
         if self._connection is not None:
@@ -157,7 +163,7 @@ class Asking:
     def _connect(self) -> None:
         if self._attempt_at is None and not (self._closed or self._port.closed):
             self._attempt_at = self._loop.time()
-            self._port.spawn(self._dial())
+            self._port.tasks.spawn(self._dial())
 
     async def _dial(self) -> None:
         try:
@@ -168,7 +174,7 @@ class Asking:
             self._lost(Silence("unreachable", f"it cannot be reached: {_plain(error)}"))
 
     def began(self, connection: ElectionConnection) -> None:
-        """See `Talk`. The asker speaks first: that tells the other side that no login follows."""
+        """Send WELCOME first, which shows the other side that no login follows."""
         self._connection = connection
         self._frames = FrameDecoder(wire.ANSWER_BYTES_MAX)
         connection.write(Frame(wire.WELCOME).encode())
@@ -176,7 +182,6 @@ class Asking:
             connection.abort("the configuration has changed")
 
     def received(self, data: bytes) -> None:
-        """See `Talk`."""
         was_welcomed = self._welcomed
         for frame in self._frames.feed(data):
             if frame.kind == wire.ANSWER:
@@ -191,7 +196,6 @@ class Asking:
             self._heard_at, self._late = self._loop.time(), None
 
     def ended(self, connection: ElectionConnection) -> None:
-        """See `Talk`."""
         was_welcomed = self._welcomed
         self._connection, self._welcomed = None, False
         if connection.hung_up and not was_welcomed:
@@ -202,7 +206,8 @@ class Asking:
             self._lost(Silence("unreachable", f"the connection to it ended: {connection.reason}"))
 
     def _closed_without_a_word(self) -> None:
-        """A process that dies does that too, so only the second time counts."""
+        """Retry once, because a dying process also closes silently. The second time, hold the
+        member."""
         if not self._hung_up:
             self._hung_up, self._attempt_at = True, None
             self._connect()
@@ -221,7 +226,8 @@ class Asking:
         self._lost(silence)
 
     def _lost(self, silence: Silence) -> None:
-        """A member to which an attempt fails at once delays nobody, so it is not late."""
+        """Fail all questions. A member whose connection fails at once delays nobody, so it is not
+        late."""
         began, self._attempt_at, self._hung_up = self._attempt_at, None, False
         if began is not None and self._loop.time() - began < PING_EVERY_S:
             self._late = None
@@ -229,6 +235,64 @@ class Asking:
 
 
 def _plain(error: OSError) -> str:
-    """The text of an error without the numbers of the system."""
+    """Return the text of an error without its errno."""
     text = re.sub(r"\[Errno (\d+)\][^;]*", lambda m: os.strerror(int(m[1])).lower(), str(error))
     return re.sub(r"\[Errno -\d+\] ", "", text)
+
+
+CONNECTIONS_MAX: Final = 128
+"""The maximum number of connections over which other members ask this server."""
+UNSENT_BYTES_MAX: Final = 32 << 20
+"""The maximum size of all unread answers. Above it, the slowest asker is disconnected."""
+
+Answer = Callable[[Question, Then], None]
+"""Handles a question, and passes the body of the answer to the callback. Raises Malformed."""
+
+
+class Askers:
+    """The accepted connections: passes their questions to `answer`, and sends the answers.
+
+    They belong to no `ElectionPeer`, so they neither replace an election's connection nor count as
+    a duplicate ID."""
+
+    def __init__(self, answer: Answer) -> None:
+        self.answer = answer
+        self.connections: set[ElectionConnection] = set()
+
+    def admit(self, connection: ElectionConnection, sid: int) -> _Asker | None:
+        """Accept a connection from the server that claims this ID; None if the connection is
+        refused."""
+        if len(self.connections) >= CONNECTIONS_MAX:
+            connection.refuse(f"{CONNECTIONS_MAX} connections for questions are the limit")
+            return None
+        log.info("question.connected", per=sid, sid=sid, peer=connection.where)
+        return _Asker(self, connection)
+
+    def send(self, connection: ElectionConnection, number: int, body: bytes) -> None:
+        """Send an answer, unless the connection has ended."""
+        connection.write(Frame(wire.ANSWER, number, body).encode())
+        if sum(map(ElectionConnection.unsent_bytes, self.connections)) > UNSENT_BYTES_MAX:
+            slowest = max(self.connections, key=ElectionConnection.unsent_bytes)
+            slowest.refuse(f"unread answers exceed the limit of {UNSENT_BYTES_MAX} bytes")
+
+
+class _Asker:
+    """The `Talk` of one accepted connection."""
+
+    def __init__(self, askers: Askers, connection: ElectionConnection) -> None:
+        self._askers = askers
+        self._connection = connection
+        self._frames = FrameDecoder(wire.QUESTION_BYTES_MAX)
+
+    def began(self, connection: ElectionConnection) -> None:
+        self._askers.connections.add(connection)
+        connection.write(Frame(wire.WELCOME).encode())
+
+    def received(self, data: bytes) -> None:
+        for frame in self._frames.feed(data):
+            if frame.kind == wire.QUESTION:
+                then = partial(self._askers.send, self._connection, frame.number)
+                self._askers.answer(Question.read(frame.rest), then)
+
+    def ended(self, connection: ElectionConnection) -> None:
+        self._askers.connections.discard(connection)

@@ -1,0 +1,249 @@
+"""Detects two servers that claim the same server ID.
+
+A server that connects again has usually lost its old connection or its machine, so the new
+connection replaces the old connection. This is Apache ZooKeeper's rule, and it also serves a server
+that has moved. But if the old connection still works, two servers have the ID. A keep-alive probe,
+which no server notices, tests the old connection.
+
+The connection from the configured address is then kept. If the addresses do not decide, the newer
+connection is kept. The log names both addresses. On the election port (`Duplicates`), both servers
+also get a warning for their own logs. The quorum port applies the same rules (quorum_port.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+from ipaddress import IPv6Address, ip_address
+from math import inf
+from struct import Struct
+from typing import Final, Protocol
+
+from zkd.base.jute.election import Initial
+from zkd.base.system import lookups
+from zkd.base.system.network import is_local, show
+from zkd.server.peer.wire.election_connection import (
+    ElectionConnection,
+    ElectionPeer,
+    ElectionPortSettings,
+)
+from zkd.server.peer.wire.sockets import Address, Tasks, log
+
+REASON = "another server has the same server ID"
+
+
+STOOD_S: Final = 2.0
+"""The age of a connection above which its replacement is suspicious. Younger connections replace
+each other when two servers start at the same time."""
+OFTEN: Final = 3
+"""The number of replaced connections within OFTEN_S above which a replacement is suspicious."""
+OFTEN_S: Final = 60.0
+NAME_AGAIN_S: Final = 60.0
+"""The minimum time between two reports about the same server ID."""
+RESOLVE_S: Final = 2.0
+NOT, HOST, EXACT = 0, 1, 2
+"""How well an address matches a member's configured addresses: not at all, by host, with the
+port."""
+
+_WARNING: Final = Struct(">4s16sH")
+_MARK: Final = b"twin"
+
+
+def encode_warning(other: Address) -> bytes:
+    """Encode the warning that the server at `other` has the receiver's ID.
+
+    The message is shorter than any notification, so Apache ZooKeeper logs and drops it."""
+    ip = ip_address(other[0].partition("%")[0])
+    packed = ip if isinstance(ip, IPv6Address) else IPv6Address(f"::ffff:{ip}")
+    return _WARNING.pack(_MARK, packed.packed, other[1])
+
+
+def read_warning(message: bytes) -> Address | None:
+    """Return the address in a warning; None if the message is not a warning."""
+    if len(message) != _WARNING.size or message[:4] != _MARK:
+        return None
+    _, packed, port = _WARNING.unpack(message)
+    ip = IPv6Address(packed)
+    return str(ip.ipv4_mapped or ip), port
+
+
+class Replacements:
+    """The recent replacements of open connections with one server ID."""
+
+    def __init__(self) -> None:
+        self._times: list[float] = []
+        self.named_at = -inf
+        self.checking = False
+        """Whether the election port is checking for a duplicate of this ID."""
+
+    def due(self, now: float) -> bool:
+        """Return whether a duplicate ID may be reported now. If so, start the next interval."""
+        if now - self.named_at < NAME_AGAIN_S:
+            return False
+        self.named_at = now
+        return True
+
+    def doubtful(self, now: float, stood_s: float) -> bool:
+        """Record the replacement of a connection of age `stood_s`, and return whether to check for
+        a duplicate ID."""
+        self._times = [time for time in self._times if now - time < OFTEN_S]
+        self._times.append(now)
+        return stood_s > STOOD_S or len(self._times) > OFTEN
+
+
+async def fit(address: Address, configured: Iterable[Address]) -> int:
+    """Return how well an address matches the configured addresses: EXACT, HOST or NOT."""
+    best = NOT
+    for candidate in configured:
+        with suppress(OSError):
+            places = await asyncio.wait_for(lookups.resolve(*candidate), RESOLVE_S)
+            if any(place.host == address[0] for place in places):
+                best = max(best, EXACT if candidate[1] == address[1] else HOST)
+    return best
+
+
+class DuplicatesPort(Protocol):
+    """The part of the election port that `Duplicates` uses."""
+
+    @property
+    def connections(self) -> Collection[ElectionConnection]:
+        """All connections of the port."""
+
+    def addresses(self, sid: int) -> Sequence[Address]:
+        """Return a member's election addresses; empty for a server that is in no configuration."""
+
+    @property
+    def tasks(self) -> Tasks:
+        """The tasks that end with the port."""
+
+    async def open(self, peer: ElectionPeer, addresses: Sequence[Address]) -> ElectionConnection:
+        """Connect to one of the addresses and complete the handshake. Raises OSError."""
+
+    def welcome(self, peer: ElectionPeer, connection: ElectionConnection, initial: Initial) -> None:
+        """Accept a connection as the peer's newest connection."""
+
+
+class Duplicates:
+    """Detects servers with the same ID on the election port, and warns them."""
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, settings: ElectionPortSettings, port: DuplicatesPort
+    ) -> None:
+        self._loop = loop
+        self._settings = settings
+        self._port = port
+        self._my_id = settings.my_id
+        self.replacements: defaultdict[int, Replacements] = defaultdict(Replacements)
+        """By the ID of a member."""
+
+    def examines(self, peer: ElectionPeer, new: ElectionConnection, initial: Initial) -> bool:
+        """Start a check if `new` suspiciously replaces the peer's connection. Return True if the
+        check has taken over `new`, and False if the caller must welcome `new`."""
+        old, now = peer.connection, self._loop.time()
+        if old is None or old.same_server(new) or not self._port.addresses(peer.sid):
+            return False
+        if not new.address[0]:  # the connection has already ended
+            return False
+        replacements = self.replacements[peer.sid]
+        if replacements.checking:
+            new.abort("another connection from this server is being checked")
+            return True
+        if not replacements.doubtful(now, now - old.settled_at):
+            return False
+        replacements.checking = True
+        new.wait()
+        self._port.tasks.spawn(self._examine(peer, old, new, initial))
+        return True
+
+    async def _examine(
+        self, peer: ElectionPeer, old: ElectionConnection, new: ElectionConnection, initial: Initial
+    ) -> None:
+        stays, replacements = new, self.replacements[peer.sid]
+        try:
+            fits = await asyncio.gather(self._fit(peer.sid, old), self._fit(peer.sid, new))
+            two = min(fits) < EXACT  # otherwise one server has both addresses
+            if two and await old.works() and peer.connection is old:
+                stays = old if fits[0] > fits[1] else new
+                if replacements.due(self._loop.time()):
+                    await self._name_both(peer, old, new, stays)
+        finally:
+            replacements.checking = False
+        if stays is old:
+            new.abort(REASON)
+        elif new.ended and peer.sid > self._my_id:
+            return
+        else:  # this server connects back to a lower ID, even if `new` has ended
+            self._port.welcome(peer, new, initial)
+            new.stop_waiting()
+
+    async def _fit(self, sid: int, connection: ElectionConnection) -> int:
+        return await fit(connection.address, self._port.addresses(sid))
+
+    async def _name_both(
+        self,
+        peer: ElectionPeer,
+        old: ElectionConnection,
+        new: ElectionConnection,
+        stays: ElectionConnection,
+    ) -> None:
+        goes = new if stays is old else old
+        kept, refused = show(stays.address), show(goes.address)
+        log.error("election.duplicate_id", per=peer.sid, sid=peer.sid, kept=kept, refused=refused)
+        to_old, to_new = map(encode_warning, (new.address, old.address))
+        if stays is old:
+            old.say(to_old)
+        else:
+            old.say_last(to_old, REASON)
+            peer.connection = None
+        if peer.sid < self._my_id:
+            await self._warn_there(peer.sid, new.address, to_new)
+        elif stays is old:
+            new.say_last(to_new, REASON)
+        else:
+            new.say(to_new)
+
+    async def _warn_there(self, sid: int, address: Address, warning: bytes) -> None:
+        """Warn a server with a lower ID, which does not read the connection that it has opened."""
+        try:
+            connection = await self._port.open(ElectionPeer(sid), [address])
+        except OSError:
+            return
+        connection.say_last(warning, "it has been warned")
+
+    def warned(self, peer: ElectionPeer, message: bytes) -> bool:
+        """Return whether a message warns that another server has this server's ID. If so, log
+        it."""
+        other = read_warning(message)
+        if other is not None:
+            self._name_other(other, peer.sid)
+        return other is not None
+
+    def of_this_server(self, connection: ElectionConnection) -> None:
+        """Log an accepted connection that claims this server's ID. Either another member's address
+        leads to this server, or another server has the ID."""
+        for own in self._port.connections:
+            if own.peer is not None and own.local == connection.remote:
+                sid, address = own.peer.sid, show(own.address)
+                log.error("election.reached_itself", per=sid, sid=sid, address=address)
+                return
+        self._name_other(connection.address, self._my_id)
+
+    def _name_other(self, other: Address, seen_by: int) -> None:
+        sid = self._my_id
+        log.error("election.duplicate_id", per=sid, sid=sid, other=show(other), seen_by=seen_by)
+
+    async def check_own_address(self) -> None:
+        """Log if this server's configured address belongs to another machine. That is correct
+        behind a NAT, and wrong if `myid` was copied."""
+        addresses = self._settings.addresses
+        for address in addresses:
+            try:
+                places = await lookups.resolve(*address)
+            except OSError:
+                return
+            if any(map(is_local, places)):
+                return
+        where = ", ".join(map(show, addresses))
+        log.info("election.not_own_address", sid=self._my_id, address=where)
