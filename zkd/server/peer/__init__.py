@@ -1,12 +1,18 @@
 """The process that orders transactions, standalone or with the other members.
 
-`process.py` puts a server's peer together, `member/process.py` the peer of an ensemble member:
+`process.py` runs a standalone server, and `member/` an ensemble member, over the sockets of
+`wire/`. Both are built from these parts (`parts.py`), none of which knows the process:
 
-    frontends       the front-ends, and their clients' connections and `sessions`
-    validator       the tree's state, against which requests become transactions
-    storage_link    the storage process, and what it has reported
-    role            what is done with requests; there is one at a time:
-                    Standalone and Leader (both a Primary), Learner, ReadOnly
+    frontends       the front-ends, and the messages to them
+    sessions        which connection owns each session, and when the session expires
+    validator       the tree after the last transaction, against which requests are checked
+    storage_link    the storage process, and the transactions that may have to be sent again
+    role            what happens to a write. A server has one role at a time:
 
-None of these parts knows the process.
+    Standalone      validates it; it is committed when storage reports it durable
+    LeaderRole      validates it, and proposes it to the followers
+    LearnerRole     forwards it to the leader
+    ReadOnlyRole    refuses it
+
+`primary.py` has the request loop that the first two roles share.
 """

@@ -14,13 +14,13 @@ from zkd.zab.zxid import counter_of, epoch_of
 
 if TYPE_CHECKING:
     from zkd.server.child import Child
-    from zkd.server.peer.sessions import Sessions
+    from zkd.server.peer.sessions import SessionTable
     from zkd.storage.errors import RowDamaged
     from zkd.telemetry.logs import Log
     from zkd.tree.state import TreeState
 
 ITERATIONS_MAX = 64
-"""The number of iterations of the loop that are gathered before they are counted."""
+"""The number of loop iterations that are buffered before they are added to the metrics."""
 
 
 class PeerMetrics(Metrics):
@@ -30,13 +30,13 @@ class PeerMetrics(Metrics):
         self,
         child: Child,
         log: Log,
-        sessions: Sessions,
+        sessions: SessionTable,
         *,
         tree: Callable[[], TreeState | None],
         held: Callable[[], int],
     ) -> None:
-        """`tree`: the present state of the tree, if there is one; `held`: how many transactions are
-        handed out and not durable yet, in an ensemble not committed."""
+        """`tree` returns the tree's state, or None while it is loaded. `held` returns the number of
+        transactions that are submitted and not committed."""
         name = child.name
         super().__init__(name)
         self._child = child
@@ -49,29 +49,29 @@ class PeerMetrics(Metrics):
         self._prepared = 0
         self._tree_opened_s = 0.0
         self._ephemerals_before = 0
-        """Ephemerals of the tree on disk when the state began."""
+        """The number of ephemerals in the tree on disk when the state was loaded."""
         self._replayed = self._replayed_ttl = (0, 0)
         self.mismatches_before = 0
-        """Of digests, in trees that have been replaced."""
+        """The number of digest mismatches in trees that have been replaced."""
         self.before_dump: list[Callable[[], None]] = []
-        """Called when somebody asks."""
+        """Callbacks that update metrics before they are read."""
         self._prepare = self.summary("prep_process_time")
         self.stalls = Stalls(self, child.config, log)
         self._iterations: list[tuple[int, int, int, float, float, float]] = []
-        """(last zxid, requests, when they were sent in ms, when the iteration began, began to hand
-        them on, and ended)"""
+        """The buffered iterations: last zxid, number of requests, when they were sent (ms), and
+        when the iteration began, submitted, and ended."""
         self.marks = {name: Marks() for name in ("begun", "prepared", "committed")}
-        """What a slow write is explained by; members feed the last one."""
+        """The timestamps that explain a slow write. Only members set "committed"."""
         self._queued = self.summary("prep_processor_queue_size")
         self._queue_ms = self.summary("prep_processor_queue_time_ms")
-        self._handed_ms = self.summary("proposal_process_time")
+        self._submit_ms = self.summary("proposal_process_time")
         self._closing = self.summary("close_session_prep_time")
         self._stale = self.counter("stale_sessions_expired")
         self._damages = self.counter("zkd_tree_damage_total")
         self._expired = self.counter_set("zkd_sessions_expired_total")
         self._expired.add("timeout", 0)  # a rate misses the first expiries of a new series
         self.accepting = False
-        """Whether the server accepted writes when its metrics were last asked for."""
+        """Whether the server accepted writes when its metrics were last read."""
         self.gauge("zkd_accepting_writes", lambda: int(self.accepting))
         self.gauge("global_sessions", lambda: len(sessions))
         self.gauge("uptime", self.uptime_ms)
@@ -83,8 +83,8 @@ class PeerMetrics(Metrics):
         self.gauge_set("zkd_cache_bytes", lambda: {name: of_tree(lambda tree: tree.cached_bytes)})
         self.gauge_set("zkd_queued_txns", lambda: {name: held()})
         for what in ("count", "bytes"):
-            for kind, found in (("limit", self._quota_limits), ("usage", self._quota_usage)):
-                self.gauge_set(f"quota_{what}_{kind}_per_namespace", partial(found, what))
+            for kind, read in (("limit", self._quota_limits), ("usage", self._quota_usage)):
+                self.gauge_set(f"quota_{what}_{kind}_per_namespace", partial(read, what))
         self.gauge_set("zkd_quota_used_percent", self._quota_percent)
 
     def _of_tree(self, read: Callable[[TreeState], int]) -> int:
@@ -93,7 +93,6 @@ class PeerMetrics(Metrics):
         return read(tree) if tree is not None else 0
 
     def uptime_ms(self) -> int:
-        """How long this process has run."""
         return int((time.monotonic() - self.began) * 1000)
 
     # -- fed -----------------------------------------------------------------------------------
@@ -106,11 +105,12 @@ class PeerMetrics(Metrics):
         )
 
     def tree_opened(self, took_s: float) -> None:
-        """The tree's file has been opened."""
+        """Record the time that opening the tree's file took."""
         self._tree_opened_s = took_s
 
     def loaded(self, ephemerals: int, tree: TreeState, zxid: int, took_s: float) -> None:
-        """The state has been made from the log and a tree on disk with so many ephemerals."""
+        """Record that the state was loaded up to `zxid`, from a file with this number of
+        `ephemerals`."""
         self._zxid = zxid
         self._ephemerals_before = ephemerals
         self._replayed = (tree.ephemerals_created, tree.ephemerals_deleted)
@@ -119,54 +119,56 @@ class PeerMetrics(Metrics):
         self.summary("dbinittime").add(round(took_s * 1000))
 
     def iterated(
-        self, zxid: int, asked_ms: int, began: float, handing_at: float, now: float
+        self, zxid: int, asked_ms: int, began: float, submitted_at: float, now: float
     ) -> None:
-        """An iteration of the loop is over; the transactions up to `zxid` that it prepared share
-        its time. `asked_ms`: when the last requests were sent here; `handing_at`: when the last
-        transactions began to be handed on."""
+        """Record an iteration of the loop that has prepared the transactions up to `zxid`.
+        `asked_ms`: when a front-end sent the last requests. `submitted_at`: when the last batch was
+        submitted."""
         before, self._zxid = self._zxid, zxid
         if zxid != before:
             fresh = counter_of(zxid)
             if epoch_of(zxid) == epoch_of(before):
                 fresh -= counter_of(before)
             if fresh > 0:
-                self._iterations.append((zxid, fresh, asked_ms, began, handing_at, now))
+                self._iterations.append((zxid, fresh, asked_ms, began, submitted_at, now))
                 if len(self._iterations) >= ITERATIONS_MAX:
                     self._count()
 
     def _count(self) -> None:
-        """Count the iterations that have been gathered."""
+        """Add the buffered iterations to the metrics."""
         iterations, self._iterations = self._iterations, []
-        for zxid, _, _, began, handing, _ in iterations:
+        for zxid, _, _, began, submitted, _ in iterations:
             self.marks["begun"].add(zxid, began)
-            self.marks["prepared"].add(zxid, handing)
-        counts = [one[1] for one in iterations]
+            self.marks["prepared"].add(zxid, submitted)
+        counts = [count for _, count, _, _, _, _ in iterations]
         self._prepared += sum(counts)
         self._queued.add_all(counts)
         waited_ms = [max(0, int(began * 1000) - sent) for _, _, sent, began, _, _ in iterations]
         self._queue_ms.add_batches(waited_ms, counts)
         each_ms = [int((now - began) * 1000 / count) for _, count, _, began, _, now in iterations]
         self._prepare.add_batches(each_ms, counts)
-        self._handed_ms.add_all([int((now - handing) * 1000) for *_, handing, now in iterations])
+        self._submit_ms.add_all(
+            [int((now - submitted) * 1000) for *_, submitted, now in iterations]
+        )
 
     def steps(self, zxids: list[int]) -> dict[int, dict[str, float]]:
-        """What is known of these transactions (frontend/slow_requests.py)."""
+        """Return the known timestamps of these transactions, for the log of slow requests."""
         self._count()
         return known(self.marks, zxids)
 
     def session_closed(self, took_s: float) -> None:
-        """The end of a session has been prepared."""
+        """Record the time that preparing a closeSession took."""
         self._closing.add(int(took_s * 1000))
 
     def session_expired(self) -> None:
-        """A session has been silent for too long."""
+        """Count an expired session."""
         self._stale.value += 1
         self._expired.add("timeout")
 
     # -- derived -------------------------------------------------------------------------------
 
     def dump(self) -> Dump:
-        """All values, up to date."""
+        """Update the derived counters, and return all values."""
         self._count()
         tree = self._tree()
         done = max(0, self._prepared - self._held())
@@ -193,7 +195,7 @@ class PeerMetrics(Metrics):
         return super().dump()
 
     def reset(self) -> None:
-        """What `srst` does."""
+        """Reset the statistics, for the command `srst`."""
         self._count()
         self._prepared = 0
         super().reset()
@@ -202,9 +204,10 @@ class PeerMetrics(Metrics):
         return self._ephemerals_before + tree.ephemerals_created - tree.ephemerals_deleted
 
     def _quota_limits(self, what: str) -> dict[str, int]:
-        """Per top-level path; a hard limit goes before a soft one (QuotaMetricsUtils.java)."""
+        """Return the quota limits by top-level path. A hard limit replaces a soft limit
+        (`QuotaMetricsUtils.java`)."""
         tree = self._tree()
-        found: dict[str, int] = {}
+        totals: dict[str, int] = {}
         for prefix, limits in tree.book.limits.items() if tree is not None else ():
             hard, soft = (
                 (limits.count_hard, limits.count)
@@ -212,32 +215,32 @@ class PeerMetrics(Metrics):
                 else (limits.size_hard, limits.size)
             )
             name = namespace(prefix)
-            found[name] = found.get(name, 0) + (hard if hard > -1 else soft)
-        return found
+            totals[name] = totals.get(name, 0) + (hard if hard > -1 else soft)
+        return totals
 
     def _quota_usage(self, what: str) -> dict[str, int]:
         tree = self._tree()
-        found: dict[str, int] = {}
+        totals: dict[str, int] = {}
         for prefix in tree.book.limits if tree is not None else ():
             usage = tree.book.usage_of(prefix) if tree is not None else None
             name = namespace(prefix)
-            found[name] = found.get(name, 0) + (usage or {}).get(what, 0)
-        return found
+            totals[name] = totals.get(name, 0) + (usage or {}).get(what, 0)
+        return totals
 
     def _quota_percent(self) -> dict[str, int]:
-        """Per top-level path, the highest use of a hard quota that is enforced."""
+        """Return the highest use of an enforced hard quota, in percent, by top-level path."""
         tree = self._tree()
-        found: dict[str, int] = {}
+        totals: dict[str, int] = {}
         if tree is None or not tree.settings.enforce_quota:
-            return found
+            return totals
         for prefix, limits in tree.book.limits.items():
             usage, name = tree.book.usage_of(prefix) or {}, namespace(prefix)
             for what, hard in (("count", limits.count_hard), ("bytes", limits.size_hard)):
                 if hard > 0:
-                    found[name] = max(found.get(name, 0), 100 * usage.get(what, 0) // hard)
-        return found
+                    totals[name] = max(totals.get(name, 0), 100 * usage.get(what, 0) // hard)
+        return totals
 
 
 def namespace(path: str) -> str:
-    """The first component of a path; "" of the root."""
+    """Return the first component of a path; "" for the root."""
     return path.split("/", 2)[1]

@@ -1,44 +1,51 @@
-"""The components that the standalone peer and the ensemble peer have in common."""
+"""The parts that the standalone peer and the ensemble peer have in common, and their statistics."""
 
 from __future__ import annotations
 
+import math
+import os
+import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Final
 
+from zkd.plugins.auth import BUILT_IN, AuthRegistry
 from zkd.plugins.contradictions import contradictions
-from zkd.server.peer.frontends import FrontEnds
+from zkd.server.peer.frontends import FrontEndLinks
 from zkd.server.peer.metrics import PeerMetrics
 from zkd.server.peer.storage_link import StorageLink
-from zkd.server.peer.unknown_schemes import WarningRegistry
 from zkd.server.peer.validator import Validator
 from zkd.telemetry import logs
 
 if TYPE_CHECKING:
+    from zkd.base.bus.queries import Reply, Reset, Statistics
+    from zkd.plugins.api import Config
+    from zkd.plugins.loader import PluginSet
     from zkd.server.child import Child
-    from zkd.server.peer.sessions import Sessions
+    from zkd.server.peer.sessions import SessionTable
+    from zkd.telemetry.logs import Log
 
 
 class Parts:
-    """The parts themselves. Nothing but the process knows all of them."""
+    """Creates the common parts of a peer process."""
 
     def __init__(
         self,
         child: Child,
-        sessions: Sessions,
+        sessions: SessionTable,
         *,
         seen_zxid: Callable[[], int],
         held: Callable[[], int],
     ) -> None:
-        """`seen_zxid`: the last transaction that a client must see who gets a session now; `held`:
-        how many transactions are handed out and not durable yet, in an ensemble not committed."""
+        """`seen_zxid` returns the last zxid that a client must see if it gets a session now. `held`
+        returns the number of transactions that are submitted and not committed."""
         config = child.config
         self.name = child.name
         self.log = logs.get(child.name)
         plugins = child.plugins.load("peer")
         registry = WarningRegistry(plugins, config.raw, self.log)
-        for one in contradictions(config, plugins.auth):
-            write = self.log.warning if one.level == "warning" else self.log.info
-            write("config.finding", key=one.key, what=one.what, mend=one.mend)
+        for finding in contradictions(config, plugins.auth):
+            write = self.log.warning if finding.level == "warning" else self.log.info
+            write("config.finding", key=finding.key, what=finding.what, mend=finding.mend)
         self.bus = child.join_bus()
         self.metrics = PeerMetrics(
             child, self.log, sessions, tree=lambda: self.validator.tree, held=held
@@ -49,4 +56,85 @@ class Parts:
         self.validator = Validator(config, self.log, registry, sessions, self.metrics)
         child.on_reload = self.validator.reloaded
         self.storage = StorageLink(self.bus)
-        self.frontends = FrontEnds(config, self.bus, self.storage, sessions, seen_zxid)
+        self.frontends = FrontEndLinks(config, self.bus, self.storage, sessions, seen_zxid)
+
+    def reset(self, order: Reset) -> None:
+        """Set the peer's counters to zero, if the order concerns them."""
+        if order.scope == "server":
+            self.metrics.reset()
+
+    def statistics(self, asked: Statistics, role: Reply) -> Reply:
+        """Return the peer's statistics (`Peer` in zkd/telemetry/status/answers.py). `role`: the
+        values that only the role knows; at least serving, accepting, hindrance and zxid."""
+        metrics, tree = self.metrics, self.validator.tree
+        answer: dict[str, Any] = {
+            "name": self.name,
+            "pid": os.getpid(),
+            "mode": "standalone",
+            "read_only": False,
+            "durable": self.storage.durable,
+            "incarnation": self.storage.incarnation,
+            "node_count": tree.node_count if tree is not None else 0,
+            "data_bytes": tree.data_bytes if tree is not None else 0,
+            "uptime_ms": metrics.uptime_ms(),
+            "server_id": 0,
+            "session_count": len(self.sessions),
+        } | role
+        if tree is None:
+            return answer
+        if tree.digest_known:
+            answer["tree_mismatches"] = tree.digest_mismatches
+        if asked.steps:
+            answer["steps"] = metrics.steps(list(asked.steps))
+        if "sessions" in asked.parts:
+            answer["sessions"] = self.sessions.dump(time.monotonic(), time.time())
+        if "ephemerals" in asked.parts:
+            owned = {session: sorted(tree.ephemerals(session)) for session in tree.sessions}
+            answer["ephemerals"] = {session: paths for session, paths in owned.items() if paths}
+        if "digests" in asked.parts:
+            answer["digests"] = digests = list(self.validator.digests)
+            if tree.digest_known and (not digests or digests[-1][0] < tree.zxid):
+                digests.append((tree.zxid, tree.digest))
+        if "metrics" in asked.parts:
+            metrics.accepting = bool(role["accepting"])
+            answer["metrics"] = metrics.dump()
+        return answer
+
+
+AGAIN_S: Final = 60.0
+SCHEMES_MAX: Final = 16
+"""The maximum number of unknown schemes that are logged within AGAIN_S, since clients choose
+them."""
+SCHEME_CHARS_MAX: Final = 64
+MEND: Final = "if other members have a plugin for this scheme, install and configure it here too"
+
+
+class WarningRegistry(AuthRegistry):
+    """The peer's auth providers, which warn about a scheme that this server lacks. The leader
+    checks the ACLs of all members' clients, and a client sees only INVALIDACL."""
+
+    def __init__(self, plugins: PluginSet, config: Config, log: Log) -> None:
+        super().__init__(plugins, config)
+        self._log = log
+        self._warned: set[str] = set()
+        self._forget_at = -math.inf
+
+    def is_valid(self, scheme: str, acl_id: str) -> bool:
+        self._warn_if_unknown(scheme)
+        return super().is_valid(scheme, acl_id)
+
+    def is_authenticated(self, scheme: str) -> bool:
+        """Warn here too: `auth:` asks this about each identity that the client's own member has
+        accepted."""
+        self._warn_if_unknown(scheme)
+        return super().is_authenticated(scheme)
+
+    def _warn_if_unknown(self, scheme: str) -> None:
+        if self.knows(scheme) or scheme in BUILT_IN:
+            return
+        if (now := time.monotonic()) >= self._forget_at:
+            self._warned, self._forget_at = set(), now + AGAIN_S
+        scheme = scheme[:SCHEME_CHARS_MAX]
+        if scheme not in self._warned and len(self._warned) < SCHEMES_MAX:
+            self._warned.add(scheme)
+            self._log.warning("auth.unknown_scheme", scheme=scheme, mend=MEND)

@@ -1,7 +1,7 @@
 """The role of a server that orders transactions: a standalone server or the leader.
 
-It validates each request against the tree as it will be after all transactions before, and hands
-the transactions of a drained batch on together.
+It validates each request against the tree as it will be after all earlier transactions, and submits
+the resulting transactions in batches.
 """
 
 from __future__ import annotations
@@ -19,44 +19,46 @@ from zkd.base.bus.messages import (
     NEW_SESSION,
     REATTACH,
     UNREADABLE,
-    CloseConnMessage,
 )
 from zkd.base.jute.protocol import Op
-from zkd.server.peer.frontend_link import Conn, FrontEndLink
-from zkd.server.peer.role import Role
+from zkd.base.units import hexadecimal
+from zkd.server.peer.role import PeerRole
+from zkd.server.peer.sessions import Conn, FrontEndLink
 from zkd.tree.ephemeral import ENDED_SESSION_MS
 from zkd.tree.prepare import TRUSTED
 
 if TYPE_CHECKING:
-    from zkd.server.peer.frontends import FrontEnds
+    from zkd.server.peer.frontends import FrontEndLinks
     from zkd.server.peer.metrics import PeerMetrics
-    from zkd.server.peer.sessions import Sessions
+    from zkd.server.peer.sessions import SessionTable
     from zkd.server.peer.validator import Validator
     from zkd.telemetry.logs import Log
 
-HAND_ON_AT: Final = 32
-"""This many transactions are handed on at once, also while more requests wait: storage need not."""
-HAND_ON_EFFECTS: Final = 256
-"""A transaction with this many effects is handed on at once: the others begin with it meanwhile."""
-HAND_ON_BYTES: Final = 64 << 10
-"""So is a transaction with this many bytes, while they are in the processor's cache."""
+SUBMIT_AT: Final = 32
+"""The batch size at which a standalone server submits, even if more requests wait."""
+SUBMIT_EFFECTS: Final = 256
+"""The number of effects from which a transaction is submitted at once, so that other processes can
+start on it."""
+SUBMIT_BYTES: Final = 64 << 10
+"""The size from which a transaction is submitted at once, while it is in the processor's cache."""
 LONG_MULTI: Final = 16 << 10
-"""A multi with this many bytes takes milliseconds: what was prepared before is handed on first."""
+"""The size from which a multi takes milliseconds, so that the earlier transactions are submitted
+first."""
 EXPIRED_AT_ONCE: Final = 16
-"""This many expired sessions are ended before requests are looked at again."""
+"""The maximum number of expired sessions that are ended before requests are handled again."""
 REREAD_S: Final = 1.0
 REREAD_MAX_S: Final = 60.0
-"""The pause between attempts to read the ephemerals of an ended session doubles up to this."""
+"""The longest pause between attempts to read the ephemerals of an ended session."""
 
 
-class Primary(Role):
-    """What `Standalone` and `Leader` have in common."""
+class Primary(PeerRole):
+    """The base of `Standalone` and `LeaderRole`: validates requests and expires sessions."""
 
     def __init__(
         self,
         log: Log,
-        frontends: FrontEnds,
-        sessions: Sessions,
+        frontends: FrontEndLinks,
+        sessions: SessionTable,
         validator: Validator,
         metrics: PeerMetrics,
     ) -> None:
@@ -66,17 +68,17 @@ class Primary(Role):
         self.sessions = sessions
         self.metrics = metrics
         self.expiring = False
-        """More sessions have expired: `expire_more` ends them."""
+        """Whether more sessions have expired. If so, the process must call `expire_more`."""
         self._expired: Iterator[int] = iter(())
         self._reread_at = 0.0
         self._reread_s = REREAD_S
 
-    def hand_on(self) -> None:
-        """Send the answers, and hand on the transactions that have been prepared."""
+    def submit(self) -> None:
+        """Send the waiting answers, and pass the prepared transactions on to be logged."""
         raise NotImplementedError
 
     def sync(self, link: FrontEndLink, conn: Conn, xid: int, payload: bytes) -> None:
-        """Answer when all that is prepared by now is committed."""
+        """Answer a sync when every transaction that is prepared by now is committed."""
         raise NotImplementedError
 
     # -- requests ------------------------------------------------------------------------------
@@ -106,7 +108,7 @@ class Primary(Role):
                 batch = validator.batch
                 continue
             if op == Op.MULTI and len(payload) >= LONG_MULTI and batch:
-                self.hand_on()  # what is prepared need not wait for it
+                self.submit()  # the prepared transactions need not wait for the multi
                 batch = validator.batch
             zxid = validator.zxid = validator.zxid + 1
             began = monotonic() if op == Op.CLOSE_SESSION else 0.0
@@ -121,8 +123,8 @@ class Primary(Role):
             if op == Op.CLOSE_SESSION:
                 self.sessions.close(session)
                 self.metrics.session_closed(monotonic() - began)
-            if len(effects) >= HAND_ON_EFFECTS or len(body) >= HAND_ON_BYTES:
-                self.hand_on()
+            if len(effects) >= SUBMIT_EFFECTS or len(body) >= SUBMIT_BYTES:
+                self.submit()
                 batch = validator.batch
                 if validator.backlog:
                     validator.release()
@@ -130,14 +132,16 @@ class Primary(Role):
     def handle_connection(
         self, link: FrontEndLink, number: int, xid: int, op: int, payload: Any
     ) -> None:
-        """What concerns a connection and its session."""
+        """Handle an item that is not an ordinary request: a new session, a reattach, a login, or a
+        disconnect."""
         if op == NEW_SESSION:
             self._new_session(link, number, *payload)
         elif op == REATTACH:
             session, password, timeout_ms, identities = payload
-            conn = Conn(link, number, session, tuple(map(tuple, identities)))
-            link.conns[number] = conn
-            self._reattach(link, conn, session, password, timeout_ms)
+            conn = link.add(number, session, identities)
+            old = self.frontends.evict(session)
+            negotiated_ms = self.sessions.reattach(conn, password, timeout_ms, monotonic())
+            self.frontends.attach(conn, negotiated_ms, after=old)
         elif op == CLIENT_SESSION:
             self._client_session(link, number, xid, payload)
         elif op == IDENTITIES:
@@ -149,8 +153,7 @@ class Primary(Role):
         self, link: FrontEndLink, number: int, timeout_ms: int, identities: Any
     ) -> None:
         session, timeout_ms, password = self.sessions.new(timeout_ms)
-        conn = Conn(link, number, session, tuple(map(tuple, identities)))
-        link.conns[number] = conn
+        conn = link.add(number, session, identities)
         self.sessions.create(session, timeout_ms, conn, monotonic())
         payload = timeout_ms.to_bytes(4, "big")
         validator = self.validator
@@ -158,7 +161,8 @@ class Primary(Role):
         validator.batch[-1] = (*txn[:7], (session, timeout_ms, password))
 
     def _client_session(self, link: FrontEndLink, number: int, xid: int, body: bytes) -> None:
-        """createSession sent by a client: a transaction for the session that it has."""
+        """Prepare a createSession that a client has sent as a request, for the session that it
+        already has."""
         validator = self.validator
         conn = link.conns.get(number)
         if conn is None or self.sessions.owners.get(conn.session) is not conn:
@@ -170,25 +174,10 @@ class Primary(Role):
             timeout, session = body[:4], conn.session
             validator.prepare(link.launch, number, xid, Op.CREATE_SESSION, timeout, session, ())
 
-    def _reattach(
-        self, link: FrontEndLink, conn: Conn, session: int, password: bytes, timeout_ms: int
-    ) -> None:
-        """The old connection is closed first, even if the password is wrong."""
-        old = self.sessions.owners.get(session)
-        answer = self.sessions.reattach(conn, session, password, timeout_ms, monotonic())
-        if not isinstance(old, Conn) or old is conn:
-            self.frontends.attach(link, conn, answer)
-            return
-        old.link.outbox.send(CloseConnMessage(old.number, "client_reconnect"))
-        if old.link is link:
-            self.frontends.attach(link, conn, answer)
-        else:
-            self.sessions.wait(old, link, conn, answer, monotonic())
-
-    # -- what the clock says is due ------------------------------------------------------------
+    # -- periodic work -------------------------------------------------------------------------
 
     def expire(self, now: float) -> None:
-        """End sessions that have been silent for too long, containers and TTL nodes."""
+        """End expired sessions, and delete empty containers and expired TTL nodes."""
         if not self.expiring:
             self._expired = self.sessions.expired(now, self.frontends.links.values())
         self.expire_more()
@@ -197,14 +186,15 @@ class Primary(Role):
             self._close_lost_sessions(now)
 
     def _close_lost_sessions(self, now: float) -> None:
-        """Close the sessions again whose end has left ephemerals, once these can be read.
+        """Close sessions again whose end has left unreadable ephemerals, once these can be read.
 
-        A server that has deleted them the first time, or replays the log, gets the same tree if the
+        SQLite does not distinguish a failed read from damage, so the read is retried. A server that
+        has deleted the nodes the first time, or replays the log, gets the same tree, because the
         transaction lists their paths."""
         tree = self.validator.tree
         assert tree is not None
         for session in tree.closable_sessions():
-            self.log.warning("session.closed_again", session=hex(session & (1 << 64) - 1))
+            self.log.warning("session.closed_again", session=hexadecimal(session))
             self._close_session(session)
         if tree.lost_sessions:
             self._reread_at = now + self._reread_s
@@ -213,18 +203,18 @@ class Primary(Role):
             self._reread_s = REREAD_S
 
     def expire_more(self) -> None:
-        """End some of the sessions that have expired."""
+        """End up to EXPIRED_AT_ONCE expired sessions, and set `expiring`."""
         ended = 0
         for session in islice(self._expired, EXPIRED_AT_ONCE):
             self.metrics.session_expired()
-            self.log.info("session.expired", session=hex(session & (1 << 64) - 1))
+            self.log.info("session.expired", session=hexadecimal(session))
             self._close_session(session)
             ended += 1
         self.expiring = ended == EXPIRED_AT_ONCE
 
     def begin_renewed_epoch(self) -> None:
-        """Commit an empty multi after a restore or a recovery. A client that has seen a zxid that
-        was given up is then not refused as ahead, but learns that its session has expired."""
+        """Prepare an empty multi after a restore or a recovery. A client that has seen an abandoned
+        zxid is then not refused as being ahead, but learns that its session has expired."""
         self.validator.prepare(0, 0, 0, Op.REWRITE, b"", 0, (TRUSTED,))
 
     def close_ended_sessions(self) -> None:
@@ -236,13 +226,13 @@ class Primary(Role):
             self.log.warning("restore.sessions_closed", sessions=len(ended))
 
     def ended_sessions(self) -> list[int]:
-        """The sessions that a restore has marked in the tree (zkd/storage/snapshots/renewal.py)."""
+        """Return the sessions that a restore has marked as ended in the tree."""
         tree = self.validator.tree
         assert tree is not None
-        return sorted(one for one, timeout in tree.sessions.items() if timeout == ENDED_SESSION_MS)
+        return sorted(session for session, ms in tree.sessions.items() if ms == ENDED_SESSION_MS)
 
     def _close_session(self, session: int) -> None:
-        """The server itself ends a session."""
+        """Prepare a closeSession that no client has requested."""
         began = monotonic()
         self.validator.prepare(0, 0, 0, Op.CLOSE_SESSION, b"", session, ())
         self.sessions.close(session)

@@ -18,20 +18,18 @@ from zkd.base.bus.messages import (
     decode,
 )
 from zkd.base.bus.queries import Orders, Reply, Reset, Statistics, reply
-from zkd.server.peer import statistics
 from zkd.server.peer.parts import Parts
-from zkd.server.peer.primary import HAND_ON_AT
-from zkd.server.peer.sessions import Sessions
+from zkd.server.peer.primary import SUBMIT_AT
+from zkd.server.peer.sessions import SessionTable
 from zkd.server.peer.standalone import SERVING, Standalone
 
 if TYPE_CHECKING:
     from zkd.server.child import Child
 
-LOOK_S: Final = 0.02
-"""How often the control channel and the clock are looked at."""
+TICK_S: Final = 0.02
+"""The interval at which the control channel is read and periodic work is checked."""
 PAUSE_S: Final = 0.001
-"""How long a message is waited for while there is other work: changes that are on disk are
-forgotten, and expired sessions ended."""
+"""The wait for a message while tree changes or expired sessions are left to clean up."""
 
 
 class PeerProcess:
@@ -40,7 +38,7 @@ class PeerProcess:
     def __init__(self, child: Child) -> None:
         self.child = child
         self.config = child.config
-        sessions = Sessions(child.config)
+        sessions = SessionTable(child.config)
         parts = Parts(
             child,
             sessions,
@@ -63,9 +61,9 @@ class PeerProcess:
             parts.metrics,
         )
         self.asked_ms = 0
-        """When the requests that came last were sent here."""
+        """The time at which a front-end sent the latest requests."""
         self.next_grant = 0.0
-        self.next_look = 0.0
+        self.next_expiry = 0.0
         self.handlers: dict[type, Callable[[Any], None]] = {
             OpenedMessage: self.role.on_opened,
             FailedMessage: self.role.on_failed,
@@ -84,47 +82,46 @@ class PeerProcess:
         recv = self.inbox.recv
         child.read_control()
         child.ready()
-        woke = look_at = monotonic()
+        woke = tick_at = monotonic()
         while not child.stopping:
             now = monotonic()
             sessions.stalled(now - woke)
-            metrics.iterated(validator.zxid, self.asked_ms, woke, validator.handing_at, now)
+            metrics.iterated(validator.zxid, self.asked_ms, woke, validator.submitted_at, now)
             metrics.stalls.late(now - woke)
-            frame = recv(PAUSE_S if validator.backlog or role.expiring else LOOK_S)
+            frame = recv(PAUSE_S if validator.backlog or role.expiring else TICK_S)
             woke = monotonic()
-            sessions.stalled(woke - now - LOOK_S)
-            if woke - now > 2 * LOOK_S:
-                metrics.stalls.late(woke - now - LOOK_S)
+            sessions.stalled(woke - now - TICK_S)
+            if woke - now > 2 * TICK_S:
+                metrics.stalls.late(woke - now - TICK_S)
             if frame:
                 self.drain(frame)
             if validator.backlog:
                 validator.release()
-                role.hand_on()
+                role.submit()
             if role.expiring:
                 role.expire_more()
-                role.hand_on()
-            if woke >= look_at:
-                look_at = woke + LOOK_S
+                role.submit()
+            if woke >= tick_at:
+                tick_at = woke + TICK_S
                 child.read_control()
-                self._look(woke)
+                self._tick(woke)
 
     def drain(self, frame: bytes | memoryview) -> None:
-        """Handle this and what else has arrived, then hand on what came of it.
-
-        The grants of the front-ends must not run out, so it ends while requests keep arriving."""
+        """Handle `frame` and the messages that follow it, and submit the batch. Return after TICK_S
+        even under load, so that the front-ends' grants are renewed."""
         read = self.inbox.read
         handlers, role, validator = self.handlers, self.role, self.validator
-        until = monotonic() + LOOK_S
+        until = monotonic() + TICK_S
         while frame:
             message = decode(frame)
             if type(message) is RequestsMessage:
                 self._on_requests(message)
-                if len(validator.batch) >= HAND_ON_AT:
-                    role.hand_on()
+                if len(validator.batch) >= SUBMIT_AT:
+                    role.submit()
             else:
                 handlers[type(message)](message)
             frame = read() if monotonic() < until else b""
-        role.hand_on()
+        role.submit()
 
     def _on_requests(self, message: RequestsMessage) -> None:
         self.asked_ms = message.sent_ms
@@ -137,23 +134,23 @@ class PeerProcess:
         else:
             self.role.handle(link, message.items)
 
-    def _look(self, now: float) -> None:
-        """Do what the clock says is due."""
-        self.frontends.admit_overdue(now)
+    def _tick(self, now: float) -> None:
+        """Do the periodic work that is due: grants, the watchdog's signal, and expiry."""
+        self.frontends.attach_overdue(now)
         if now >= self.next_grant:
             self.next_grant = now + self.frontends.grant_every_s
             self.child.alive(now, self._about)
             self.role.grant(now)
-        if now >= self.next_look:
-            self.next_look = now + self.frontends.grant_every_s
-            self.role.look(now)
+        if now >= self.next_expiry:
+            self.next_expiry = now + self.frontends.grant_every_s
+            self.role.tick(now)
 
     def _about(self) -> str:
-        """The last zxid, for systemd's status line."""
+        """Return the last zxid, for systemd's status line."""
         return f"standalone at zxid {self.role.seen_zxid():#x}"
 
     def _on_query(self, message: QueryMessage) -> None:
-        orders: Orders = {Reset: lambda order: statistics.reset(self.parts, order)}
+        orders: Orders = {Reset: self.parts.reset}
         self.parts.bus.answer(message, lambda query: reply(query, self._statistics, orders))
 
     def _statistics(self, asked: Statistics) -> Reply:
@@ -164,11 +161,11 @@ class PeerProcess:
             "hindrance": self.child.progress or role.hindrance,
             "zxid": role.seen_zxid(),
         }
-        return statistics.collect(self.parts, asked, state)
+        return self.parts.statistics(asked, state)
 
 
 def main(child: Child) -> None:
-    """Run the peer process."""
+    """Run the peer process, standalone or as a member, until it is stopped."""
     if child.config.distributed:
         from zkd.server.peer.member import process
 

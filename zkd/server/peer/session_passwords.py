@@ -26,11 +26,10 @@ KEY_BYTES_MIN = 16
 
 
 def session_key(config: Config) -> bytes | None:
-    """The key of session passwords; None: Apache ZooKeeper's derivation.
+    """Return the key of session passwords; None for Apache ZooKeeper's derivation.
 
-    A server that has server lines uses a key only if it is configured: the other members must
-    compute the same passwords, now or when there are some, and may be Apache ZooKeeper's.
-    """
+    A server with server lines uses a key only if that is configured, because all members must
+    compute the same passwords, and some may run Apache ZooKeeper."""
     path = config.session_key
     if "session.key" not in config.raw:
         if config.servers:
@@ -47,7 +46,7 @@ def session_key(config: Config) -> bytes | None:
 
 
 def read_key(path: Path) -> bytes:
-    """The content of a key file. Raises OperatorError if it is unreadable or too short."""
+    """Return the content of a key file. Raises OperatorError if it is unreadable or too short."""
     try:
         content = path.read_bytes()
     except OSError as e:
@@ -67,11 +66,11 @@ def read_key(path: Path) -> bytes:
 
 
 def fingerprint(key: bytes) -> str:
-    """What tells two keys apart in a log, and does not give them away."""
+    """Return a short hash that distinguishes keys in a log without revealing them."""
     return hmac.digest(key, b"fingerprint", "sha256")[:8].hex()
 
 
 def _make(path: Path) -> None:
-    """Write a new key so that it is there whole or not at all."""
+    """Create a key file atomically."""
     with replacing(path, sync="content and name", mode=0o600) as file:
         file.write(_secrets.token_hex(32).encode() + b"\n")

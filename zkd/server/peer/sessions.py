@@ -1,9 +1,9 @@
-"""Session tracking in the peer: ownership, liveness and handover.
+"""The sessions in the peer: which connection owns each session, and when a session expires.
 
-Time given back: a session expires only by silence of its client, never by a stall of the server.
-An iteration of the peer's loop that came late postpones all expiry by as much; a front-end that has
-not been heard of for a while (stopped, starved, restarting) has its sessions kept, with their full
-time from the moment that it is heard of again or dies.
+A session expires only because its client is silent, never because the server stalls. A late
+iteration of the peer's loop postpones all expiries by its delay. The sessions of a front-end that
+does not report (stopped, starved, restarting) are kept, and get a full timeout when that front-end
+reports again or dies.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ from __future__ import annotations
 import hmac
 import time
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.bus.sockets import Outbox
 from zkd.server.peer import session_passwords
-from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.zab.sessions.tracker import (
     SessionTracker,
     clamp_timeout,
@@ -26,51 +26,85 @@ from zkd.zab.sessions.tracker import (
 
 if TYPE_CHECKING:
     from zkd.config import Config
+    from zkd.plugins.api import Identity
 
 STANDALONE_ID = 1
-"""What stands in the first byte of session ids where there is no myid."""
+"""The first byte of session IDs on a server without a myid."""
 STALL_MS = 100
-"""An iteration of the loop that is later than this is a stall."""
-HAND_OVER_LIMIT_S = 0.5
-"""How long a re-attach waits for the old connection's front-end to report it closed."""
+"""The delay above which an iteration of the loop counts as a stall."""
+
+
+@dataclass
+class FrontEndLink:
+    """One launch of a front-end, as the peer sees it."""
+
+    name: str
+    launch: int
+    outbox: Outbox
+    conns: dict[int, Conn] = field(default_factory=dict)
+    """The connections of its clients, by number."""
+    answers: list[tuple[Any, ...]] = field(default_factory=list)
+    """Answers that need no transaction and have not been sent yet."""
+    living: list[Any] = field(default_factory=list)
+    """The connections that the front-end reported in JOIN, until the peer has adopted them."""
+    heard_ms: float = 0.0
+    """The time of the front-end's last report of active sessions, in ms of CLOCK_MONOTONIC."""
+
+    def add(self, number: int, session: int, identities: Any) -> Conn:
+        """Register a client's connection, which does not own its session yet."""
+        conn = Conn(self, number, session, tuple(map(tuple, identities)))
+        self.conns[number] = conn
+        return conn
+
+
+class Conn:
+    """A client's connection to a front-end."""
+
+    __slots__ = ("identities", "link", "number", "session")
+
+    def __init__(
+        self, link: FrontEndLink, number: int, session: int, identities: tuple[Identity, ...]
+    ) -> None:
+        self.link = link
+        self.number = number
+        self.session = session
+        self.identities = identities
 
 
 @dataclass(frozen=True, slots=True)
 class LearnerOwner:
-    """Another server of the ensemble, whose client has the session."""
+    """The learner that owns a session, on the leader."""
 
     conn: int
-    """The number of its connection to this leader."""
+    """The number of the learner's connection to this leader."""
 
 
 VACATED: Final = LearnerOwner(-1)
 """The owner of a session whose connection to this server has ended. A learner takes such a session
 only by a revalidation: its writes without one are from a connection that the client has left."""
 
-Waiting = tuple[FrontEndLink, Conn, "tuple[int, int, bytes] | None"]
 
-
-class Sessions:
-    """All sessions of this server. Times are CLOCK_MONOTONIC, in seconds or in ms as named."""
+class SessionTable:
+    """The sessions of this server. Times are CLOCK_MONOTONIC, in seconds or in ms as named."""
 
     def __init__(self, config: Config) -> None:
         self.config = config
         self.tracker = SessionTracker(config.tick_time)
         self.owners: dict[int, Conn | LearnerOwner | None] = {}
-        """Every session that is not closing; None until its first connection in this role."""
+        """The owner of every session that is not closing; None until its first connection in this
+        role."""
         self.grace_ms = 0
-        """A session expires this long after its timeout."""
+        """The time by which a session outlives its timeout."""
         self.key = session_passwords.session_key(config)
         self._next = 0
         self._touch_ms = max(50.0, min(250.0, config.tick_time / 8))
-        self._waiting: list[tuple[float, Conn, Waiting]] = []
         self.given_back_ms = 0.0
 
     def __len__(self) -> int:
         return len(self.owners)
 
     def restart(self, sessions: dict[int, int], now_s: float) -> None:
-        """Begin with the sessions of the tree; each has its full time (as after an election)."""
+        """Track exactly these sessions, each with a full timeout, as after an election."""
         owners = self.owners
         self.tracker = SessionTracker(self.config.tick_time)
         self.owners = {session: owners.get(session) for session in sessions}
@@ -80,7 +114,7 @@ class Sessions:
     # -- making, attaching, ending -------------------------------------------------------------
 
     def new(self, timeout_ms: int) -> tuple[int, int, bytes]:
-        """Id, negotiated timeout and password of a new session."""
+        """Return the ID, the negotiated timeout and the password of a new session."""
         if not self._next:
             my_id = self.config.my_id
             server = STANDALONE_ID if my_id is None else my_id
@@ -92,7 +126,6 @@ class Sessions:
         return session, self.clamp(timeout_ms), self.password(session)
 
     def password(self, session: int) -> bytes:
-        """Return the password of a session."""
         return password_of(session, self.key)
 
     def password_fits(self, session: int, password: bytes) -> bool:
@@ -100,72 +133,73 @@ class Sessions:
         return hmac.compare_digest(self.password(session), password)
 
     def clamp(self, timeout_ms: int) -> int:
-        """The timeout that a client gets."""
+        """Return the negotiated timeout for a requested timeout."""
         config = self.config
         least, most = config.min_session_timeout, config.max_session_timeout
         return int(clamp_timeout(timeout_ms, least, most))
 
     def create(self, session: int, timeout_ms: int, conn: Conn, now_s: float) -> None:
-        """The session begins, owned by conn."""
+        """Begin to track a session that `conn` owns."""
         self.owners[session] = conn
         self.tracker.create(session, timeout_ms, int(now_s * 1000))
 
-    def reattach(
-        self, conn: Conn, session: int, password: bytes, timeout_ms: int, now_s: float
-    ) -> tuple[int, int, bytes] | None:
-        """conn wants the session: its id, timeout and password, or None if it does not get it."""
+    def reattach(self, conn: Conn, password: bytes, timeout_ms: int, now_s: float) -> int | None:
+        """Make `conn` the owner of its session, and return the negotiated timeout; None if the
+        session is unknown or the password is wrong. The old connection loses it in any case."""
+        session = conn.session
         if isinstance(self.owners.get(session), Conn):
             self.owners[session] = VACATED
         if session not in self.owners or not self.password_fits(session, password):
             conn.session = 0
             return None
         timeout_ms = self.clamp(timeout_ms)
-        self.owners[session] = conn
-        self.tracker.create(session, timeout_ms, int(now_s * 1000))
-        return session, timeout_ms, self.password(session)
+        self.create(session, timeout_ms, conn, now_s)
+        return timeout_ms
 
     def attached(self, answer: tuple[int, int, bytes]) -> tuple[Any, ...]:
-        """The payload of ATTACHED for a session's id, timeout and password."""
+        """Return the payload of ATTACHED for a session's ID, timeout and password."""
         return answer
 
     def adopt(self, conn: Conn) -> bool:
-        """A front-end says that conn has its session; False if that is over."""
+        """Make `conn` the owner of its session without a password. Return False if the session has
+        ended."""
         if conn.session not in self.owners:
             return False
         self.owners[conn.session] = conn
         return True
 
     def gone(self, conn: Conn) -> None:
-        """The connection has ended; the session waits for its client."""
+        """Vacate the session of a connection that has ended, so that it waits for its client."""
         if self.owners.get(conn.session) is conn:
             self.owners[conn.session] = VACATED
 
     def close(self, session: int) -> None:
-        """The session ends: its transaction is on the way."""
+        """Forget a session whose closeSession has been prepared."""
         self.owners.pop(session, None)
         self.tracker.close(session)
 
     # -- time ----------------------------------------------------------------------------------
 
     def stalled(self, late_s: float) -> None:
-        """The peer's own loop was late by so much."""
+        """Postpone all expiries by `late_s`, if that delay of the peer's loop is a stall."""
         late_ms = late_s * 1000
         if late_ms > STALL_MS:
             self.given_back_ms += late_ms
             self.tracker.give_back(int(late_ms))
 
     def postpone(self, now_s: float) -> None:
-        """Nothing may expire now (nothing could be written): everyone has the full time again."""
+        """Give every session a full timeout. Call this while no expiry could be written."""
         now_ms = int(now_s * 1000)
         for session in self.owners:
             self.tracker.touch(session, now_ms)
 
     def is_stalled(self, link: FrontEndLink, now_ms: float) -> bool:
-        """Whether a front-end's report of sessions is overdue."""
+        """Return whether a front-end's report of active sessions is overdue."""
         return now_ms - link.heard_ms > 2 * self._touch_ms + STALL_MS
 
     def touched(self, link: FrontEndLink, sent_ms: int, touches: list[tuple[int, int]]) -> None:
-        """A front-end reports which sessions it has heard of."""
+        """Touch the sessions that a front-end reports as active, and all of its sessions after a
+        stall."""
         stalled = self.is_stalled(link, float(sent_ms))
         link.heard_ms = float(sent_ms)
         tracker = self.tracker
@@ -176,9 +210,10 @@ class Sessions:
                 tracker.touch(conn.session, sent_ms)
 
     def expired(self, now_s: float, links: Iterable[FrontEndLink]) -> Iterator[int]:
-        """Sessions whose time was over when the slowest front-end last reported.
+        """Yield the sessions that had expired when the slowest front-end last reported.
 
-        The caller may pause between two: a client that comes back meanwhile keeps its session."""
+        The caller may pause between two sessions. A client that returns meanwhile keeps its
+        session."""
         now_ms = now_s * 1000
         limit_ms = now_ms
         stalled = set()
@@ -196,46 +231,22 @@ class Sessions:
                 yield session
 
     def frontend_died(self, link: FrontEndLink, now_s: float) -> None:
-        """Its sessions lose their connections, and get their full time to find another."""
+        """Vacate the sessions of a dead front-end, and give them a full timeout."""
         for conn in link.conns.values():
             if self.owners.get(conn.session) is conn:
                 self.owners[conn.session] = VACATED
                 self.tracker.touch(conn.session, int(now_s * 1000))
 
-    # -- handing over from one front-end to another --------------------------------------------
-
-    def wait(self, old: Conn, link: FrontEndLink, conn: Conn, answer: Any, now_s: float) -> None:
-        """Answer conn when old's front-end has said that old is closed, or has died, or is late."""
-        self._waiting.append((now_s + HAND_OVER_LIMIT_S, old, (link, conn, answer)))
-
-    def closed(self, launch: int, number: int) -> list[Waiting]:
-        """A connection has been closed: whom that lets in."""
-        return self._take(lambda _, old: old.link.launch == launch and old.number == number)
-
-    def waited_for(self, link: FrontEndLink) -> list[Waiting]:
-        """A front-end has died: whom that lets in."""
-        return self._take(lambda _, old: old.link is link)
-
-    def overdue(self, now_s: float) -> list[Waiting]:
-        """Waiting is over: the old connection can do nothing but read for the rest of its grant."""
-        return self._take(lambda deadline, _: deadline <= now_s)
-
-    def _take(self, wanted: Any) -> list[Waiting]:
-        if not self._waiting:
-            return []
-        taken = [w for deadline, old, w in self._waiting if wanted(deadline, old)]
-        self._waiting = [entry for entry in self._waiting if not wanted(entry[0], entry[1])]
-        return taken
-
     # -- seen from outside ---------------------------------------------------------------------
 
     def dump(self, now_s: float, wall_s: float) -> list[dict[str, int]]:
-        """For the word `dump` and the metrics (`Session` in zkd/telemetry/status/answers.py)."""
+        """Return the sessions for the command `dump` (`Session` in
+        zkd/telemetry/status/answers.py)."""
         return shown(self.tracker, now_s, wall_s)
 
 
 def shown(tracker: SessionTracker, now_s: float, wall_s: float) -> list[dict[str, int]]:
-    """The sessions of a tracker, with the Unix time at which each expires."""
+    """Return the sessions of a tracker, with the Unix time at which each expires."""
     return [
         {
             "sid": session,

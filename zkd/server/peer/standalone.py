@@ -1,12 +1,13 @@
 """The role of a standalone server: a transaction is committed once storage reports it durable.
 
-It hands the transactions of a drained batch to storage and to the front-ends in one message.
+    OPENING   storage is starting. Reads continue, and writes wait for AWAY_S. After that, the
+              waiting connections are closed, and writes are refused until storage is back
+    SERVING   each batch goes to storage and to the front-ends in one message
+    FULL      an append has failed. Transactions that are not durable are dropped, writes are
+              refused, and storage is asked again every second
 
-The peer opens an incarnation when it starts and when storage has restarted; what it still holds
-above the durable zxid it hands on again, under the new number. After a failed append it forgets
-what is not durable, tries again every second, and sessions do not expire meanwhile. Nor do they
-while storage is away: reads go on, writes wait AWAY_S, then the connections that wait are closed
-and writes are refused, until storage is back.
+Sessions expire only in SERVING. In each new incarnation, the transactions above the durable
+zxid are sent again.
 """
 
 from __future__ import annotations
@@ -32,19 +33,19 @@ from zkd.base.bus.messages import (
     encode,
 )
 from zkd.base.bus.txns import are_large, for_storage, without_bodies
-from zkd.server.peer.frontend_link import Conn, FrontEndLink
-from zkd.server.peer.held import Held
 from zkd.server.peer.primary import Primary
-from zkd.server.peer.storage_link import DISK_FULL, RETRY_S
+from zkd.server.peer.sessions import Conn, FrontEndLink
+from zkd.server.peer.storage_link import DISK_FULL, RETRY_S, HeldTxns
 from zkd.storage import identity
 from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import LogReader
+from zkd.zab.zxid import epoch_of
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.server.peer.frontends import FrontEnds
+    from zkd.server.peer.frontends import FrontEndLinks
     from zkd.server.peer.metrics import PeerMetrics
-    from zkd.server.peer.sessions import Sessions
+    from zkd.server.peer.sessions import SessionTable
     from zkd.server.peer.storage_link import StorageLink
     from zkd.server.peer.validator import Validator
     from zkd.telemetry.logs import Log
@@ -64,8 +65,8 @@ class Standalone(Primary):
         config: Config,
         log: Log,
         storage: StorageLink,
-        frontends: FrontEnds,
-        sessions: Sessions,
+        frontends: FrontEndLinks,
+        sessions: SessionTable,
         validator: Validator,
         metrics: PeerMetrics,
     ) -> None:
@@ -73,14 +74,14 @@ class Standalone(Primary):
         self._config = config
         self._storage = storage
         self.state = OPENING
-        self.held = Held()
-        """Transactions handed out and not yet durable."""
+        self.held = HeldTxns()
+        """The transactions that were sent to storage and are not durable yet."""
         self._waiting: list[tuple[FrontEndLink, list[Any]]] = []
         """Requests that came while no incarnation was open."""
         self._away_at = 0.0
-        """Since when storage is away (OPENING)."""
+        """When the state OPENING began."""
         self._refusing = False
-        """It is away for too long: writes are refused."""
+        """Whether storage has been away for longer than AWAY_S, so that writes are refused."""
         self._retry_at = 0.0
 
     # -- seen from outside ---------------------------------------------------------------------
@@ -93,7 +94,7 @@ class Standalone(Primary):
         return "the storage process is restarting" if self.state == OPENING else ""
 
     def seen_zxid(self) -> int:
-        """The last transaction that a client must see who gets a session now."""
+        """Return the last zxid that a client must see if it gets a session now."""
         return self.validator.zxid if self.state == SERVING else self._storage.durable
 
     # -- requests ------------------------------------------------------------------------------
@@ -107,7 +108,8 @@ class Standalone(Primary):
             self._refuse(link, items)
 
     def _refuse(self, link: FrontEndLink, items: list[Any]) -> None:
-        """While nothing can be appended, re-attaching works; writes end the connection."""
+        """Handle requests while nothing can be appended: a reattach works, and a write ends its
+        connection."""
         for number, xid, op, payload in items:
             if op in (REATTACH, GONE, IDENTITIES):
                 self.handle_connection(link, number, xid, op, payload)
@@ -117,11 +119,12 @@ class Standalone(Primary):
     def sync(self, link: FrontEndLink, conn: Conn, xid: int, payload: bytes) -> None:
         link.answers.append((conn.number, xid, self.validator.zxid, SYNCED, None))
 
-    def hand_on(self) -> None:
-        """One message with the transactions to storage and all front-ends.
+    def submit(self) -> None:
+        """Send the waiting answers, and then the prepared batch to storage and to all front-ends.
 
-        Front-ends can do nothing with it before storage tells them that it is durable. So they are
-        not woken for it, if it reaches them before storage; a large one they read meanwhile."""
+        A front-end cannot use a batch before storage reports it durable. So a small batch is sent
+        to it first, without waking it. A large batch wakes it, so that it reads while storage
+        syncs."""
         frontends, validator = self.frontends, self.validator
         frontends.send_answers()
         if validator.batch:
@@ -147,7 +150,6 @@ class Standalone(Primary):
             self.grant(monotonic())
 
     def _to_frontends(self, frame: bytes, *, wake: bool) -> None:
-        """Hand a batch to all front-ends."""
         for link in self.frontends.links.values():
             if wake:
                 link.outbox.send_frame(frame)
@@ -155,21 +157,22 @@ class Standalone(Primary):
                 link.outbox.send_unheard(frame)
             failpoints.hit("peer.between-frontends")
 
-    # -- what the clock says is due ------------------------------------------------------------
+    # -- periodic work -------------------------------------------------------------------------
 
     def _writes(self) -> int:
-        """What front-ends may do with writes."""
+        """Return the grant's rule for writes, such as ACCEPT or REFUSE."""
         if self.state == FULL or self._refusing:
             return REFUSE
         return self.validator.writes()
 
     def grant(self, now: float) -> None:
-        """Let front-ends serve on."""
+        """Renew the front-ends' permission to serve."""
         if self.validator.tree is not None:
             self.frontends.grant(now + self.frontends.grace_s, self._writes())
 
-    def look(self, now: float) -> None:
-        """Expiry, containers, and what waits for storage."""
+    def tick(self, now: float) -> None:
+        """Expire sessions and containers; without a working storage process, postpone that and
+        retry or refuse."""
         if self.state == FULL:
             self.sessions.postpone(now)
             if now >= self._retry_at:
@@ -182,15 +185,15 @@ class Standalone(Primary):
                 self._refuse_writes()
         else:
             self.expire(now)
-            self.hand_on()
+            self.submit()
 
     def expire_more(self) -> None:
         if self.state == SERVING:
             super().expire_more()
 
     def _refuse_writes(self) -> None:
-        """Storage does not come back: nobody shall wait for it. What was handed out is kept, and
-        is done first when it is back, as far as anyone can tell who was not answered."""
+        """Stop waiting for storage. The held transactions are still written when it returns, but
+        their clients get no answer."""
         self._refusing = True
         self.log.warning("storage.away", seconds=AWAY_S, held=len(self.held))
         self._drop_waiting()
@@ -219,7 +222,7 @@ class Standalone(Primary):
         self.frontends.forget_ended(launches)
 
     def on_opened(self, message: OpenedMessage) -> None:
-        """Storage has begun an incarnation: go on from its last durable zxid."""
+        """Continue in a new incarnation from storage's last durable zxid."""
         incarnation, durable = message.incarnation, message.durable
         if not self._storage.answers(message):
             return
@@ -230,7 +233,7 @@ class Standalone(Primary):
         )
         unwritten = len(self.held) + len(validator.batch)
         if validator.tree is None or (not unwritten and durable != validator.zxid):
-            self._load(durable)  # an append that was said to have failed may be there after all
+            self._load(durable)  # an append that reported failure may have succeeded
         pending = self.held.txns()
         self.held.drop(durable)
         storage.durable = durable
@@ -251,7 +254,7 @@ class Standalone(Primary):
         for link, items in waiting:
             if link.launch in frontends.links:
                 self.handle(link, items)
-        self.hand_on()
+        self.submit()
         self.log.info(
             "peer.serving",
             incarnation=incarnation,
@@ -260,15 +263,15 @@ class Standalone(Primary):
         )
 
     def _rise_above_floor(self) -> None:
-        """After a restore or a recovery, begin an epoch above every zxid that was given up."""
+        """After a restore or a recovery, begin an epoch above every abandoned zxid."""
         validator = self.validator
         floor = identity.read_or_empty(self._config.data_dir).floor
-        if floor and validator.zxid >> 32 <= floor:
+        if floor and epoch_of(validator.zxid) <= floor:
             validator.zxid = (floor + 1) << 32
             self.begin_renewed_epoch()
 
     def _load(self, durable: int) -> None:
-        """The state at `durable`: the tree on disk, then the log above it."""
+        """Load the state at `durable`: the tree on disk, then the log above it."""
         began = monotonic()
         validator = self.validator
         validator.drop()
@@ -282,13 +285,14 @@ class Standalone(Primary):
             log.close()
         validator.begin(base, tree, max(durable, base.zxid), monotonic() - began)
         self.sessions.restart(tree.sessions, monotonic())
-        for session in self.ended_sessions():  # no client gets one, also while the disk is full
+        for session in self.ended_sessions():  # no client may reattach, even while the disk is full
             self.sessions.close(session)
         for link in self.frontends.links.values():
             self._adopt(link)
 
     def on_failed(self, message: FailedMessage) -> None:
-        """Storage cannot append: forget what is not durable, and wait for room."""
+        """Drop the transactions that are not durable, and refuse writes until storage can
+        append."""
         durable = message.durable
         if not self._storage.answers(message):
             return
@@ -309,7 +313,7 @@ class Standalone(Primary):
             self._begin(link, [], forget=True)
 
     def on_durable(self, message: DurableMessage) -> None:
-        """Storage has gone on."""
+        """Release the durable transactions, and follow a new version of the tree's file."""
         storage, validator = self._storage, self.validator
         if message.incarnation != storage.incarnation or validator.tree is None:
             return
@@ -322,7 +326,8 @@ class Standalone(Primary):
     # -- front-ends ----------------------------------------------------------------------------
 
     def on_join(self, message: JoinMessage) -> None:
-        """A front-end reports, with the connections that it has."""
+        """Register a front-end, adopt its connections, and send it BEGIN if the state allows
+        that."""
         link = self.frontends.join(message.name, message.launch)
         if link is None:
             return
@@ -330,17 +335,16 @@ class Standalone(Primary):
         if self.validator.tree is not None:
             self._adopt(link)
         if self.state == SERVING:
-            self.hand_on()
+            self.submit()
             self._begin(link, self.held.txns(), forget=False)
         elif self.state == FULL or self._refusing:
             self._begin(link, [], forget=True)
 
     def _adopt(self, link: FrontEndLink) -> None:
-        """Take over the connections that a front-end says it has."""
+        """Adopt the connections that a front-end has reported. Close those with an unknown
+        session."""
         for number, session, identities in link.living:
-            conn = Conn(link, number, session, tuple(map(tuple, identities)))
-            link.conns[number] = conn
-            if not self.sessions.adopt(conn):
+            if not self.sessions.adopt(link.add(number, session, identities)):
                 link.outbox.send(CloseConnMessage(number, "unknown session"))
         link.living = []
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 import apsw
 
 from zkd.base.errors import OperatorError
+from zkd.base.units import hexadecimal
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.tree.errors import ClientRefusal
 
@@ -26,11 +27,12 @@ if TYPE_CHECKING:
 
 READER_CACHE_BYTES: Final = 1 << 20
 WAIT_S: Final = 0.02
-"""How long the peer waits for a count: small subtrees are limited from the first write on."""
+"""How long the peer waits for a count, so that small subtrees are limited from the first write
+on."""
 
 
 class PeerTenants:
-    """Keeps the book of the tree's present state in line with the configuration."""
+    """Keeps the tree's `TenantBook` in line with the configuration, and reports on tenants."""
 
     def __init__(self, config: Config, log: Log, metrics: Metrics) -> None:
         self._config = config
@@ -44,12 +46,12 @@ class PeerTenants:
         metrics.gauge_set("zkd_tenant_bytes_limit", lambda: self._limits(lambda t: t.data_bytes))
 
     def use(self, book: TenantBook | None) -> None:
-        """The tree has a new state with this book; None while it has no state."""
+        """Use the book of a newly loaded tree; None while no tree is loaded."""
         self._book = book
         self.configure()
 
     def configure(self) -> None:
-        """Take the tenants of the configuration, and begin to count subtrees that are new."""
+        """Apply the configured tenants, and start counting their new subtrees."""
         config = self._config
         self._tenants = config.tenants
         for tenant in self._tenants:
@@ -92,13 +94,13 @@ class PeerTenants:
             key=tenant.key(refusal.setting),
             limit=limits.get(refusal.setting, ",".join(tenant.paths)),
             path=path,
-            session=hex(session & (1 << 64) - 1),
+            session=hexadecimal(session),
         )
 
     def _usage(self, place: int) -> dict[str, int]:
         book = self._book
-        found = {t.name: book.usage(t) for t in self._tenants if t.paths and book is not None}
-        return {name: usage[place] for name, usage in found.items() if usage is not None}
+        usages = {t.name: book.usage(t) for t in self._tenants if t.paths and book is not None}
+        return {name: usage[place] for name, usage in usages.items() if usage is not None}
 
     def _limits(self, limit_of: Callable[[Tenant], int]) -> dict[str, int]:
         return {tenant.name: limit_of(tenant) for tenant in self._tenants if limit_of(tenant)}

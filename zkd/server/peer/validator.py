@@ -2,14 +2,15 @@
 
     tree on disk <= durable <= zxid
 
-Most of what was prepared is not in the tree's file yet. The state keeps those changes in memory and
-reads everything else from the file; when the file has moved on, they are forgotten bit by bit.
+Recent transactions are not in the tree's file yet. The state keeps their changes in memory and
+reads everything else from the file. When the file has advanced, the changes are released in steps.
 """
 
 from __future__ import annotations
 
 import gc
 from collections import deque
+from collections.abc import Mapping
 from time import monotonic, time
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,8 +18,9 @@ from zkd.base.bus.messages import ACCEPT, HOLD, HOLD_MULTIS
 from zkd.base.bus.txns import BODY, ERR, ZXID
 from zkd.base.jute import txn as jute
 from zkd.base.jute.protocol import Op
+from zkd.base.units import hexadecimal
 from zkd.config.derived import tree_settings
-from zkd.server.peer.frontend_link import Conn
+from zkd.server.peer.sessions import Conn
 from zkd.server.peer.tenants import PeerTenants
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.telemetry.logs.malformed import MalformedRequests
@@ -32,26 +34,28 @@ if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.plugins.auth import AuthRegistry
     from zkd.server.peer.metrics import PeerMetrics
-    from zkd.server.peer.sessions import Sessions
+    from zkd.server.peer.sessions import SessionTable
     from zkd.telemetry.logs import Log
 
 HOLD_SHARE: Final = 4
 """Large multis are held while changes take a fourth of `cache.bytes`, other writes while they take
 half as much again."""
 RELEASE_PATHS: Final = 32
-"""This many changed paths that are on disk now are forgotten between two looks at the clock."""
+"""The number of changed paths that are released between two readings of the clock."""
 RELEASE_S: Final = 0.00005
-"""How long that takes in one iteration of the loop while few changes are in memory."""
+"""The time spent on releasing in one iteration of the loop, while few changes are in memory."""
 RELEASE_MAX_S: Final = 0.003
-"""How long it takes when writes are held because of them."""
+"""The time spent on releasing in one iteration while the changes cause writes to be held."""
 READER_CACHE_BYTES: Final = 4 << 20
 DIGESTS_MAX: Final = 1024
 DIGEST_EVERY: Final = 128
-"""One digest of 128 transactions is kept for the word `hash` (server/DataTree.java)."""
+"""The distance between the zxids whose digests are kept for the command `hash`
+(`DataTree.java`)."""
 
 
 def writes_at(pinned_bytes: int, cache_bytes: int) -> int:
-    """ACCEPT, HOLD_MULTIS or HOLD: who imports many znodes waits before all others have to."""
+    """Return ACCEPT, HOLD_MULTIS or HOLD for the memory that changes take. Bulk imports are held
+    before other writes."""
     held = cache_bytes // HOLD_SHARE
     if pinned_bytes < held:
         return ACCEPT
@@ -59,7 +63,7 @@ def writes_at(pinned_bytes: int, cache_bytes: int) -> int:
 
 
 def release_s(pinned_bytes: int, cache_bytes: int) -> float:
-    """How long changes that are on disk are forgotten in one iteration of the loop."""
+    """Return the time to spend on releasing changes in one iteration of the loop."""
     share = min(HOLD_SHARE * pinned_bytes / cache_bytes, 1.0)
     return max(RELEASE_S, RELEASE_MAX_S * share)
 
@@ -72,7 +76,7 @@ class Validator:
         config: Config,
         log: Log,
         registry: AuthRegistry,
-        sessions: Sessions,
+        sessions: SessionTable,
         metrics: PeerMetrics,
     ) -> None:
         self._config = config
@@ -84,24 +88,25 @@ class Validator:
         self.settings = tree_settings(config)
         self.tenants = PeerTenants(config, log, metrics)
         self.tree: TreeState | None = None
-        """None while it is loaded."""
+        """None while the tree is being loaded."""
         self.zxid = 0
-        """Of the last transaction that was prepared."""
+        """The zxid of the last prepared transaction."""
         self.batch: list[tuple[Any, ...]] = []
-        """Transactions that were prepared and not handed on yet (zkd/base/bus/txns.py)."""
-        self.handing_at = 0.0
-        """When the last of them began to be handed on."""
+        """The transactions that are prepared and not submitted yet (zkd/base/bus/txns.py)."""
+        self.submitted_at = 0.0
+        """When the last batch was taken for submission."""
         self.backlog = False
-        """The tree's state has more to forget that is on disk now."""
+        """Whether changes that are on disk are left in memory. If so, the process must call
+        `release`."""
         self.digests: deque[tuple[int, int]] = deque(maxlen=DIGESTS_MAX)
-        """Zxids, and the tree's digest after each."""
+        """Recent zxids, with the tree's digest after each."""
         self._has_dropped = False
         self._clock = WallClock(int(monotonic() * 1000), int(time() * 1000))
 
     # -- the tree's state ----------------------------------------------------------------------
 
     def open_tree(self) -> TreeReader:
-        """The tree on disk."""
+        """Open a reader of the tree on disk."""
         config = self._config
         began = monotonic()
         tree = open_tree(
@@ -114,13 +119,14 @@ class Validator:
         return tree
 
     def state_over(self, base: TreeReader) -> TreeState:
-        """A state without changes of its own."""
+        """Return a tree state that reads from `base` and has no changes yet."""
         config = self._config
         cache_bytes = config.cache_bytes // (config.frontends + 1) // 2
         return TreeState(base, cache_bytes=cache_bytes, settings=self.settings)
 
     def begin(self, base: TreeReader, tree: TreeState, zxid: int, took_s: float) -> None:
-        """Validate against this state from now on, which is that at `zxid`."""
+        """Validate against `tree` from now on. It has the transactions up to `zxid`, and took
+        `took_s` to load."""
         config = self._config
         self.tree = tree
         self.zxid = zxid
@@ -158,7 +164,7 @@ class Validator:
         self.preparer.limit_acls(Limits(config.acl_limit_entries, config.acl_limit_bytes))
 
     def drop(self) -> None:
-        """The state is not what the log says: there is none until `begin`."""
+        """Discard the tree's state. `tree` is None until the next `begin`."""
         if self.tree is not None:
             base = self.tree.base
             self.tree = None
@@ -167,8 +173,13 @@ class Validator:
             assert isinstance(base, TreeReader)
             base.close()
 
+    def tree_sessions(self) -> Mapping[int, int]:
+        """Return the tree's sessions with their timeouts; empty while the tree is being loaded."""
+        return {} if self.tree is None else self.tree.sessions
+
     def rebase(self) -> None:
-        """The tree on disk has moved on: read from there, keep only what is above."""
+        """Read from the newest version of the tree's file. `release` then frees the changes that it
+        has."""
         assert self.tree is not None
         old = self.tree.base
         self.tree.rebase(self.open_tree())
@@ -177,7 +188,7 @@ class Validator:
         old.close()
 
     def release(self) -> None:
-        """Forget changes that are on disk now: the more memory they take, the longer at a time."""
+        """Free changes that are on disk. The more memory they take, the longer one call works."""
         tree = self.tree
         if tree is None:
             return
@@ -187,7 +198,7 @@ class Validator:
             self.backlog = tree.release(RELEASE_PATHS)
 
     def writes(self) -> int:
-        """What front-ends may do with writes, by the memory that changes take."""
+        """Return the grant's rule for writes, from the memory that changes take."""
         assert self.tree is not None
         return writes_at(self.tree.pinned_bytes, self._config.cache_bytes)
 
@@ -203,7 +214,7 @@ class Validator:
         session: int,
         identities: Any,
     ) -> tuple[Any, ...]:
-        """Make one transaction that no client's ordinary request asked for."""
+        """Prepare one transaction outside the request loop, add it to the batch, and return it."""
         self.zxid += 1
         err, body, effects, results = self.preparer.prepare(
             op, payload, session, xid, identities, self.zxid, int(time() * 1000)
@@ -213,21 +224,22 @@ class Validator:
         return txn
 
     def delete_containers(self, now: float) -> None:
-        """Delete containers and TTL nodes whose time has come."""
+        """Prepare the deletion of empty containers and expired TTL nodes."""
         assert self.tree is not None
         for path in self.containers.due(self.tree, int(now * 1000), int(time() * 1000)):
             request = self.containers.request(path)
             self.prepare(0, 0, 0, Op.DELETE_CONTAINER, request, 0, ())
 
     def take_batch(self) -> list[tuple[Any, ...]]:
-        """The transactions that have been prepared since the last call, to be handed on now."""
-        self.handing_at = monotonic()
+        """Remove and return the prepared transactions. The caller must submit them."""
+        self.submitted_at = monotonic()
         batch, self.batch = self.batch, []
         self._note_digest(batch)
         return batch
 
     def _note_digest(self, batch: list[tuple[Any, ...]]) -> None:
-        """Keep one digest of many, for the word `hash`: every server keeps it at the same zxid."""
+        """Keep the digest at each multiple of DIGEST_EVERY, so that all servers keep the same
+        zxids."""
         first: int = batch[0][ZXID]
         at: int = batch[-1][ZXID] // DIGEST_EVERY * DIGEST_EVERY
         if at < first:
@@ -243,9 +255,7 @@ class Validator:
             place -= 1
 
     def _log_defect(self, defect: BaseException, op: int, session: int) -> None:
-        self._log.exception(
-            "request.failed", defect, session=hex(session & (1 << 64) - 1), opcode=op
-        )
+        self._log.exception("request.failed", defect, session=hexadecimal(session), opcode=op)
 
     def log_refusals(self) -> None:
         """Log the requests that were refused by a quota, a tenant's key or a limit of ACLs, or
@@ -254,7 +264,7 @@ class Validator:
             long_acl = self.preparer.acl_refusals.popleft()
             self._log.warning(
                 "request.refused",
-                session=hex(long_acl.session & (1 << 64) - 1),
+                session=hexadecimal(long_acl.session),
                 path=long_acl.path,
                 key=long_acl.key,
                 limit=long_acl.limit,
@@ -267,7 +277,7 @@ class Validator:
             conn = self._sessions.owners.get(refusal.session)
             self._log.warning(
                 "request.too_large",
-                session=hex(refusal.session & (1 << 64) - 1),
+                session=hexadecimal(refusal.session),
                 frontend=conn.link.name if isinstance(conn, Conn) else "",
                 connection=conn.number if isinstance(conn, Conn) else 0,
                 opcode=refusal.op,
@@ -279,7 +289,7 @@ class Validator:
             self._log.warning(
                 "quota.exceeded",
                 per=over.prefix,
-                session=hex(over.session & (1 << 64) - 1),
+                session=hexadecimal(over.session),
                 path=over.path,
                 quota=over.prefix,
                 hard=over.hard,

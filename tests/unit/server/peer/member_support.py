@@ -18,12 +18,12 @@ from zkd.base.bus import messages as bus
 from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member.disk import Disk
 from zkd.server.peer.member.driver import Driver, now_ms
-from zkd.server.peer.member.leader import Leader
-from zkd.server.peer.member.learner import Learner
+from zkd.server.peer.member.leader import LeaderRole
+from zkd.server.peer.member.learner import LearnerRole
+from zkd.server.peer.member.lifecycle import Roles
 from zkd.server.peer.member.metrics import MemberMetrics
-from zkd.server.peer.member.read_only import ReadOnly
-from zkd.server.peer.member.roles import Roles
-from zkd.server.peer.member.service import Service
+from zkd.server.peer.member.read_only import ReadOnlyRole
+from zkd.server.peer.member.service import ClientService
 from zkd.server.peer.member.sessions import MemberSessions
 from zkd.server.peer.parts import Parts
 from zkd.zab import inputs as i
@@ -116,7 +116,7 @@ class Member:
         )
         self.metrics = MemberMetrics(parts.metrics, parts.metrics.marks)
         self.driver = Driver(loop)
-        self.service = Service(
+        self.service = ClientService(
             loop,
             self.config,
             self.driver,
@@ -145,7 +145,7 @@ class Member:
         )
         self.carriers = Carriers()
         self.carriers[o.Append] = self.carriers[o.SaveEpochs] = self.disk.submit
-        self.carriers[o.Committed] = self._committed
+        self.carriers[o.Committed] = self.service.on_committed
         self.carriers[o.Synced] = self.service.synced
         self.carriers[o.Touched] = self.service.touched
         self.driver.connect(
@@ -160,9 +160,6 @@ class Member:
         parts.storage.opened(1)
         self.service.join("frontend 1", FRONT_END, [])
 
-    def _committed(self, output: o.Committed) -> None:
-        self.service.committed = output.zxid
-
     def _begin(self) -> None:
         """The tree is loaded."""
         self.driver.begin(self.hand.peer)
@@ -171,7 +168,7 @@ class Member:
         self.loop.run()
         assert self.parts.validator.tree is not None
 
-    def lead(self) -> Leader:
+    def lead(self) -> LeaderRole:
         """Server 3 follows."""
         self.hand.serve(conn=1, sid=3)
         self._begin()
@@ -182,7 +179,7 @@ class Member:
         self.bus.take("frontend 1")
         return leader
 
-    def learn(self) -> Learner:
+    def learn(self) -> LearnerRole:
         """Server 3 leads."""
         self.hand.learn(3)
         self.hand.packets(1, leader_info(1))
@@ -198,7 +195,7 @@ class Member:
         self.bus.take("frontend 1")
         return learner
 
-    def read_only(self) -> ReadOnly:
+    def read_only(self) -> ReadOnlyRole:
         """There is no leader."""
         self._begin()
         role = self.roles.read_only()
@@ -211,7 +208,7 @@ class Member:
         """Requests of clients: connection, xid, opcode, payload."""
         assert self.service.role is not None
         self.service.role.handle(self.parts.frontends.links[FRONT_END], list(items))
-        self.service.hand_on()
+        self.service.submit()
 
     def packets(self, *packets: Any) -> None:
         """Of server 3."""

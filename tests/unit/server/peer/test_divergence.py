@@ -20,11 +20,11 @@ from zkd.tree.apply import Applied
 from zkd.zab.inputs import Disconnected
 
 
-class Network:
+class Links:
     """Connections to other servers: there are none."""
 
     def __init__(self) -> None:
-        self.links: dict[int, Any] = {}
+        self.by_number: dict[int, Any] = {}
         self.closed: list[Any] = []
 
     def close(self, output: Any) -> None:
@@ -32,11 +32,11 @@ class Network:
 
 
 def divergence_of(member: Member, left: list[str]) -> Divergence:
-    network: Any = Network()
+    links: Any = Links()
     loop: Any = member.loop
     parts, data = member.parts, member.config.data_dir
     driver, validator = member.driver, parts.validator
-    return Divergence(loop, parts.log, data, driver, network, validator, parts.metrics, left.append)
+    return Divergence(loop, parts.log, data, driver, links, validator, parts.metrics, left.append)
 
 
 def wrong(member: Member) -> Applied:

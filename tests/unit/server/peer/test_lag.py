@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from zkd.server.peer.member.connector import FIRST_S, RetryDelay
 from zkd.server.peer.member.lag import Behind, LagMonitor, behind
-from zkd.server.peer.member.retry_delay import FIRST_S, RetryDelay
 from zkd.zab.leading.learner_handler import LearnerHandler
 
 
@@ -37,11 +37,11 @@ def test_an_observer_is_behind_by_what_it_has_not_received_while_a_ping_waits() 
 def test_who_lags_is_reported_once_and_once_more_when_in_step() -> None:
     monitor = LagMonitor(waiting_ms_max=500, bytes_max=1000)
     late, full, fine = Behind(1, 9, 501, 0), Behind(2, 0, 0, 1001), Behind(3, 9, 500, 1000)
-    assert monitor.look([late, full, fine]) == ([late, full], [])
-    assert monitor.look([late, full, fine]) == ([], [])
-    assert monitor.look([Behind(1, 0, 0, 0), full]) == ([], [1])
-    assert monitor.look([]) == ([], []), "a connection that has ended is reported otherwise"
-    assert monitor.look([full]) == ([full], [])
+    assert monitor.update([late, full, fine]) == ([late, full], [])
+    assert monitor.update([late, full, fine]) == ([], [])
+    assert monitor.update([Behind(1, 0, 0, 0), full]) == ([], [1])
+    assert monitor.update([]) == ([], []), "a connection that has ended is reported otherwise"
+    assert monitor.update([full]) == ([full], [])
 
 
 def test_a_leader_that_sends_this_server_away_is_not_asked_again_at_once() -> None:

@@ -22,7 +22,7 @@ class Place:
         driver = Driver(self.loop)
         move = LeaderMove(self.loop, logs.get("peer"), driver, lambda: leads, self._stop)
         carriers = Carriers()
-        carriers[o.HandOverRefused] = move.came_to_nothing
+        carriers[o.HandOverRefused] = move.on_refused
         driver.connect(carriers, stepped=nothing, settled=nothing, delivered=bool)
         self.driver, self.move = driver, move
 
@@ -56,12 +56,12 @@ def test_the_end_of_a_role_alone_stops_nobody() -> None:
 
 def test_why_a_wish_comes_to_nothing() -> None:
     place = Place(leads=True)
-    place.move.want(2)
+    place.move.request(2)
     assert place.move.refused == "this server is still starting"
     hand = Hand(3)
     hand.now = now_ms()
     hand.serve()
     place.driver.begin(hand.peer)
-    place.move.want(9)
+    place.move.request(9)
     assert place.move.refused
     assert place.move.refused != "this server is still starting"

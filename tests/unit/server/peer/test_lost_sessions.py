@@ -41,7 +41,7 @@ def restart(server: Server, living: list[Any]) -> None:
 
 def deleted(server: Server, after_s: float = 0.0) -> list[list[str]]:
     """The paths that each transaction deletes, up to some seconds from now."""
-    server.peer.role.look(monotonic() + after_s)
+    server.peer.role.tick(monotonic() + after_s)
     txns = transactions(server.bus.take("storage"))
     return [[effect[1] for effect in txn[EFFECTS] if effect[0] == DELETED] for txn in txns]
 
@@ -94,7 +94,7 @@ def test_a_replay_that_can_read_everything_gives_the_same_tree(
     unreadable.add("/a")
     server.asks((5, 2, Op.CLOSE_SESSION, b""))
     unreadable.clear()
-    server.peer.role.look(monotonic())
+    server.peer.role.tick(monotonic())
     validator = server.peer.validator
     with closing(validator.open_tree()) as base:
         replayed = validator.state_over(base)

@@ -97,18 +97,18 @@ def test_the_core_ends_with_the_storage_process(server: Server) -> None:
     assert server.peer.driver.core is None
     assert server.bus.take("storage")[-1] == Exactly(bus.OpenMessage(LAUNCH))
     server.hears(bus.DurableMessage(1, 1, 5, 0, 1))
-    assert server.peer.storage.durable == 0, "of an incarnation that is over"
+    assert server.peer.parts.storage.durable == 0, "of an incarnation that is over"
 
 
 def test_a_refusal_is_logged_once_for_each_leader_and_epoch(
     server: Server, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    refusal = server.peer.refusal
+    refusal = server.peer.lifecycle.conflict
     below = o.LeaderBelow(3, 1, accepted=5, current=5)
     follows, looks = (o.RoleChanged(ServerState.FOLLOWING, 3), o.RoleChanged(ServerState.LOOKING))
     assert not refusal.role_changed(follows)
     for _ in range(3):
-        refusal.found(below)
+        refusal.report(below)
         assert refusal.role_changed(looks)
         assert refusal.role_changed(follows)
         assert not refusal.repeats, "what happens now is not known yet"
@@ -116,7 +116,7 @@ def test_a_refusal_is_logged_once_for_each_leader_and_epoch(
     assert "`zkd init CONFIG --myid 1 --empty`" in refusal.reason
     assert not refusal.role_changed(looks), "for another reason"
     assert refusal.reason == ""
-    refusal.found(o.LeaderBelow(3, 4, accepted=5, current=4))
+    refusal.report(o.LeaderBelow(3, 4, accepted=5, current=4))
     assert "after the next leader change" in refusal.reason
     assert not refusal.role_changed(o.RoleChanged(ServerState.FOLLOWING, 2))
     assert capfd.readouterr().err.count("member.cannot_follow") == 2
@@ -136,7 +136,7 @@ def test_an_unfinished_snapshot_is_discarded_when_the_member_serves(server: Serv
     server.loop.run()
     remote = server.peer.network.remote
     unfinished = remote._assembly = Mock()
-    server.peer._serving(Serving(ServerState.OBSERVING, 1))
+    server.peer.lifecycle._serving(Serving(ServerState.OBSERVING, 1))
     unfinished.discard.assert_called_once()
     assert remote._assembly is None
 
@@ -145,8 +145,8 @@ def test_a_role_ends_when_storage_begins_another_incarnation(server: Server) -> 
     """Storage is asked each second while the disk is full, and may answer several times."""
     server.hears(opened(1))
     server.loop.run()
-    network = server.peer.network
-    link = network.links[1] = Link(server.loop, network, where="a learner")
+    link = Link(server.loop, server.peer.links, where="a learner")
+    server.peer.links.add(link)
     server.hears(opened(2))
     assert (link.closed, link.reason) == (True, "the role has ended")
     assert server.peer.driver.core is not None
@@ -159,12 +159,12 @@ def test_a_tree_that_may_be_wrong_is_not_served_in_read_only_mode(
     server = Server(tmp_path, **{"readonlymode.enabled": "true"})
     server.launches(storage=3)
     if doubt == "differs":
-        server.peer.divergence.doubts = 3
+        server.peer.lifecycle.divergence.doubts = 3
     elif doubt:
-        server.peer._halted(o.Halt("a reason", log_is_good=doubt == "outvoted"))
+        server.peer.lifecycle._halted(o.Halt("a reason", log_is_good=doubt == "outvoted"))
     server.hears(opened(1))
     server.loop.run()
-    server.peer._perhaps_read_only(monotonic() + 60)
+    server.peer.lifecycle._perhaps_read_only(monotonic() + 60)
     assert server.asked()["serving"] == (not doubt)
 
 

@@ -18,7 +18,7 @@ from zkd.base.jute import codec, quorum
 from zkd.base.jute.protocol import Err, Op
 from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member.pacing import FULL_BATCH
-from zkd.server.peer.primary import HAND_ON_BYTES
+from zkd.server.peer.primary import SUBMIT_BYTES
 from zkd.server.peer.sessions import LearnerOwner
 from zkd.telemetry import logs
 from zkd.tree.prepare import LONG_CHANGES
@@ -87,7 +87,7 @@ def test_a_leader_prepares_what_learners_ask(member: Member) -> None:
 
 def test_a_leader_proposes_each_large_request_of_a_learner_at_once(member: Member) -> None:
     member.lead()
-    session, large = 3 << 56 | 5, wire.set_data("/", bytes(HAND_ON_BYTES), -1)
+    session, large = 3 << 56 | 5, wire.set_data("/", bytes(SUBMIT_BYTES), -1)
     requests = [quorum.request(session, 0, Op.CREATE_SESSION, (10000).to_bytes(4, "big"))]
     requests += [quorum.request(session, cxid, Op.SET_DATA, large) for cxid in (1, 2, 3)]
     member.packets(*[(Kind.REQUEST, -1, request, ()) for request in requests])
@@ -266,7 +266,7 @@ def test_a_learner_refuses_in_the_order_of_its_clients_requests(tmp_path: Path) 
     role = learner.learn()
     learner.asks((5, 0, bus.NEW_SESSION, (10000, [])))
     role.throttle(learner.parts.frontends.links[FRONT_END], [(5, 1, Op.CREATE, NODE)])
-    learner.service.hand_on()
+    learner.service.submit()
     assert not answers(learner.bus.take("frontend 1")), "its session is not there yet"
     for output in learner.carriers.take(o.SendPackets):
         leader.packets(*output.packets)

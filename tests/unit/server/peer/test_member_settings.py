@@ -10,6 +10,7 @@ import pytest
 from zkd.config import Config, load
 from zkd.config.derived import storage_settings
 from zkd.server.peer.member import settings
+from zkd.server.peer.member.connector import Masters
 from zkd.server.peer.wire.sockets import PLAIN
 from zkd.telemetry import logs
 from zkd.zab.leading.synchronize import DiffLimits
@@ -48,12 +49,12 @@ def test_how_long_a_leader_waits_for_its_epoch(tmp_path: Path) -> None:
 
 
 def test_what_the_oracle_says(tmp_path: Path) -> None:
-    assert settings.oracle_says(member(tmp_path)) is None
+    assert settings.read_oracle(member(tmp_path)) is None
     path = tmp_path / "oracle"
     config = member(tmp_path, oraclePath=str(path))
-    assert settings.oracle_says(config) == ""
+    assert settings.read_oracle(config) == ""
     path.write_text("1\n")
-    assert settings.oracle_says(config) == "1\n"
+    assert settings.read_oracle(config) == "1\n"
 
 
 def test_how_long_an_observer_waits_before_it_looks_for_a_leader(tmp_path: Path) -> None:
@@ -64,7 +65,7 @@ def test_how_long_an_observer_waits_before_it_looks_for_a_leader(tmp_path: Path)
 
 def test_an_observer_tries_every_master_before_it_waits(tmp_path: Path) -> None:
     keys = {"observerMasterPort": "2889", "observer.reconnectDelayMs": "4000"}
-    masters = settings.Masters(member(tmp_path, 4, **keys), random.Random(7))
+    masters = Masters(member(tmp_path, 4, **keys), random.Random(7))
     tried = [masters.next(9) for _ in range(6)]
     everybody = {f"10.0.0.{n}" for n in (1, 2, 3)}
     for a_round in (tried[:3], tried[3:]):
@@ -74,20 +75,20 @@ def test_an_observer_tries_every_master_before_it_waits(tmp_path: Path) -> None:
 
 
 def test_an_observer_dials_all_followers_in_one_attempt_and_not_the_leader(tmp_path: Path) -> None:
-    masters = settings.Masters(member(tmp_path, 4, observerMasterPort="2889"), random.Random(7))
+    masters = Masters(member(tmp_path, 4, observerMasterPort="2889"), random.Random(7))
     for _ in range(3):
         assert masters.next(2)[0] == {("10.0.0.1", 2889): 1, ("10.0.0.3", 2889): 3}
 
 
 def test_an_observer_first_dials_the_master_that_has_its_snapshot(tmp_path: Path) -> None:
-    masters = settings.Masters(member(tmp_path, 4, observerMasterPort="2889"), random.Random(7))
+    masters = Masters(member(tmp_path, 4, observerMasterPort="2889"), random.Random(7))
     for _ in range(3):
         assert list(masters.next(2, first=3)[0].values()) == [3, 1]
 
 
 @pytest.mark.parametrize(("sid", "port"), [(1, "2889"), (4, "0")])
 def test_others_connect_to_the_leader(tmp_path: Path, sid: int, port: str) -> None:
-    assert not settings.Masters(member(tmp_path, sid, observerMasterPort=port), random.Random(7))
+    assert not Masters(member(tmp_path, sid, observerMasterPort=port), random.Random(7))
 
 
 def test_what_may_wait_in_a_follower_for_an_observer(tmp_path: Path) -> None:
@@ -122,7 +123,7 @@ def test_a_synchronisation_that_took_most_of_init_limit_is_told(
     took_ms: int, mend: str | None, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     logs.setup(None, "peer")
-    settings.tell_slow_sync(took_ms, member(tmp_path, tickTime="2000"))
+    settings.warn_of_slow_sync(took_ms, member(tmp_path, tickTime="2000"))
     told = capfd.readouterr().err
     assert ("member.slow_sync" in told) is (mend is not None)
     assert mend is None or mend in told

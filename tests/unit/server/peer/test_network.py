@@ -14,8 +14,9 @@ from tests.faults.zab.group import membership
 from tests.faults.zab.hand import Hand
 from zkd.base.jute.quorum import Kind, LearnerInfo, PacketDecoder
 from zkd.config import Config, load
-from zkd.server.peer.member import network as network_module
+from zkd.server.peer.member import transfers
 from zkd.server.peer.member.configurations import Configurations
+from zkd.server.peer.member.lag import LearnerMonitor
 from zkd.server.peer.member.network import Network
 from zkd.server.peer.wire.link import Link
 from zkd.storage.txnlog.log import MAX_ZXID
@@ -29,7 +30,7 @@ class Learner:
     def __init__(self, leading: Leading, where: str) -> None:
         loop: Any = leading.member.loop
         transport: Any = self
-        self.link = Link(loop, leading.network, where=where)
+        self.link = Link(loop, leading.links, where=where)
         self.link.connection_made(transport)
         self._data = b""
 
@@ -66,18 +67,18 @@ class Leading:
             loop,
             config,
             Configurations(config, member.parts.log),
-            member.parts.log,
             member.driver,
             member.service,
             member.sessions,
-            member.parts.validator.settings,
             member.metrics,
-            self.failures.append,
-            self.needed.append,
+            failed=self.failures.append,
+            send_failed=lambda _: None,
+            keep_log_after=self.needed.append,
         )
-        member.carriers[o.SendPackets] = self.network.packets
-        member.carriers[o.SendPing] = self.network.ping
-        member.carriers[o.Close] = self.network.close
+        self.links = self.network.links
+        member.carriers[o.SendPackets] = self.links.send_packets
+        member.carriers[o.SendPing] = self.links.send_ping
+        member.carriers[o.Close] = self.links.close
         member.hand.lead()
         member.driver.begin(member.hand.peer)
 
@@ -93,28 +94,32 @@ def info(sid: int) -> Any:
 
 def test_a_learner_is_answered_over_its_own_connection(leading: Leading) -> None:
     network, two, three = leading.network, Learner(leading, "two"), Learner(leading, "three")
-    network.on_learner(two.link)
-    network.on_learner(three.link)
-    assert list(network.links.values()) == [two.link, three.link]
-    network.on_packets(three.link, [info(3)])
+    network.links.on_learner(two.link)
+    network.links.on_learner(three.link)
+    assert list(network.links.by_number.values()) == [two.link, three.link]
+    network.links.on_packets(three.link, [info(3)])
     assert not three.take(), "the epoch is not saved yet"
     leading.member.saves()
     assert three.take() == [Kind.LEADER_INFO]
     assert not two.take()
-    assert [one.sid for one in network.behind()] == [3]
+    member = leading.member
+    monitor = LearnerMonitor(
+        member.config, member.parts.log, member.driver, network.links, member.metrics.latencies
+    )
+    assert [lag.sid for lag in monitor.behind()] == [3]
 
 
 def test_a_connection_that_has_ended_is_nobodys(leading: Leading) -> None:
     network, two = leading.network, Learner(leading, "two")
-    network.on_learner(two.link)
-    (number,) = network.links
-    network.on_closed(two.link, "gone")
-    network.on_packets(two.link, [info(2)])
-    assert not network.links
+    network.links.on_learner(two.link)
+    (number,) = network.links.by_number
+    network.links.on_closed(two.link, "gone")
+    network.links.on_packets(two.link, [info(2)])
+    assert not network.links.by_number
     assert not two.take()
     again = Learner(leading, "two")
-    network.on_learner(again.link)
-    assert number not in network.links, "a number is never given twice"
+    network.links.on_learner(again.link)
+    assert number not in network.links.by_number, "a number is never given twice"
 
 
 def test_the_older_connection_of_a_server_is_reset(leading: Leading) -> None:
@@ -122,24 +127,24 @@ def test_the_older_connection_of_a_server_is_reset(leading: Leading) -> None:
     closes: list[o.Close] = []
     leading.member.carriers[o.Close] = closes.append
     for learner in (old, new):
-        network.on_learner(learner.link)
-        network.on_packets(learner.link, [info(2)])
+        network.links.on_learner(learner.link)
+        network.links.on_packets(learner.link, [info(2)])
     assert closes == [o.Close(1, "server 2 has reconnected", dead=True)]
-    network.close(closes[0])
-    assert list(network.links.values()) == [new.link]
+    network.links.close(closes[0])
+    assert list(network.links.by_number.values()) == [new.link]
     assert old.link.closed
 
 
 def test_connections_end_with_the_role(leading: Leading) -> None:
     network, two, three = leading.network, Learner(leading, "two"), Learner(leading, "three")
-    network.on_learner(two.link)
-    network.on_learner(three.link)
-    (first, _) = network.links
-    network.close(o.Close(first, "too slow"))
+    network.links.on_learner(two.link)
+    network.links.on_learner(three.link)
+    (first, _) = network.links.by_number
+    network.links.close(o.Close(first, "too slow"))
     assert (two.link.reason, three.link.reason) == ("too slow", "")
     network.role_over()
     assert three.link.reason == "the role has ended"
-    assert not network.links
+    assert not network.links.by_number
     assert not leading.failures
 
 
@@ -160,7 +165,7 @@ def test_an_observer_asks_a_master_unless_the_leader_needs_its_vote(
     hand.elect(3)
     assert hand.peer.server_state is state
     leading.member.driver.core = hand.peer
-    ((host, found), asked), *_ = leading.network.whom_to_ask(3)[0].items()
+    ((host, found), asked), *_ = leading.network.connector.candidates(3)[0].items()
     assert (host, found) == (f"10.0.0.{asked}", port)
     assert (asked == 3) != observes
 
@@ -169,10 +174,10 @@ def test_a_history_holds_the_purge_until_it_is_written_or_its_connection_ends(
     leading: Leading,
 ) -> None:
     network, two, three = leading.network, Learner(leading, "two"), Learner(leading, "three")
-    network.on_learner(two.link)
-    network.on_learner(three.link)
-    network.history(o.SendHistory(1, 20, 30))
-    network.history(o.SendHistory(2, 10, 30))
+    network.links.on_learner(two.link)
+    network.links.on_learner(three.link)
+    network.transfers.send_history(o.SendHistory(1, 20, 30))
+    network.transfers.send_history(o.SendHistory(2, 10, 30))
     assert leading.needed == [20, 10]
     three.link.abort("gone")
     assert leading.needed == [20, 10, 20]
@@ -186,10 +191,10 @@ def test_a_snapshot_holds_the_purge_before_its_zxid_is_known(
     leading: Leading, monkeypatch: pytest.MonkeyPatch, outcome: Any, then: int
 ) -> None:
     network, two = leading.network, Learner(leading, "two")
-    network.on_learner(two.link)
+    network.links.on_learner(two.link)
     leading.member.driver.core = None
-    monkeypatch.setattr(network_module, "send_snapshot", AsyncMock(side_effect=[outcome]))
-    asyncio.run(network._snapshot(two.link, 1))
+    monkeypatch.setattr(transfers, "send_snapshot", AsyncMock(side_effect=[outcome]))
+    asyncio.run(network.transfers._send_snapshot(two.link, 1))
     assert leading.needed == [0, then]
     network.role_over()
     assert leading.needed[-1] == MAX_ZXID

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import time
 from typing import Any
+from unittest.mock import Mock
+
+from member_support import Loop
 
 from zkd.base.jute.quorum import Kind, encode
-from zkd.server.peer.member.latencies import LOOKED_AT, Latencies
-from zkd.server.peer.member.packet_log import PacketLog
+from zkd.server.peer.member.links import PacketLog
+from zkd.server.peer.member.metrics import SAMPLES_MAX, Latencies
+from zkd.server.peer.wire.link import Link
 from zkd.telemetry.metrics.registry import Metrics
 
 
@@ -19,13 +23,10 @@ class Log:
         self.lines.append((event, fields))
 
 
-class Link:
-    where = "10.0.0.2:2888"
-
-
 def test_the_last_packets_are_logged_when_the_connection_ends() -> None:
     log: Any = Log()
-    link: Any = Link()
+    loop: Any = Loop()
+    link = Link(loop, Mock(), where="10.0.0.2:2888")
     packets = PacketLog(log, 2)
     packets.received(link, [(kind, 1, None, None) for kind in (Kind.DIFF, Kind.PING, Kind.COMMIT)])
     packets.sent(link, encode(Kind.ACK, 1))
@@ -54,9 +55,9 @@ def test_a_learner_measures_from_the_leaders_preparation() -> None:
         count, total = dump[name][:2]
         assert count == 1, "a clock that is behind the leader's gives none"
         assert 400 <= total < 60_000
-    assert latencies.left == LOOKED_AT - 2
-    latencies.look([(2, 7)])
-    assert latencies.left == LOOKED_AT
+    assert latencies.left == SAMPLES_MAX - 2
+    latencies.sample_queues([(2, 7)])
+    assert latencies.left == SAMPLES_MAX
     assert metrics.dump()["learner_handler_qp_size"]["2"][:2] == (1, 7)
 
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from zkd.server.peer.member.preference import Preference
+from zkd.server.peer.member.leader_move import Preference
 
 
 def looks(*times: tuple[float, Collection[int]], leader: int = 1) -> list[int | None]:
     """What comes of looks at these times, with these followers in step; 3 is best, then 2."""
     preference = Preference()
-    return [preference.look((3, 2), leader, in_step, now, 10.0) for now, in_step in times]
+    return [preference.choose((3, 2), leader, in_step, now, 10.0) for now, in_step in times]
 
 
 def test_the_best_server_leads_after_it_has_kept_up_for_long_enough() -> None:

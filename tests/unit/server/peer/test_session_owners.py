@@ -6,47 +6,58 @@ from pathlib import Path
 from time import monotonic
 
 import pytest
+from member_support import Member
 from peer_support import Bus, configured
 
+from zkd.base.bus import messages as bus
 from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Err
-from zkd.server.peer.frontend_link import Conn, FrontEndLink
+from zkd.server.peer.frontends import EVICT_LIMIT_S
 from zkd.server.peer.member.sessions import MemberSessions
 from zkd.server.peer.session_passwords import KEY_BYTES_MIN, session_key
-from zkd.server.peer.sessions import HAND_OVER_LIMIT_S, VACATED, Sessions
+from zkd.server.peer.sessions import VACATED, Conn, FrontEndLink, SessionTable
 
 
 def link(name: str, launch: int) -> FrontEndLink:
     return FrontEndLink(name, launch, Bus().connect(name, launch))
 
 
+@pytest.mark.parametrize("end", ["closed", "dead", "late"])
 def test_a_waiting_connection_is_let_in_when_the_old_one_is_closed_dead_or_late(
-    tmp_path: Path,
+    tmp_path: Path, end: str
 ) -> None:
-    sessions = Sessions(configured(tmp_path))
-    one, other = link("frontend 1", 1), link("frontend 2", 2)
-    new = Conn(other, 9, 77, ())
-    for number in (1, 2, 3):
-        sessions.wait(Conn(one, number, 77, ()), other, new, None, 100.0)
-    assert not sessions.closed(2, 1)
-    assert sessions.closed(1, 1) == [(other, new, None)]
-    assert not sessions.overdue(100.0)
-    assert len(sessions.overdue(100.0 + HAND_OVER_LIMIT_S)) == 2
-    sessions.wait(Conn(one, 4, 77, ()), other, new, None, 100.0)
-    assert sessions.waited_for(one) == [(other, new, None)]
+    frontends = Member(tmp_path).parts.frontends
+    first, second = frontends.join("frontend 2", 21), frontends.join("frontend 3", 22)
+    assert first is not None
+    assert second is not None
+    began = monotonic()
+    frontends.attach(second.add(9, 77, ()), 4000, after=first.add(1, 77, ()))
+    frontends.on_conn_closed(bus.ConnClosedMessage(22, 1))
+    frontends.on_conn_closed(bus.ConnClosedMessage(21, 2))
+    frontends.attach_overdue(began)
+    assert not second.answers
+    if end == "closed":
+        frontends.on_conn_closed(bus.ConnClosedMessage(21, 1))
+    elif end == "dead":
+        frontends.forget_ended({"frontend 2": 23})
+    else:
+        frontends.attach_overdue(monotonic() + EVICT_LIMIT_S)
+    assert [(number, kind) for number, _, _, kind, _ in second.answers] == [(9, bus.ATTACHED)]
+    frontends.attach_overdue(monotonic() + EVICT_LIMIT_S)
+    assert len(second.answers) == 1
 
 
 def test_a_session_has_one_connection_or_none(tmp_path: Path) -> None:
-    sessions = Sessions(configured(tmp_path))
+    sessions = SessionTable(configured(tmp_path))
     where = link("frontend 1", 1)
     session, timeout_ms, password = sessions.new(1)
     first, second = Conn(where, 1, session, ()), Conn(where, 2, session, ())
     sessions.create(session, timeout_ms, first, 1.0)
-    assert sessions.reattach(second, session, password, 10000, 1.0) == (session, 10000, password)
+    assert sessions.reattach(second, password, 10000, 1.0) == 10000
     sessions.gone(first)
     assert sessions.owners[session] is second
     assert not sessions.password_fits(session, b"")
-    assert sessions.reattach(first, session, bytes(16), 10000, 1.0) is None
+    assert sessions.reattach(first, bytes(16), 10000, 1.0) is None
     assert sessions.owners[session] is VACATED, "the old connection is closed in any case"
 
 
@@ -60,7 +71,7 @@ def test_a_learner_gets_a_session_back_only_by_a_revalidation(tmp_path: Path, en
     sessions, where = of_a_member(tmp_path), link("frontend 1", 1)
     sessions.lead({5: 4000}, 1.0)
     conn = where.conns[1] = Conn(where, 1, 5, ())
-    sessions.reattach(conn, 5, sessions.password(5), 4000, 1.0)
+    sessions.reattach(conn, sessions.password(5), 4000, 1.0)
     if end == "closed":
         sessions.gone(conn)
     elif end == "front-end died":
@@ -68,7 +79,7 @@ def test_a_learner_gets_a_session_back_only_by_a_revalidation(tmp_path: Path, en
     else:
         if end == "elsewhere":
             sessions.revalidate(5, 4000, 2, 1.0)
-        sessions.reattach(Conn(where, 2, 5, ()), 5, bytes(16), 4000, 1.0)
+        sessions.reattach(Conn(where, 2, 5, ()), bytes(16), 4000, 1.0)
     assert sessions.check(5, 1) == Err.SESSION_MOVED
     sessions.revalidate(5, 4000, 1, 1.0)
     assert sessions.check(5, 1) == 0
@@ -106,7 +117,7 @@ def test_requests_come_from_the_server_that_has_the_session(tmp_path: Path) -> N
     assert sessions.revalidate(5, 4000, 2, monotonic()) == (True, None)
     assert sessions.check(5, 2) == 0
     assert sessions.check(6, 2) == Err.SESSION_EXPIRED
-    sessions.rest()
+    sessions.reset()
     assert (len(sessions), sessions.take_table()) == (0, {})
 
 

@@ -1,4 +1,4 @@
-"""Sessions: expiry in buckets, time given back, owners, ids, passwords.
+"""SessionTable: expiry in buckets, time given back, owners, ids, passwords.
 
 Source: `SessionTrackerImpl.java`, `ExpiryQueue.java`;
 docs/development/client-protocol.md 4.2 and 4.3.
@@ -44,7 +44,8 @@ def test_passwords_with_a_key_cannot_be_computed_without() -> None:
 
 @pytest.mark.parametrize("length", [1, 16, 64, 65, 200])
 def test_a_password_with_a_key_is_the_beginning_of_an_hmac(length: int) -> None:
-    """Sessions outlive an update of the server, and members of one ensemble may differ in it."""
+    """Sessions outlive an update of the server, and members of one ensemble may differ in
+    it."""
     key = random.Random(length).randbytes(length)
     for session in (1, -1, 0x0100_0000_0000_0007, -(1 << 63) + 1):
         expected = hmac.digest(key, session.to_bytes(8, "big", signed=True), "sha256")[:16]

@@ -163,7 +163,7 @@ def test_writes_are_refused_when_storage_stays_away(server: Server) -> None:
     session, _, password = server.session(5)
     server.launches(storage=0)
     server.asks((5, 1, Op.CREATE, NODE))
-    server.peer.role.look(monotonic() + AWAY_S + 1)
+    server.peer.role.tick(monotonic() + AWAY_S + 1)
     (begin,) = server.bus.take("frontend 1")
     assert (type(begin), begin.writes, begin.forget) == (bus.BeginMessage, bus.REFUSE, True)
     server.asks((5, 2, Op.CREATE, NODE), (6, 0, bus.REATTACH, (session, password, 10000, [])))
@@ -180,7 +180,7 @@ def test_what_is_not_durable_is_forgotten_when_the_disk_is_full(server: Server) 
     assert (begin.committed, begin.writes, begin.forget, begin.pending) == (0, bus.REFUSE, True, [])
     server.asks((5, 1, Op.CREATE, NODE))
     assert answers(server.bus.take("frontend 1"))[0][3] == bus.MOVED
-    server.peer.role.look(monotonic() + 10)
+    server.peer.role.tick(monotonic() + 10)
     assert server.bus.take("storage")[-1] == Exactly(bus.OpenMessage(LAUNCH)), "it is asked again"
 
 
@@ -212,7 +212,7 @@ def test_silent_sessions_end(server: Server) -> None:
     now = monotonic()
     for step in range(75):
         server.hears(bus.TouchMessage(FRONT_END, int((now + step / 5) * 1000), []))
-    server.peer.role.look(now + 15)
+    server.peer.role.tick(now + 15)
     (end,) = transactions(server.bus.take("storage"))
     assert (end[txns.LAUNCH], end[CONN], end[ERR]) == (0, 0, 0)
     assert end[BODY][:8] == session.to_bytes(8, "big", signed=True)
@@ -225,7 +225,7 @@ def test_many_sessions_that_expire_at_once_end_in_steps(server: Server) -> None:
     for step in range(75):
         server.hears(bus.TouchMessage(FRONT_END, int((now + step / 5) * 1000), []))
     role = server.peer.role
-    role.look(now + 15)
+    role.tick(now + 15)
     assert len(transactions(server.bus.take("storage"))) == EXPIRED_AT_ONCE
     session, _, password = made[-1]
     server.asks((99, 0, bus.REATTACH, (session, password, 10000, [])))
@@ -233,7 +233,7 @@ def test_many_sessions_that_expire_at_once_end_in_steps(server: Server) -> None:
     ended = EXPIRED_AT_ONCE
     while role.expiring:
         role.expire_more()
-        role.hand_on()
+        role.submit()
         ended += len(transactions(server.bus.take("storage")))
     assert ended == len(made) - 1
     assert list(server.peer.sessions.owners) == [session], "its client has come back in time"
@@ -285,7 +285,7 @@ def test_logins_and_ends_of_connections_outlast_the_writes_that_waited_for_stora
     if full:
         server.hears(bus.FailedMessage(LAUNCH, 1, 0, "no space"))
     else:
-        server.peer.role.look(monotonic() + AWAY_S + 1)
+        server.peer.role.tick(monotonic() + AWAY_S + 1)
     conns = server.peer.frontends.links[FRONT_END].conns.values()
     assert [(conn.number, conn.identities) for conn in conns] == [(5, (("digest", "a:b"),))]
 

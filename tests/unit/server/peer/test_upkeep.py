@@ -9,7 +9,7 @@ import pytest
 from member_support import Member
 
 from zkd.base.bus import messages as bus
-from zkd.server.peer.member.upkeep import Upkeep
+from zkd.server.peer.member.process import Upkeep
 from zkd.server.peer.primary import EXPIRED_AT_ONCE
 
 
@@ -41,8 +41,8 @@ def test_a_leader_ends_many_expired_sessions_in_steps(member: Member) -> None:
     upkeep = upkeep_of(member)
     leader.expire(monotonic() + 60)
     assert len(member.sessions.owners) == number - EXPIRED_AT_ONCE
-    upkeep.go_on()
-    upkeep.go_on()
+    upkeep.schedule()
+    upkeep.schedule()
     assert steps(member) == 2
     assert not member.sessions.owners
 
@@ -52,7 +52,7 @@ def test_front_ends_hear_at_once_that_writes_need_not_be_held_any_longer(member:
     member.parts.frontends.grant(monotonic() + 10, bus.HOLD)
     member.bus.take("frontend 1")
     member.parts.validator.backlog = True
-    upkeep_of(member).go_on()
+    upkeep_of(member).schedule()
     assert steps(member) == 1
     (grant,) = member.bus.take("frontend 1")
     assert (type(grant), grant.writes) == (bus.GrantMessage, bus.ACCEPT)

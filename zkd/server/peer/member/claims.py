@@ -1,4 +1,6 @@
-"""Front-ends' claims to the sessions of the connections that they have kept from an earlier role.
+"""The front-ends' messages about sessions: claims after a change of role, and confirmations.
+
+A front-end claims the sessions of the connections that it has kept from an earlier role:
 
     revalidations (the fence) -> sync (the barrier) -> createSession and another sync, to revive
 
@@ -8,6 +10,7 @@ in docs/development/elections.md.
 
 from __future__ import annotations
 
+from collections import deque
 from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
@@ -19,18 +22,22 @@ from zkd.base.bus.messages import (
     REVIVE,
     UNFENCED,
     ClaimMessage,
+    ConfirmedMessage,
+    ConfirmMessage,
     RecalledMessage,
     RecallMessage,
     SpareMessage,
 )
-from zkd.server.peer.frontend_link import Conn, FrontEndLink
-from zkd.server.peer.member.learner import Learner
-from zkd.server.peer.sessions import VACATED
+from zkd.server.peer.member.learner import LearnerRole
+from zkd.server.peer.sessions import VACATED, Conn, FrontEndLink
+from zkd.zab.inputs import ReportSessions
 
 if TYPE_CHECKING:
-    from zkd.server.peer.frontends import FrontEnds
-    from zkd.server.peer.member.service import Service
+    from zkd.server.peer.frontends import FrontEndLinks
+    from zkd.server.peer.member.driver import Driver
+    from zkd.server.peer.member.service import ClientService
     from zkd.server.peer.member.sessions import MemberSessions
+    from zkd.zab.outputs import Confirmed
 
 
 class Claim:
@@ -43,24 +50,28 @@ class Claim:
         self.valid = True
 
     def revalidated(self, valid: bool) -> None:
-        """Take the leader's answer."""
+        """Record whether the leader knows the session."""
         self.valid = valid
 
 
-class Claims:
-    """Answers CLAIM in the present role, and RECALL also without one."""
+class SessionClaims:
+    """Answers CLAIM in the current role, and SPARE and RECALL also between roles."""
 
-    def __init__(self, service: Service, frontends: FrontEnds, sessions: MemberSessions) -> None:
+    def __init__(
+        self, service: ClientService, frontends: FrontEndLinks, sessions: MemberSessions
+    ) -> None:
         self._service = service
         self._frontends = frontends
         self._sessions = sessions
 
     def on_spare(self, message: SpareMessage) -> None:
-        """A cut has ended a connection."""
+        """Let a session be created again if it expires: losing the leader has ended its
+        connection."""
         self._sessions.spare(message.session, message.until, monotonic())
 
     def on_recall(self, message: RecallMessage) -> None:
-        """A client wants to read old data with a session that it has had before."""
+        """Answer whether a returning client's session is known here, so that it may read stale
+        data."""
         session = message.session
         service, sessions, link = (
             self._service,
@@ -76,13 +87,14 @@ class Claims:
             link.outbox.send(RecalledMessage(message.conn, known and admitted, local))
 
     def on_claim(self, message: ClaimMessage) -> None:
-        """A claim for an earlier role is dropped: the front-end repeats it."""
+        """Check and answer a front-end's claims. A claim for an earlier role is dropped, because
+        the front-end repeats it."""
         service, link = self._service, self._frontends.links.get(message.launch)
         if link is None or not service.begun or message.serial != service.serial:
             return
         claims = [self._take(link, *item) for item in message.claims]
         role = service.role
-        if not isinstance(role, Learner):  # a leader has committed the whole history
+        if not isinstance(role, LearnerRole):  # a leader has committed the whole history
             link.answers.append(self._answer(message.tag, service.seen_zxid(), claims))
             return
         for claim in claims:
@@ -100,11 +112,12 @@ class Claims:
         identities: Any,
         how: int,
     ) -> Claim:
-        """The connection owns its session here from now on, unless another one does."""
+        """Make the connection the owner of its session on this server, unless another connection
+        is."""
         sessions = self._sessions
         conn = link.conns.get(number)
         if conn is None:
-            conn = link.conns[number] = Conn(link, number, session, tuple(map(tuple, identities)))
+            conn = link.add(number, session, identities)
         claim = Claim(conn, timeout_ms, how)
         now_ms = int(monotonic() * 1000)
         if how & UNFENCED:
@@ -127,13 +140,16 @@ class Claims:
         return claim
 
     def _is_free(self, conn: Conn) -> bool:
-        """Whether the connection exists, and no other one has taken its session."""
+        """Return whether the connection still exists and no other connection has taken its
+        session."""
         owner = self._sessions.owners.get(conn.session)
         free = owner is None or owner is conn or (owner is VACATED and not self._sessions.leading)
         return conn.link.conns.get(conn.number) is conn and free
 
-    def _passed(self, role: Learner, launch: int, tag: int, claims: list[Claim], zxid: int) -> None:
-        """The barrier is passed: all up to `zxid` is committed."""
+    def _passed(
+        self, role: LearnerRole, launch: int, tag: int, claims: list[Claim], zxid: int
+    ) -> None:
+        """Finish the claims after the barrier, when everything up to `zxid` is committed."""
         sessions = self._sessions
         known, revived = sessions.known(), False
         for claim in claims:
@@ -149,7 +165,7 @@ class Claims:
         if revived:
             role.barrier(partial(self._passed, role, launch, tag, claims))
         else:
-            role.answer_in_order(launch, self._answer(tag, zxid, claims))
+            role.answer_in_order(zxid, launch, self._answer(tag, zxid, claims))
 
     def _answer(self, tag: int, zxid: int, claims: list[Claim]) -> tuple[Any, ...]:
         known, local = self._sessions.known(), self._sessions.local
@@ -158,3 +174,44 @@ class Claims:
             session = claim.conn.session
             results.append(known.get(session, 0 if session in local else -1) if claim.valid else -1)
         return (0, tag, zxid, CLAIMED, results)
+
+
+class Confirmations:
+    """Has the leader confirm the sessions that front-ends report (`zkd/zab/sessions/leases.py`)."""
+
+    def __init__(
+        self,
+        driver: Driver,
+        service: ClientService,
+        frontends: FrontEndLinks,
+        sessions: MemberSessions,
+    ) -> None:
+        self._driver = driver
+        self._service = service
+        self._frontends = frontends
+        self._sessions = sessions
+        self._launches: deque[int] = deque()
+        """The front-end of each report that is not confirmed yet."""
+
+    def on_confirm(self, message: ConfirmMessage) -> None:
+        """Pass a front-end's request to the core. Without a leader, the request gets no answer."""
+        service = self._service
+        if message.launch not in self._frontends.links or not service.begun:
+            return
+        if service.role is None or service.role.read_only:
+            return
+        now = monotonic()
+        for session, password, timeout_ms in message.returning:
+            self._sessions.returning(session, password, timeout_ms, now)
+        self._launches.append(message.launch)
+        self._driver.feed(ReportSessions(message.asked_ms))
+
+    def confirmed(self, output: Confirmed) -> None:
+        """Send the core's answer to the front-end of the oldest request."""
+        link = self._frontends.links.get(self._launches.popleft()) if self._launches else None
+        if link is not None:
+            link.outbox.send(ConfirmedMessage(output.tag, output.late_ms))
+
+    def role_over(self) -> None:
+        """Forget the unanswered requests."""
+        self._launches.clear()

@@ -1,7 +1,7 @@
 """The ensemble configurations that a member knows, and their storage.
 
-They are in dataDir/members.json before anything follows from them. After a reconfiguration they are
-also in the dynamic file beside zoo.cfg, if this server may write there.
+Each is written to dataDir/members.json before the server acts on it. After a reconfiguration it is
+also written to the dynamic file beside zoo.cfg, if that is permitted.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Configurations:
-    """What the core begins with, and what it says to keep."""
+    """Provides the configurations for a new core, and stores the core's changes to them."""
 
     def __init__(self, config: Config, log: Log) -> None:
         """Raises OperatorError if members.json is damaged."""
@@ -33,7 +33,7 @@ class Configurations:
         self.seen: Membership | None = None
         """A newer configuration that was proposed and is not known to be committed."""
         self.lists: tuple[Served, ...] = ()
-        """By which majorities were counted last."""
+        """The member lists by which majorities were last counted."""
         self._given = remembered.last_given(config.listed, kept)
         if kept is not None:
             self.lists = tuple(Served(membership, epoch) for epoch, membership in kept.lists)
@@ -44,29 +44,30 @@ class Configurations:
                         self._keep()
 
     def servers(self) -> dict[int, ServerLine]:
-        """All servers of these configurations; where they differ, the one in use is right.
+        """Return the servers of all these configurations. Where they differ, the committed line
+        wins.
 
-        A kept list that shares no other server with the configuration in use is left out: the
-        directory may be a copy, and the addresses the original ensemble's."""
+        A stored list that shares no other server with the committed configuration is left out: the
+        directory may be a copy, with the addresses of the original ensemble."""
         sid = self._config.my_id or 0
-        lists = [one.membership for one in self.lists]
-        known = [one for one in lists if share_a_server(sid, one, self.committed)]
+        lists = [served.membership for served in self.lists]
+        known = [members for members in lists if share_a_server(sid, members, self.committed)]
         known += [self.seen, self.committed] if self.seen is not None else [self.committed]
-        lines = {sid: line for one in known for sid, line in one.servers.items()}
+        lines = {sid: line for members in known for sid, line in members.servers.items()}
         return {sid: wildcards.named(line, self._config.listed) for sid, line in lines.items()}
 
     def saw(self, membership: Membership) -> None:
-        """Keep a configuration that is not committed yet."""
+        """Store a configuration that is proposed and not committed yet."""
         self.seen = membership
         self._keep()
 
     def count_by(self, lists: tuple[Served, ...]) -> None:
-        """Keep the lists by which majorities are counted."""
+        """Store the member lists by which majorities are counted."""
         self.lists = lists
         self._keep()
 
     def activate(self, membership: Membership) -> None:
-        """Keep a configuration that is committed."""
+        """Store a committed configuration, and use it from now on."""
         self.committed = membership
         if self.seen is not None and self.seen.version <= membership.version:
             self.seen = None
@@ -75,17 +76,18 @@ class Configurations:
             self._write_files()
 
     def _keep(self) -> None:
-        lists = tuple((one.epoch, one.membership) for one in self.lists)
+        lists = tuple((served.epoch, served.membership) for served in self.lists)
         kept = Remembered(self.committed, self._config.listed, self.seen, lists, self._given)
         remembered.write(self._config.data_dir, kept)
 
     def _write_files(self) -> None:
-        """Have zoo.cfg name a dynamic file with these members, as Apache ZooKeeper does."""
+        """Write a dynamic file with the members and name it in zoo.cfg, as Apache ZooKeeper
+        does."""
         config, sid = self._config, self._config.my_id or 0
         membership = wildcards.local_view(self.committed, config.listed, sid)
         known = sid in membership.servers
         if config.source is None or not known or membership == config.listed:
-            return  # a server that is not in the configuration would not begin with such files
+            return  # a server that is not in the configuration could not start with such files
         try:
             before = config.listed.servers.get(sid)
             path = dynamic_files.write(config.source, membership, sid, before)

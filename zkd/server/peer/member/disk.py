@@ -1,11 +1,11 @@
-"""The core's disk driver, which sends writes to storage in order and keeps the tree current.
+"""Executes the core's writes by sending them to storage in order, and keeps the tree current.
 
-    logged <= handed        the log's end that is durable, that was given to storage
+    logged <= sent      the last zxid that is durable, and the last zxid given to storage
     tree = the tree on disk + every row of the log, committed or not; None while it is loaded
 
-What the core appends needs the tree (its effects go to storage and to front-ends), so it waits
-while the tree is loaded; so does all that the core asks after it. TRUNC and a snapshot throw the
-tree away: it is loaded anew, as at the start, in slices, so that elections and heartbeats go on.
+An append needs the tree, which computes its effects for storage and the front-ends. So an append,
+and every write after it, waits while the tree is loaded. After TRUNC or a snapshot the tree is
+loaded again, in slices, so that elections and heartbeats continue.
 """
 
 from __future__ import annotations
@@ -14,7 +14,16 @@ from collections.abc import Callable, Iterator
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from zkd.base.bus.messages import IMPOSSIBLE, EpochsMessage, InstallMessage, TruncateMessage
+from zkd.base.bus.messages import (
+    IMPOSSIBLE,
+    DurableMessage,
+    EpochsMessage,
+    InstalledMessage,
+    InstallMessage,
+    SavedMessage,
+    TruncatedMessage,
+    TruncateMessage,
+)
 from zkd.server.peer.validator import DIGEST_EVERY
 from zkd.storage.errors import LogCorrupt
 from zkd.storage.files import LOG_NAME, tree_path
@@ -29,22 +38,22 @@ if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.server.peer.member.driver import Driver
     from zkd.server.peer.member.metrics import MemberMetrics
-    from zkd.server.peer.member.service import Service
+    from zkd.server.peer.member.service import ClientService
     from zkd.server.peer.storage_link import StorageLink
     from zkd.server.peer.validator import Validator
     from zkd.tree.apply import Applied
     from zkd.tree.state import TreeState
 
 SLICE_S = 0.003
-"""How long the loop does nothing but load."""
-ROWS_A_LOOK = 32
-"""This many rows are loaded between two looks at the clock."""
+"""The time for which one slice of loading occupies the loop."""
+ROWS_AT_ONCE = 32
+"""The number of rows that are loaded between two readings of the clock."""
 
 Write = Append | SaveEpochs | Truncate | InstallSnapshot
 
 
 class Disk:
-    """The writes of the core, and the tree's state with them."""
+    """Queues the core's writes for storage, and applies appended transactions to the tree."""
 
     def __init__(
         self,
@@ -53,16 +62,16 @@ class Disk:
         driver: Driver,
         storage: StorageLink,
         validator: Validator,
-        service: Service,
+        service: ClientService,
         metrics: MemberMetrics,
         *,
         fences: Callable[[Applied], bool],
         halt: Callable[[str], None],
         installed: Callable[[int], None],
     ) -> None:
-        """`fences` is asked after a transaction whose digest is not the tree's: does this server
-        stop serving? `halt`: only a snapshot can help, and why; `installed`: one has, at that
-        zxid."""
+        """`fences` is called after a digest mismatch, and returns whether this server stops
+        serving. `halt` gets the reason why only a snapshot can help. `installed` gets the zxid of a
+        snapshot."""
         self._loop = loop
         self._log_path = log_dir / LOG_NAME
         self._driver = driver
@@ -73,45 +82,50 @@ class Disk:
         self._fences = fences
         self._halt = halt
         self._snapshot_installed = installed
-        self.logged = self.handed = 0
+        self.logged = self.sent = 0
         self._queue: list[Write] = []
         self._under_way: Truncate | InstallSnapshot | None = None
         self._loading: _Loading | None = None
         self._scheduled = False
         self._version_read = -1
-        """Of the tree's file, when it was opened."""
-        self.put_aside = ""
-        """Why storage has to keep the present data before the next snapshot, if it has to."""
+        """The version of the tree's file when it was last opened."""
+        self._put_aside = ""
+        """The reason for storage to keep the old data when it installs a snapshot; empty: discard
+        it."""
         self._fenced = False
-        """The tree is found to be wrong: nothing is done any more until storage begins anew."""
+        """Whether the tree was found to be wrong. No write is executed until the next `begin`."""
         self._differs: Applied | None = None
-        """The last transaction, if the tree is not what its digest says."""
+        """The last transaction, if its digest does not match the tree."""
 
     def begin(self, durable: int) -> None:
-        """Storage has begun an incarnation; its log ends at `durable`."""
-        self.logged = self.handed = durable
+        """Start with a new incarnation of storage, whose log ends at `durable`."""
+        self.logged = self.sent = durable
         self._queue.clear()
         self._under_way = None
         self._fenced = False
         self.reload()
 
     def may_serve(self) -> bool:
-        """Whether the tree is the leader's by the last transaction, as this learner begins to
-        serve. The data of another ensemble may have been taken for an earlier part of its log."""
+        """Return whether this learner may begin to serve, judging by the last transaction's digest.
+        Data of another ensemble may have been mistaken for a prefix of the leader's log."""
         if self._differs is not None and self._fences(self._differs):
             self._fenced = True
         return not self._fenced
 
     def end(self) -> None:
-        """Storage will not answer any more."""
+        """Drop the queued writes and the tree, because the core has ended."""
         self._queue.clear()
         self._under_way = None
         self._drop()
 
+    def keep_old_data(self, reason: str) -> None:
+        """Have storage put the current data aside at the next snapshot; "" cancels that."""
+        self._put_aside = reason
+
     # -- the core's writes ---------------------------------------------------------------------
 
     def submit(self, write: Write) -> None:
-        """Do this after all that was asked before."""
+        """Execute a write after all earlier writes."""
         self._queue.append(write)
         self._pump()
 
@@ -142,7 +156,7 @@ class Disk:
                             write.fuzzy_upto,
                             write.accepted,
                             write.current,
-                            self.put_aside,
+                            self._put_aside,
                         )
                     )
 
@@ -172,13 +186,29 @@ class Disk:
                 batch.append(
                     (zxid, launch, number, xid, applied.err, body, applied.effects, results)
                 )
-        self.handed = txns[-1][0]
-        service.hand_out(batch)
+        self.sent = txns[-1][0]
+        service.distribute(batch)
 
     # -- storage's answers ---------------------------------------------------------------------
 
+    def on_durable(self, message: DurableMessage) -> None:
+        if message.incarnation == self._storage.incarnation and self._driver.core is not None:
+            self._storage.durable = message.durable
+            self.durable(message.durable, message.tree_version)
+
+    def on_done(self, message: SavedMessage | TruncatedMessage | InstalledMessage) -> None:
+        if message.incarnation != self._storage.incarnation or self._driver.core is None:
+            return
+        if isinstance(message, SavedMessage):
+            self.saved(message.accepted, message.current)
+        elif isinstance(message, TruncatedMessage):
+            self.truncated(message.zxid)
+        else:
+            self.installed(message.zxid)
+
     def durable(self, zxid: int, tree_version: int) -> None:
-        """Storage has gone on."""
+        """Notify the core that the log is durable up to `zxid`, and follow a new version of the
+        tree's file."""
         if self._under_way is None and zxid > self.logged:
             self.logged = zxid
             self._metrics.latencies.durable(zxid)
@@ -190,28 +220,28 @@ class Disk:
         self._load_soon()
 
     def saved(self, accepted: int, current: int) -> None:
-        """The epochs are durable."""
+        """Notify the core that the epochs are durable."""
         self._driver.feed(EpochsSaved(accepted, current))
 
     def truncated(self, zxid: int) -> None:
-        """The log ends at `zxid` now, or could not be shortened (IMPOSSIBLE)."""
+        """Continue with a log that ends at `zxid`; halt if the truncation was IMPOSSIBLE."""
         under_way, self._under_way = self._under_way, None
         assert isinstance(under_way, Truncate)
         if zxid == IMPOSSIBLE:
             self._halt(f"the log cannot be truncated at 0x{under_way.zxid:x}")
             return
-        self.logged = self.handed = zxid
+        self.logged = self.sent = zxid
         self.reload()
         self._driver.feed(Truncated(zxid))
         self._pump()
 
     def installed(self, zxid: int) -> None:
-        """The snapshot at `zxid`, and the rows behind it, are the tree and the log now."""
+        """Continue with the installed snapshot at `zxid` and the rows after it."""
         under_way, self._under_way = self._under_way, None
         assert isinstance(under_way, InstallSnapshot)
         end = under_way.txns[-1][0] if under_way.txns else zxid
-        self.logged = self.handed = end
-        self.put_aside = ""
+        self.logged = self.sent = end
+        self._put_aside = ""
         self._service.snapshot_installed(zxid, end)
         self._snapshot_installed(zxid)
         self.reload()
@@ -221,7 +251,7 @@ class Disk:
     # -- the tree ------------------------------------------------------------------------------
 
     def reload(self) -> None:
-        """The tree is not what the log says, or not there: load it."""
+        """Discard the tree's state, and load it again from the disk."""
         self._drop()
         self._load_soon()
 
@@ -235,18 +265,18 @@ class Disk:
         self._service.prepared.clear()
 
     def _load_soon(self) -> None:
-        """Load as soon as what was handed to storage is in the log."""
+        """Schedule the next slice of loading, once every transaction sent to storage is durable."""
         if (
             self._validator.tree is None
             and self._under_way is None
-            and self.logged == self.handed
+            and self.logged == self.sent
             and not self._scheduled
         ):
             self._scheduled = True
             self._loop.call_soon(self._load)
 
     def _load(self) -> None:
-        """A slice of it."""
+        """Load one slice. After the last slice, begin a waiting role and the queued writes."""
         self._scheduled = False
         storage, validator = self._storage, self._validator
         if validator.tree is not None or self._under_way is not None or not storage.incarnation:
@@ -262,7 +292,7 @@ class Disk:
             loading.close()
             self._loading = None
             if e.good != loading.base.zxid or storage.tree_version == self._version_read:
-                raise  # no rows were purged meanwhile
+                raise  # real damage, and not rows that were purged during the load
             more = True
         if more:
             self._load_soon()
@@ -282,10 +312,11 @@ class Disk:
 
 
 class _Loading:
-    """The tree on disk, and the log above it, on their way to be one state."""
+    """A tree state that is being built from the tree on disk and the log above it."""
 
     def __init__(self, validator: Validator, log: Path, committed: int, upto: int) -> None:
-        """The rows of the log up to `upto`; those above `committed` are held."""
+        """Prepare to replay the log up to `upto`. Transactions above `committed` are collected in
+        `held`."""
         self.took_s = 0.0
         self.held: list[tuple[Any, ...]] = []
         self.base = validator.open_tree()
@@ -295,11 +326,11 @@ class _Loading:
         self._committed = committed
 
     def work(self, until: float) -> bool:
-        """Go on until then; True if there is more."""
+        """Replay rows until the monotonic time `until`. Return True if rows are left."""
         began = now = monotonic()
         process = self.tree.process
         while now < until:
-            for _ in range(ROWS_A_LOOK):
+            for _ in range(ROWS_AT_ONCE):
                 row = next(self._rows, None)
                 if row is None:
                     self._log.close()
@@ -322,13 +353,13 @@ class _Loading:
 
 
 class LogHistory:
-    """The rows of the log, as the core asks for them (`zkd.zab.history.History`)."""
+    """Gives the core access to the log's rows (the interface in `zkd/zab/history.py`)."""
 
     def __init__(self, config: Config) -> None:
         self._data_dir = config.data_dir
         self._log = LogReader(config.data_log_dir / LOG_NAME)
         self._damaged = 0
-        """The last row that could not be sent; 0 if there is none."""
+        """The zxid of the last row that could not be sent; 0 if all could."""
 
     def skip(self, zxid: int) -> None:
         """Treat the log as if it began at a damaged row: a learner below it gets a snapshot."""

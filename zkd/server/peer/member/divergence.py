@@ -1,14 +1,14 @@
-"""Detection and repair of a member whose tree differs from the trees of the other members.
+"""Detects and repairs a member whose tree differs from the trees of the other members.
 
-Each proposal carries the digest of the leader's tree after it. A learner that serves compares it
-with its own tree's before the proposal goes to the log, and before it serves it compares the digest
-of the last transaction. If they differ it serves nobody from then on, tells the leader, and comes
-back with a snapshot of a leader with whom a quorum agrees: who is wrong is decided there
-(`zkd/zab/leading/disputes.py`). What was found is kept in dataDir: `diverged.json` until the
-snapshot is installed, so that a restart forgets nothing, then `diverged-ZXID.json`.
+Each proposal carries the digest of the leader's tree after it. A serving learner compares it with
+its own digest before logging the proposal; before serving, it compares the digest of the last
+transaction. After a mismatch the learner stops serving, notifies the leader, and returns with a
+snapshot from a leader that a quorum agrees with (`zkd/zab/leading/disputes.py` decides who is
+wrong). The evidence is kept in dataDir: as `diverged.json` until the snapshot is installed, so that
+it survives a restart, and then as `diverged-ZXID.json`.
 
-A leader whose digests do not fit its own snapshot cannot be helped by another one: in one epoch
-this happens once, later differences are only counted, as Apache ZooKeeper does with all of them.
+If a leader's digests do not match its own snapshot, another snapshot cannot help. So the repair
+happens once an epoch. Later mismatches are only counted, as Apache ZooKeeper counts all of them.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from zkd.server.peer.member.driver import Driver
-    from zkd.server.peer.member.network import Network
+    from zkd.server.peer.member.links import QuorumLinks
     from zkd.server.peer.metrics import PeerMetrics
     from zkd.server.peer.validator import Validator
     from zkd.telemetry.logs import Log
@@ -41,7 +41,7 @@ WITH_A_PATH = frozenset({fx.CREATED, fx.DELETED, fx.CHANGED, fx.ACL, fx.STAT})
 
 
 class Divergence:
-    """Whether this server's tree is believed, and what is done if it is not."""
+    """Records whether this server's tree may be wrong, and leaves the role after a mismatch."""
 
     def __init__(
         self,
@@ -49,31 +49,31 @@ class Divergence:
         log: Log,
         data_dir: Path,
         driver: Driver,
-        network: Network,
+        links: QuorumLinks,
         validator: Validator,
         metrics: PeerMetrics,
-        begin_anew: Callable[[str], None],
+        restart_core: Callable[[str], None],
     ) -> None:
-        """`begin_anew`: leave the present role, and why."""
+        """`restart_core` ends the current core for the given reason, and starts another."""
         self._loop = loop
         self._log = log
         self._driver = driver
-        self._network = network
+        self._links = links
         self._validator = validator
         self._metrics = metrics
-        self._begin_anew = begin_anew
+        self._restart_core = restart_core
         self.path = data_dir / OPEN_NAME
         self.sound = True
-        """False: a quorum has said that this server's tree is wrong."""
+        """False after a quorum has found this server's tree to be wrong."""
         self.doubts: int | None = None
-        """The leader whose tree was another."""
+        """The ID of the leader whose digest has differed; None if no mismatch is unresolved."""
         self._healed_in = -1
-        """The epoch in which a snapshot was installed because of this."""
+        """The epoch in which a snapshot has last repaired the tree."""
         self._counter = metrics.counter("zkd_divergences_total")
         self._read()
 
     def _read(self) -> None:
-        """What an earlier launch has left to be done."""
+        """Restore an unresolved mismatch that an earlier launch has recorded."""
         try:
             kept = json.loads(self.path.read_text())
             self.sound, self.doubts = bool(kept["sound"]), kept["leader"]
@@ -83,10 +83,16 @@ class Divergence:
             self.sound = False
             self._log.warning("member.diverged_unreadable", path=str(self.path), error=str(e))
 
+    @property
+    def suspected(self) -> bool:
+        """Whether the tree is wrong or may be wrong."""
+        return not self.sound or self.doubts is not None
+
     # -- a learner -----------------------------------------------------------------------------
 
     def fences(self, applied: Applied) -> bool:
-        """The tree differs after this transaction. Does this server stop serving?"""
+        """Handle a digest mismatch after this transaction. Return True if this server stops
+        serving."""
         core, tree = self._driver.core, self._validator.tree
         assert tree is not None
         if core is None or not isinstance(core.role, Learner) or not core.serving:
@@ -116,23 +122,23 @@ class Divergence:
         fenced as long as the core lives."""
         if self._driver.core is not core:
             return
-        link = self._network.links.get(role.conn or 0)
+        link = self._links.by_number.get(role.conn or 0)
         if link is not None and role.conn is not None:
             if not role.observer:
                 link.send(encode(Kind.DIFFERS, zxid, differs(digest)))
-            self._network.close(o.Close(role.conn, "the trees differ"))
-        self._begin_anew(f"the tree differs from the tree of server {role.leader}")
+            self._links.close(o.Close(role.conn, "the trees differ"))
+        self._restart_core(f"the tree differs from the tree of server {role.leader}")
 
     # -- a leader ------------------------------------------------------------------------------
 
     def outvoted(self, reason: str) -> None:
-        """A quorum's trees are alike, and not like this leader's."""
+        """Record that a quorum agrees on a tree that differs from this leader's tree."""
         self.sound = False
         self._keep(self._validator.zxid, reason=reason)
 
-    # -- what is kept --------------------------------------------------------------------------
+    # -- the evidence --------------------------------------------------------------------------
 
-    def _keep(self, zxid: int, **found: Any) -> None:
+    def _keep(self, zxid: int, **details: Any) -> None:
         self._counter.value += 1
         tree, digests = self._validator.tree, self._validator.digests
         if tree is not None:
@@ -143,7 +149,7 @@ class Divergence:
             "zxid": hex(zxid),
             "leader": self.doubts,
             "sound": self.sound,
-            **found,
+            **details,
             "last_kept_digest": [hex(agreed[0]), f"{agreed[1]:016x}"] if agreed else None,
         }
         self._log.error("member.diverged", kept=str(self.path), **evidence)
@@ -154,16 +160,16 @@ class Divergence:
             self._log.error("member.diverged_not_kept", path=str(self.path), error=str(e))
 
     def healed(self, zxid: int) -> None:
-        """A snapshot has taken the tree's place."""
-        if not self.sound or self.doubts is not None:
+        """Resolve a mismatch, because a snapshot has replaced the tree."""
+        if self.suspected:
             core = self._driver.core
             role = core.role if core is not None else None
             self._healed_in = role.epoch if isinstance(role, Learner) else -1
             self._over(zxid, "a snapshot has replaced the tree")
 
     def serves(self, committed: int) -> None:
-        """This server serves. If something was open, another leader's tree is like this one: the
-        last one's was wrong."""
+        """Resolve a mismatch when this server serves again: its tree matches the new leader's, so
+        the earlier leader's tree was wrong."""
         if self.doubts is not None:
             self._over(committed, "the tree matches the tree of the current leader")
 

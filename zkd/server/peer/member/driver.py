@@ -1,7 +1,7 @@
 """The driver, which steps the core (zkd/zab) and executes its outputs (docs/development/zab.md).
 
-The outputs of a step are carried out in their order before the next step; what they bring about is
-stepped after it.
+The outputs of a step are executed in order before the next step. Inputs that they cause wait for
+the end of the step.
 """
 
 from __future__ import annotations
@@ -12,13 +12,14 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.zab import inputs as i
+from zkd.zab.leading.leader import Leader
 
 if TYPE_CHECKING:
     from zkd.zab.peer import QuorumPeer
 
 LATE_S: Final = 0.05
-"""A tick that comes later than this lets the sockets be read first."""
-OF_A_ROLE: Final = (
+"""The delay above which a tick waits until the sockets have been read."""
+ROLE_INPUTS: Final = (
     i.Propose,
     i.LearnerSync,
     i.RevalidateAnswer,
@@ -28,29 +29,29 @@ OF_A_ROLE: Final = (
     i.ReportSessions,
     i.NeighborAnswered,
 )
-"""Inputs that mean nothing once the role is over."""
+"""The inputs that are dropped when a role ends."""
 
 
 def now_ms() -> int:
-    """The core's clock."""
+    """Return the core's clock: monotonic milliseconds."""
     return int(monotonic() * 1000)
 
 
 def nothing() -> None:
-    """Until `Driver.connect`."""
+    """The callback before `Driver.connect`."""
 
 
 class Driver:
-    """The core of this server, and what waits to be fed to it."""
+    """Holds the core, queues its inputs, and passes each output to its executor."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self.core: QuorumPeer | None = None
-        """None until storage has begun an incarnation."""
+        """None before storage has opened an incarnation, and between two cores."""
         self.stepping = False
-        """Outputs of a step are being carried out."""
+        """Whether the outputs of a step are being executed."""
         self._events: list[i.Input] = []
-        self._carriers: Mapping[type, Callable[[Any], None]] = {}
+        self._executors: Mapping[type, Callable[[Any], None]] = {}
         self._stepped: Callable[[], None] = nothing
         self._settled: Callable[[], None] = nothing
         self._delivered: Callable[[], bool] = bool
@@ -59,34 +60,40 @@ class Driver:
 
     def connect(
         self,
-        carriers: Mapping[type, Callable[[Any], None]],
+        executors: Mapping[type, Callable[[Any], None]],
         *,
         stepped: Callable[[], None],
         settled: Callable[[], None],
         delivered: Callable[[], bool],
     ) -> None:
-        """`carriers`: what carries out each type of output; `stepped` is called after each step,
-        `settled` when nothing is left to be fed; `delivered`: have the last votes been sent?"""
-        self._carriers = carriers
+        """Set the callbacks. `executors` has a function for each type of output. `stepped` is
+        called after each step, and `settled` when no input is left. `delivered`: see
+        `ElectionNet.delivered`."""
+        self._executors = executors
         self._stepped = stepped
         self._settled = settled
         self._delivered = delivered
 
     def begin(self, core: QuorumPeer) -> None:
-        """Drive this core from now on."""
         self.core = core
 
     def end(self) -> None:
-        """Drive none; what was to be fed to it is dropped."""
+        """Drop the core and its queued inputs."""
         self.core = None
         self._events.clear()
 
+    def leader(self) -> Leader | None:
+        """Return the core's leader role; None if this server does not lead."""
+        role = self.core.role if self.core is not None else None
+        return role if isinstance(role, Leader) else None
+
     def role_over(self) -> None:
-        """Drop what was to be fed and concerns the core's last role."""
-        self._events = [e for e in self._events if not isinstance(e, OF_A_ROLE)]
+        """Drop the queued inputs that concern the role that has ended."""
+        self._events = [e for e in self._events if not isinstance(e, ROLE_INPUTS)]
 
     def feed(self, *events: i.Input) -> None:
-        """Step the core; what comes of it is stepped before this returns."""
+        """Step the core with the inputs and with all inputs that result. During a step, only queue
+        them."""
         self._events.extend(events)
         if self.stepping or self.core is None:
             return
@@ -94,7 +101,7 @@ class Driver:
         try:
             while self._events and self.core is not None:
                 for output in self.core.step(self._events.pop(0), now_ms()):
-                    self._carriers[type(output)](output)
+                    self._executors[type(output)](output)
                 self._stepped()
         finally:
             self.stepping = False
@@ -102,16 +109,17 @@ class Driver:
         self._arm()
 
     def busy(self, zxid: int) -> None:
-        """Have the learners told at once that this transaction may take long. The input does not
-        wait in the queue: learners' requests are prepared between two steps."""
+        """Notify the learners at once that this transaction may take long. The input bypasses the
+        queue, because learners' requests are prepared between two steps."""
         if self.core is not None and self.core.next_zxid is not None:
             for output in self.core.step(i.Busy(zxid), now_ms()):
-                self._carriers[type(output)](output)
+                self._executors[type(output)](output)
 
     # -- time ----------------------------------------------------------------------------------
 
     def _arm(self) -> None:
-        """The next tick: one in each period, and when the election wants one."""
+        """Schedule the next tick: after one period, or at the core's deadline if that is
+        earlier."""
         if self.core is None:
             return
         deadline_ms = self.core.deadline_ms

@@ -1,11 +1,10 @@
-"""Detection of lagging learners, which are logged when they fall behind and when they catch up.
+"""Detects lagging learners, and logs when they fall behind and when they catch up.
 
-    a follower lags   its oldest proposal has waited for an ack longer than half of syncLimit
-    an observer lags  the oldest PING has waited for its answer as long
-    any learner lags  more than `bytes_max` bytes wait for it to read
+    a follower lags   its oldest proposal has waited for an ACK longer than half of syncLimit
+    an observer lags  its oldest PING has waited for an answer as long
+    any learner lags  more than a quarter of its queue's limit (64 MB) waits for it
 
-A follower's connection is closed beyond the whole of syncLimit, any learner's when the queue is
-full. That is logged as well.
+A follower is disconnected after the whole of syncLimit, and any learner when its queue is full.
 """
 
 from __future__ import annotations
@@ -14,14 +13,23 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
+from zkd.config import Config
+from zkd.server.peer.member.driver import Driver, now_ms
+from zkd.server.peer.member.links import QuorumLinks
+from zkd.server.peer.member.metrics import Latencies
+from zkd.server.peer.member.settings import QUORUM_QUEUE_BYTES_MAX
 from zkd.storage.txnlog.log import count_between
-from zkd.zab.leading.learner_handler import relayed
+from zkd.telemetry import logs
+from zkd.telemetry.logs import Log
+from zkd.zab.leading.learner_handler import HandlerPhase, relayed
 
 if TYPE_CHECKING:
-    from zkd.telemetry.metrics.registry import Metrics
     from zkd.zab.leading.learner_handler import LearnerHandler
 
 IN_TIME_MS: Final = 1000
+"""The time within which an observer that is up to date answers a PING."""
+
+CHECK_EVERY_S: Final = 0.25
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,19 +38,21 @@ class Behind:
 
     sid: int
     txns: int
-    """Proposals that it has not acknowledged; of an observer, commits that it has not received."""
+    """The proposals that the learner has not acknowledged; for an observer, the commits that it
+    lacks."""
     waiting_ms: int
-    """How long the oldest of them has waited."""
+    """How long the oldest of these transactions has waited."""
     queued_bytes: int
 
 
 def behind(
     links: Iterable[LearnerHandler], queued: Callable[[int], int], now_ms: int, committed: int = 0
 ) -> list[Behind]:
-    """All learners. `queued`: bytes that wait for a connection's peer to read. An observer
-    acknowledges nothing: it counts as up to date while it answers PINGs within a second. One that
-    a relay feeds is at least as far behind as the relay."""
-    found = []
+    """Return the lag of each learner. `queued` returns the bytes that wait on a connection.
+
+    An observer acknowledges nothing, so it counts as up to date while it answers PINGs in time. An
+    observer behind a relay is at least as far behind as the relay."""
+    lags = []
     links = list(links)
     for link in links:
         if link.sid is None:
@@ -53,12 +63,12 @@ def behind(
         else:
             txns = count_between(link.acked, link.sent)
             waiting_ms = now_ms - link.oldest[1] if link.oldest is not None else 0
-        found.append(Behind(link.sid, txns, waiting_ms, queued(link.conn)))
-    of_relays = {one.sid: one for one in found}
+        lags.append(Behind(link.sid, txns, waiting_ms, queued(link.conn)))
+    of_relays = {lag.sid: lag for lag in lags}
     for sid, link in relayed(links).items():
         if link.sid is not None:
-            found.append(replace(of_relays[link.sid], sid=sid, queued_bytes=0))
-    return found
+            lags.append(replace(of_relays[link.sid], sid=sid, queued_bytes=0))
+    return lags
 
 
 class LagMonitor:
@@ -69,26 +79,92 @@ class LagMonitor:
         self._bytes_max = bytes_max
         self._lagging: set[int] = set()
 
-    def look(self, learners: Iterable[Behind]) -> tuple[list[Behind], list[int]]:
-        """Those that have fallen behind since the last look; the ids of those that are in step
-        again. Whoever is gone is forgotten: another line of the log says so."""
-        now = {one.sid: one for one in learners}
+    def update(self, learners: Iterable[Behind]) -> tuple[list[Behind], list[int]]:
+        """Return the learners that have fallen behind since the last call, and the IDs of the
+        learners that have caught up. A disconnected learner is in neither list."""
+        current = {lag.sid: lag for lag in learners}
         late = {
             sid
-            for sid, one in now.items()
-            if one.waiting_ms > self._waiting_ms_max or one.queued_bytes > self._bytes_max
+            for sid, lag in current.items()
+            if lag.waiting_ms > self._waiting_ms_max or lag.queued_bytes > self._bytes_max
         }
         before, self._lagging = self._lagging, late
-        caught_up = [sid for sid in sorted(before - late) if sid in now]
-        return [now[sid] for sid in sorted(late - before)], caught_up
+        caught_up = [sid for sid in sorted(before - late) if sid in current]
+        return [current[sid] for sid in sorted(late - before)], caught_up
 
 
-def register(metrics: Metrics, learners: Callable[[], list[Behind]]) -> None:
-    """Have `metrics` show how far learners are behind. `learners`: none if this server does not
-    lead."""
-    metrics.gauge_set(
-        "zkd_follower_lag_txns", lambda: {str(one.sid): one.txns for one in learners()}
-    )
-    metrics.gauge_set(
-        "zkd_follower_lag_bytes", lambda: {str(one.sid): one.queued_bytes for one in learners()}
-    )
+class LearnerMonitor:
+    """Follows the learners of this leader for the log, the events and the metrics."""
+
+    def __init__(
+        self, config: Config, log: Log, driver: Driver, links: QuorumLinks, latencies: Latencies
+    ) -> None:
+        self._config = config
+        self._log = log
+        self._driver = driver
+        self._links = links
+        self._latencies = latencies
+        sync_ms = config.sync_limit * config.tick_time
+        self._lagging = LagMonitor(sync_ms // 2, QUORUM_QUEUE_BYTES_MAX // 4)
+        self._joined: set[int] = set()
+        self._check_at = 0.0
+
+    def behind(self) -> list[Behind]:
+        """Return the lag of each learner; empty if this server does not lead."""
+        leader = self._driver.leader()
+        if leader is None:
+            return []
+        return behind(leader.handlers.values(), self._queued_bytes, now_ms(), leader.committed)
+
+    def in_step(self) -> set[int]:
+        """Return the followers that are synchronized and acknowledge within a tick."""
+        live = [handler for handler in self._handlers() if handler.phase is HandlerPhase.LIVE]
+        followers = [handler for handler in live if not handler.observer]
+        lags = behind(followers, self._queued_bytes, now_ms())
+        prompt = {lag.sid for lag in lags if lag.waiting_ms <= self._config.tick_time}
+        return prompt - set(relayed(followers))
+
+    def tick(self, now: float) -> None:
+        """Sample the learners' queues, and log changes, at most every CHECK_EVERY_S."""
+        if now < self._check_at:
+            return
+        self._check_at = now + CHECK_EVERY_S
+        handlers, links = self._handlers(), self._links.by_number
+        self._latencies.sample_queues(
+            (handler.sid, links[handler.conn].writer.queued_items)
+            for handler in handlers
+            if handler.sid is not None and handler.conn in links
+        )
+        late, caught_up = self._lagging.update(self.behind())
+        for lag in late:
+            self._log.warning(
+                "quorum.learner_lags",
+                learner=lag.sid,
+                proposals=lag.txns,
+                waiting_ms=lag.waiting_ms,
+                queued_bytes=lag.queued_bytes,
+            )
+        for sid in caught_up:
+            self._log.info("quorum.learner_keeps_up", learner=sid)
+        self._note_members(handlers)
+
+    def _note_members(self, handlers: list[LearnerHandler]) -> None:
+        """Record an event for each learner that has joined or left this leader."""
+        if self._driver.leader() is None:
+            self._joined = set()
+            return
+        live = {h.sid for h in handlers if h.sid is not None and h.phase is HandlerPhase.LIVE}
+        live.update(relayed(handlers))
+        for sid in sorted(self._joined - live):
+            logs.note("warning", "member.left", sid=sid)
+        for sid in sorted(live - self._joined):
+            logs.note("info", "member.joined", sid=sid)
+        self._joined = live
+
+    def _handlers(self) -> list[LearnerHandler]:
+        leader = self._driver.leader()
+        return [] if leader is None else list(leader.handlers.values())
+
+    def _queued_bytes(self, conn: int) -> int:
+        link = self._links.by_number.get(conn)
+        return link.writer.queued_bytes if link is not None else 0

@@ -1,7 +1,7 @@
-"""The leader role, which orders the requests of its own clients and of the learners' clients.
+"""The leader's role, which turns the requests of its own clients and of learners into transactions.
 
-In the order in which they came, all against the state after what was proposed before. A learner's
-request that cannot be read becomes an error transaction (Apache ZooKeeper never answers it).
+Requests are validated in the order of arrival, against the tree after all earlier proposals. A
+learner's unreadable request becomes an error transaction (Apache ZooKeeper never answers it).
 Source: `PrepRequestProcessor.java`, `LearnerHandler.java`, `LeaderSessionTracker.java`.
 """
 
@@ -17,41 +17,52 @@ from zkd.base.bus.messages import DENIED, SESSION_CLOSED, SYNCED, CloseConnMessa
 from zkd.base.ensemble_identity import EPOCH_JUMP
 from zkd.base.jute.protocol import Err, Op
 from zkd.config.reconfiguration import next_configuration
-from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.member import local_clients
-from zkd.server.peer.primary import HAND_ON_BYTES, Primary
+from zkd.server.peer.primary import SUBMIT_BYTES, Primary
+from zkd.server.peer.sessions import Conn, FrontEndLink
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.paths import CONFIG
 from zkd.tree.stat import MZXID
 from zkd.zab.inputs import LearnerSync, RevalidateAnswer, Sync
 from zkd.zab.outputs import LearnerRequest, RevalidateAsked, Synced, Touched
 from zkd.zab.sessions.local_sessions import makes_ephemeral
+from zkd.zab.zxid import epoch_of
 
 if TYPE_CHECKING:
-    from zkd.server.peer.frontends import FrontEnds
+    from zkd.server.peer.frontends import FrontEndLinks
     from zkd.server.peer.member.driver import Driver
     from zkd.server.peer.member.local_clients import LocalClients
-    from zkd.server.peer.member.service import Service
+    from zkd.server.peer.member.service import ClientService
     from zkd.server.peer.member.sessions import MemberSessions
     from zkd.server.peer.metrics import PeerMetrics
     from zkd.server.peer.validator import Validator
     from zkd.telemetry.logs import Log
 
 UNCHECKED: Final = frozenset({Op.CREATE_SESSION, Op.CLOSE_SESSION})
-"""Requests that need not come from the session's owner."""
+"""The opcodes that need not come from the session's owner."""
 REASON_MAX: Final = 400
-"""The characters of a refusal in the log: a reason quotes the request."""
+"""The maximum length of a logged reason for refusing a reconfiguration, which quotes the
+request."""
 
 
-class Leader(Primary):
-    """Orders the transactions of an ensemble; the core has them proposed."""
+class _Slot:
+    """An answer's place in a connection's order. `tag` names a sync, or is 0 for another answer."""
+
+    def __init__(self, tag: int, answer: tuple[Any, ...] | None) -> None:
+        self.tag = tag
+        self.answer = answer
+        """None until the sync has completed."""
+
+
+class LeaderRole(Primary):
+    """Prepares the transactions of an ensemble, which the core then proposes."""
 
     def __init__(
         self,
         log: Log,
         driver: Driver,
-        service: Service,
-        frontends: FrontEnds,
+        service: ClientService,
+        frontends: FrontEndLinks,
         sessions: MemberSessions,
         local: LocalClients | None,
         validator: Validator,
@@ -61,9 +72,8 @@ class Leader(Primary):
         standalone_enabled: bool = True,
         multi_address: bool = False,
     ) -> None:
-        """`local`: the clients with local sessions, if there may be any; `zxid`: before the first
-        one of this epoch; `standalone_enabled`: an ensemble has at least two participants;
-        `multi_address`: a server may have several addresses."""
+        """`local`: None unless `localSessionsEnabled` is set. `zxid`: the zxid before this epoch's
+        first transaction. `standalone_enabled` and `multi_address` restrict reconfigurations."""
         super().__init__(log, frontends, sessions, validator, metrics)
         self.leads = True
         self._sessions = sessions
@@ -74,15 +84,15 @@ class Leader(Primary):
         self._standalone_enabled = standalone_enabled
         self._multi_address = multi_address
         self._asked: deque[LearnerRequest | RevalidateAsked] = deque()
-        """What learners want, in the order in which it came."""
+        """The learners' requests that wait for `resume`, in the order of arrival."""
         self._syncs: dict[int, tuple[FrontEndLink, Conn, int]] = {}
-        """By tag: front-end, connection, xid."""
+        """The syncs in progress, by tag: front-end, connection and xid."""
         self._last_tag = 0
         self._reconfigured = 0
-        """The zxid of the last request to change the ensemble that could be fulfilled."""
-        self._lines: dict[tuple[int, int], deque[list[Any]]] = {}
-        """What answers wait for, by the front-end's launch and connection, if that has asked for a
-        sync: the tag of each sync, or 0, and the answer once there is one."""
+        """The zxid of the last reconfiguration that was accepted."""
+        self._lines: dict[tuple[int, int], deque[_Slot]] = {}
+        """The answers of each connection that has a sync in progress, by launch and connection
+        number."""
 
     def begin(self) -> None:
         tree = self.validator.tree
@@ -91,7 +101,7 @@ class Leader(Primary):
         self.validator.preparer.next_configuration = self._next_configuration
         self.validator.preparer.on_long_work = self._driver.busy
         self._sessions.lead(tree.sessions, monotonic())
-        if (self._first >> 32) - (self._service.committed >> 32) > EPOCH_JUMP:
+        if epoch_of(self._first) - epoch_of(self._service.committed) > EPOCH_JUMP:
             self.begin_renewed_epoch()
         self.close_ended_sessions()
 
@@ -123,36 +133,38 @@ class Leader(Primary):
             code = Err.EPHEMERAL_ON_LOCAL_SESSION
             self.answer(link, (number, xid, validator.zxid, DENIED, code))
 
-    def hand_on(self) -> None:
-        self._service.hand_on()
+    def submit(self) -> None:
+        self._service.submit()
 
     def sync(self, link: FrontEndLink, conn: Conn, xid: int, payload: bytes) -> None:
-        self.hand_on()
+        self.submit()
         self._last_tag += 1
         self._syncs[self._last_tag] = (link, conn, xid)
         line = self._lines.setdefault((link.launch, conn.number), deque())
-        line.append([self._last_tag, None])
+        line.append(_Slot(self._last_tag, None))
         self._driver.feed(Sync(self._last_tag, payload, conn.identities))
 
     def synced(self, output: Synced) -> None:
         link, conn, xid = self._syncs.pop(output.tag)
         key = (link.launch, conn.number)
         line = self._lines[key]
-        for entry in line:
-            if entry[0] == output.tag:
-                entry[1] = (conn.number, xid, output.zxid, SYNCED, None)
-        while line and line[0][1] is not None:
-            link.answers.append(line.popleft()[1])
+        for slot in line:
+            if slot.tag == output.tag:
+                slot.answer = (conn.number, xid, output.zxid, SYNCED, None)
+        while line and (answer := line[0].answer) is not None:
+            link.answers.append(answer)
+            line.popleft()
         if not line:
             del self._lines[key]
 
     def answer(self, link: FrontEndLink, answer: tuple[Any, ...]) -> None:
-        """What needs no transaction waits only for the syncs that its client asked before."""
+        """Queue an answer that needs no transaction. It waits only for its client's earlier
+        syncs."""
         line = self._lines.get((link.launch, answer[0]))
         if line is None:
             link.answers.append(answer)
         else:
-            line.append([0, answer])
+            line.append(_Slot(0, answer))
 
     # -- reconfigurations ----------------------------------------------------------------------
 
@@ -164,7 +176,8 @@ class Leader(Primary):
         expected: int,
         zxid: int,
     ) -> bytes:
-        """The text of the configuration that a client wants, if it can be proposed now."""
+        """Return the text of the requested configuration. Raises ClientRefusal if it cannot be
+        proposed."""
         core = self._driver.core
         assert core is not None
         committed, present = core.state.committed, core.state.last_seen
@@ -193,7 +206,7 @@ class Leader(Primary):
         return after.text().encode()
 
     def _is_proposed(self, committed: int) -> bool:
-        """Whether a reconfiguration is on its way to the core, which does not know it yet."""
+        """Return whether a reconfiguration is prepared and has not reached the core yet."""
         tree = self.validator.tree
         assert tree is not None
         node = tree.get(CONFIG)
@@ -205,14 +218,14 @@ class Leader(Primary):
     # -- learners ------------------------------------------------------------------------------
 
     def learner_asks(self, request: LearnerRequest | RevalidateAsked) -> None:
-        """Do this when the outputs of the core's present step have been carried out."""
+        """Queue a learner's request until the outputs of the core's current step are executed."""
         self._asked.append(request)
 
     def touched(self, output: Touched) -> None:
         self._sessions.heard_by_learner(output.sessions, monotonic())
 
     def resume(self) -> None:
-        """Do what learners have asked."""
+        """Handle the queued requests of learners."""
         asked = self._asked
         if not asked or self.validator.tree is None:
             return
@@ -221,13 +234,13 @@ class Leader(Primary):
             if isinstance(request, RevalidateAsked):
                 self._revalidate(request)
             elif request.op == Op.SYNC:
-                self.hand_on()
+                self.submit()
                 self._driver.feed(LearnerSync(request.conn))
             else:
                 self._prepare(request)
-                if len(request.body) >= HAND_ON_BYTES:
-                    self.hand_on()
-        self._service.hand_on_in_turn()
+                if len(request.body) >= SUBMIT_BYTES:
+                    self.submit()
+        self._service.submit_paced()
 
     def _revalidate(self, asked: RevalidateAsked) -> None:
         valid, old = self._sessions.revalidate(

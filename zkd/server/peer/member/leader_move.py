@@ -1,15 +1,16 @@
-"""Transfer of leadership to another server, on request, before a shutdown, or after damage.
+"""Transfers the leadership: on request, to a preferred server, before a shutdown, or after damage.
 
-What happens between the servers is the core's (`zkd/zab/leading/handover.py`). An operator asks any
-member over the bus (`zkd leader move`); one that follows hands the wish on to the leader. A leader
-that is to stop first looks for a successor, so that nobody has to notice its end and vote.
+The protocol between the servers is in the core (`zkd/zab/leading/handover.py`). An operator asks
+any member (`zkd leader move`), and a follower forwards the request to the leader. A leader that is
+stopped first finds a successor, so that the others need not detect its end and vote.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING, Final
 
+from zkd.config import Config
 from zkd.zab.inputs import HandOver
 from zkd.zab.outputs import HandOverAsked, HandOverRefused
 
@@ -20,12 +21,13 @@ if TYPE_CHECKING:
     from zkd.telemetry.logs import Log
 
 STOP_WITHIN_S: Final = 2.0
-"""How long a stop waits for a successor at most."""
-GIVE_WAY_EVERY_S: Final = 30.0
+"""The maximum time that a stopping leader waits for a successor."""
+STEP_DOWN_EVERY_S: Final = 30.0
+"""The minimum time between two handovers because of damage, in case all voters have it."""
 
 
 class LeaderMove:
-    """What an operator or a stop wants of the leader, and what has come of it."""
+    """Starts handovers, and delays the stop of a leader until its handover is over."""
 
     def __init__(
         self,
@@ -35,49 +37,56 @@ class LeaderMove:
         leads: Callable[[], bool],
         stop: Callable[[], None],
     ) -> None:
-        """`leads`: does this server lead, and serve? `stop` ends this process."""
+        """`leads` returns whether this server leads and serves. `stop` ends this process."""
         self._loop = loop
         self._log = log
         self._driver = driver
         self._leads = leads
         self._stop = stop
         self.refused = ""
-        """Why the last wish has come to nothing."""
+        """Why the last handover has failed; empty if it has not."""
+        self._preference = Preference()
         self._stopping = False
-        self._gives_way_at = 0.0
+        self._step_down_at = 0.0
 
-    def want(self, to: int) -> None:
-        """An operator on this machine wants `to` to lead."""
+    def request(self, to: int) -> None:
+        """Start a handover to server `to`."""
         self.refused = ""
         if self._driver.core is None:
             self.refused = "this server is still starting"
             return
         self._move(to)
 
-    def give_way(self) -> None:
-        """This server cannot send a snapshot, so let another server lead if one can. The pause
-        limits the handovers if all voters have that fault."""
+    def prefer(self, config: Config, in_step: Collection[int], now: float) -> None:
+        """Hand over to a server of `leader.preferred` once it has kept up for long enough."""
+        order, after_s = config.leader_preferred, config.leader_preferred_after / 1000
+        better = self._preference.choose(order, config.my_id or 0, in_step, now, after_s)
+        if better is not None:
+            self.request(better)
+
+    def step_down(self) -> None:
+        """Let another server lead if one can, because this server cannot send a snapshot."""
         now = self._loop.time()
-        if self._leads() and not self._stopping and now >= self._gives_way_at:
-            self._gives_way_at = now + GIVE_WAY_EVERY_S
+        if self._leads() and not self._stopping and now >= self._step_down_at:
+            self._step_down_at = now + STEP_DOWN_EVERY_S
             self._move(None)
 
-    def asked(self, output: HandOverAsked) -> None:
-        """An operator on another machine wants it."""
+    def on_asked(self, output: HandOverAsked) -> None:
+        """Start the handover that another member has forwarded."""
         self._move(output.to)
 
     def _move(self, to: int | None) -> None:
         self._log.warning("leader.move", to=to)
         self._driver.feed(HandOver(to))
 
-    def came_to_nothing(self, output: HandOverRefused) -> None:
-        """This server goes on leading."""
+    def on_refused(self, output: HandOverRefused) -> None:
+        """Record that the handover has failed and this server still leads."""
         self.refused = output.reason
         self._log.warning("leader.move_refused", reason=output.reason)
         self.role_over()
 
     def stop(self) -> None:
-        """Stop this process as soon as somebody else leads, or at once."""
+        """Stop this process: at once, or on a leader after the handover."""
         if self._stopping:
             return
         self._stopping = True
@@ -88,6 +97,37 @@ class LeaderMove:
             self._stop()
 
     def role_over(self) -> None:
-        """A stop has nothing more to wait for."""
+        """Complete a stop that has waited for the handover."""
         if self._stopping:
             self._stop()
+
+
+class Preference:
+    """Chooses a preferred leader (`leader.preferred`) once it has kept up for long enough."""
+
+    def __init__(self) -> None:
+        self._best: int | None = None
+        self._since = 0.0
+
+    def choose(
+        self,
+        order: Sequence[int],
+        leader: int,
+        in_step: Collection[int],
+        now: float,
+        after_s: float,
+    ) -> int | None:
+        """Return the server that should take over; None if the current leader should stay.
+
+        `order`: server IDs, the best first. `in_step`: the followers that keep up with the
+        leader. A server is named when it has been the best of them for `after_s` seconds, and again
+        after the same time if it does not lead then.
+        """
+        better = order[: order.index(leader)] if leader in order else order
+        best = next((sid for sid in better if sid in in_step), None)
+        if best != self._best:
+            self._best, self._since = best, now
+        if best is None or now - self._since < after_s:
+            return None
+        self._since = now
+        return best

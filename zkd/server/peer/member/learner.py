@@ -1,9 +1,8 @@
-"""The role of a member that follows or observes: its clients' requests go to the leader.
+"""The role of a follower or an observer, which forwards its clients' writes to the leader.
 
-    forwarded: by session, in order; what comes back is recognised by (session, cxid) alone
-
-A request of which no transaction comes although a later one's has come was not readable for the
-leader: Apache ZooKeeper says nothing then, so it is answered here.
+Forwarded requests wait in one queue for each session. A transaction is matched to its request only
+by session and cxid. If the transaction of a later request arrives first, the leader could not read
+the earlier request. Apache ZooKeeper sends nothing then, so this role answers the request.
 Source: `FollowerRequestProcessor.java`, `CommitProcessor.java`, `Learner.java`.
 """
 
@@ -26,13 +25,12 @@ from zkd.base.bus.messages import (
     SYNCED,
     THROTTLED,
     UNREADABLE,
-    CloseConnMessage,
 )
 from zkd.base.jute import quorum
 from zkd.base.jute.protocol import Err, Op
-from zkd.server.peer.frontend_link import Conn, FrontEndLink
 from zkd.server.peer.member import local_clients
-from zkd.server.peer.role import Role
+from zkd.server.peer.role import PeerRole
+from zkd.server.peer.sessions import Conn, FrontEndLink
 from zkd.tree import effects as fx
 from zkd.tree import screen
 from zkd.zab.inputs import Forward, Revalidate, Sync
@@ -42,28 +40,28 @@ from zkd.zab.sessions.resumption import has_moved
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.server.peer.frontends import FrontEnds
+    from zkd.server.peer.frontends import FrontEndLinks
     from zkd.server.peer.member.driver import Driver
     from zkd.server.peer.member.local_clients import LocalClients
     from zkd.server.peer.member.metrics import MemberMetrics
-    from zkd.server.peer.member.service import Service
+    from zkd.server.peer.member.service import ClientService
     from zkd.server.peer.member.sessions import MemberSessions
     from zkd.server.peer.validator import Validator
     from zkd.tree.apply import Applied
 
 Request = tuple[bytes, tuple[tuple[str, str], ...] | None]
 TXN: Final = 0
-"""A request waits for its transaction."""
+"""The state of a request that waits for its transaction."""
 SYNC: Final = 1
-"""It waits for the leader's answer to a sync."""
+"""The state of a sync that waits for the leader's answer."""
 ANSWER: Final = 2
-"""Its answer is there, without a transaction, and waits for those before it."""
+"""The state of a request whose answer needs no transaction, and waits for earlier requests."""
 DONE: Final = 3
-"""Its transaction has come before the transaction of an earlier request."""
+"""The state of a request whose transaction has arrived before an earlier request's."""
 
 
 class Waiting:
-    """A request of a client, as long as it or one before it is not answered."""
+    """A client's request, until it and all earlier requests of its session are answered."""
 
     __slots__ = ("answer", "launch", "number", "state", "xid")
 
@@ -78,21 +76,30 @@ class Waiting:
         self.answer = answer
 
 
-class Learner(Role):
-    """Forwards requests, and knows whose answer each transaction of the leader's is."""
+class _Ordered:
+    """An answer for the front-end with this launch, to be sent when `zxid` is committed."""
+
+    def __init__(self, zxid: int, launch: int, answer: tuple[Any, ...]) -> None:
+        self.zxid = zxid
+        self.launch = launch
+        self.answer = answer
+
+
+class LearnerRole(PeerRole):
+    """Forwards requests to the leader, and matches the leader's transactions to them."""
 
     def __init__(
         self,
         config: Config,
         driver: Driver,
-        service: Service,
-        frontends: FrontEnds,
+        service: ClientService,
+        frontends: FrontEndLinks,
         sessions: MemberSessions,
         local: LocalClients | None,
         validator: Validator,
         metrics: MemberMetrics,
     ) -> None:
-        """`local`: the clients with local sessions, if there may be any."""
+        """`local`: None unless `localSessionsEnabled` is set."""
         super().__init__(validator)
         self._driver = driver
         self._service = service
@@ -101,23 +108,22 @@ class Learner(Role):
         self._local = local
         self._metrics = metrics
         self._forwarded: dict[int, list[Waiting]] = {}
-        """By session, in the order in which its client has sent them."""
+        """The waiting requests of each session, in the client's order."""
         self._requests: list[Request] = []
-        """Requests that go to the leader together."""
-        self._ordered: list[tuple[int, int, tuple[Any, ...]]] = []
-        """Answers without a transaction: the zxid that must be committed before, launch of the
-        front-end, answer."""
+        """The requests that `_send` forwards together."""
+        self._ordered: list[_Ordered] = []
+        """The answers without a transaction that wait for a commit."""
         self._syncs: dict[int, tuple[FrontEndLink, Conn, Waiting]] = {}
-        """By tag: front-end, connection, request."""
+        """The clients' syncs that wait for the leader, by tag."""
         self._barriers: dict[int, Callable[[int], None]] = {}
-        """By tag: what follows a sync of no client."""
+        """The callbacks of this server's own syncs, by tag."""
         self._last_tag = 0
         self._screens = bool(config.enable_eager_acl_check and not config.skip_acl)
-        """Are writes refused here already, if the ACLs that are known here forbid them?"""
+        """Whether ACLs are checked before a write is forwarded (enableEagerACLCheck)."""
         self._revalidating: dict[int, deque[Callable[[bool], None]]] = {}
 
     def begin(self) -> None:
-        self._sessions.rest()
+        self._sessions.reset()
 
     def end(self) -> None:
         sessions = self._sessions
@@ -161,7 +167,7 @@ class Learner(Role):
             self._driver.feed(Forward(requests))
 
     def _screen(self, op: int, payload: bytes, conn: Conn) -> int:
-        """What the ACLs say about a write, as far as they are known here; 0: it may go."""
+        """Return the error code by which this server's ACLs refuse a write; 0 if they allow it."""
         tree = self.validator.tree
         if tree is None:
             return 0
@@ -173,16 +179,16 @@ class Learner(Role):
         link.answers.append((number, xid, seen, MOVED, "session moved or expired"))
 
     def throttle(self, link: FrontEndLink, items: list[Any]) -> None:
-        """A learner's requests are answered by what the leader orders, so one that is not done
-        waits for those before it."""
+        """Answer requests with THROTTLED, each after the forwarded requests of its session."""
         for item in items:
-            if item[2] > 0:
-                self._refuse(link, item[0], item[1], THROTTLED)
+            number, xid, op, _ = item
+            if op > 0:
+                self._refuse(link, number, xid, THROTTLED)
             else:
                 self.handle(link, [item])
 
     def _refuse(self, link: FrontEndLink, number: int, xid: int, kind: int) -> None:
-        """Do not forward a request, and answer so behind what its client has asked before."""
+        """Answer a request with `kind` instead of forwarding it, in its client's order."""
         conn = link.conns.get(number)
         if conn is not None:
             self._answer_behind(link, conn.session, number, xid, (kind, None))
@@ -197,15 +203,15 @@ class Learner(Role):
         self._driver.feed(Sync(self._last_tag, data, conn.identities))
 
     def barrier(self, then: Callable[[int], None]) -> None:
-        """Call `then` with a zxid when the leader has done all that this server has asked."""
+        """Call `then` with a zxid when the leader has handled every request forwarded so far."""
         self._send()
         self._last_tag += 1
         self._barriers[self._last_tag] = then
         self._driver.feed(Sync(self._last_tag, SYNC_REQUEST, None))
 
-    def answer_in_order(self, launch: int, answer: tuple[Any, ...]) -> None:
-        """Send a front-end an answer behind those that wait for no later transaction."""
-        self._ordered.append((answer[2], launch, answer))
+    def answer_in_order(self, zxid: int, launch: int, answer: tuple[Any, ...]) -> None:
+        """Queue an answer for a front-end until `zxid` is committed."""
+        self._ordered.append(_Ordered(zxid, launch, answer))
 
     def synced(self, output: Synced) -> None:
         if output.tag in self._barriers:
@@ -213,7 +219,7 @@ class Learner(Role):
             return
         link, conn, waiting = self._syncs.pop(output.tag)
         answer = (conn.number, waiting.xid, output.zxid, SYNCED, None)
-        self._ordered.append((output.zxid, link.launch, answer))
+        self.answer_in_order(output.zxid, link.launch, answer)
         line = self._forwarded[conn.session]
         line.remove(waiting)
         self._settle(line, conn.session, output.zxid)
@@ -221,8 +227,7 @@ class Learner(Role):
     def _ask(
         self, link: FrontEndLink, number: int, session: int, cxid: int, timeout: bytes, results: Any
     ) -> None:
-        """Forward a createSession. `results`: what its client is sent instead of the
-        transaction's."""
+        """Forward a createSession. `results` replaces the transaction's results in the answer."""
         self._requests.append((quorum.request(session, cxid, Op.CREATE_SESSION, timeout), None))
         line = self._forwarded.setdefault(session, [])
         line.append(Waiting(TXN, cxid, link.launch, number, results))
@@ -236,9 +241,7 @@ class Learner(Role):
         if op == NEW_SESSION:
             timeout_ms, identities = payload
             session, timeout_ms, password = sessions.new(timeout_ms)
-            conn = Conn(link, number, session, tuple(map(tuple, identities)))
-            link.conns[number] = conn
-            sessions.own(session, timeout_ms, conn)
+            sessions.own(session, timeout_ms, link.add(number, session, identities))
             results = (session, timeout_ms, password)
             self._ask(link, number, session, 0, timeout_ms.to_bytes(4, "big"), results)
         elif op == REATTACH:
@@ -259,7 +262,7 @@ class Learner(Role):
             self._local_item(link, number, xid, op, payload)
 
     def _local_item(self, link: FrontEndLink, number: int, xid: int, op: int, payload: Any) -> None:
-        """A local session becomes the ensemble's, ends, or may not do something."""
+        """Handle an item of `LocalClients`: an upgrade, a close, or a refusal."""
         sessions, conn = self._sessions, link.conns.get(number)
         if conn is None:
             return
@@ -274,7 +277,7 @@ class Learner(Role):
         self._answer_behind(link, session, number, xid, answer)
 
     def create_session(self, conn: Conn, timeout_ms: int) -> None:
-        """Have the ensemble create the session that a connection has. No client waits for it."""
+        """Have the leader create a connection's session. No client gets an answer for this."""
         session, timeout = conn.session, timeout_ms.to_bytes(4, "big")
         self._sessions.own(session, timeout_ms, conn)
         self._requests.append((quorum.request(session, 0, Op.CREATE_SESSION, timeout), None))
@@ -283,10 +286,10 @@ class Learner(Role):
     def _answer_behind(
         self, link: FrontEndLink, session: int, number: int, xid: int, answer: tuple[int, Any]
     ) -> None:
-        """Without a transaction, behind what the session has asked before."""
+        """Queue an answer without a transaction after the session's waiting requests."""
         line = self._forwarded.setdefault(session, [])
         line.append(Waiting(ANSWER, xid, link.launch, number, answer))
-        self._settle(line, session, self._handed_out())
+        self._settle(line, session, self._last_logged())
 
     def _reattach(
         self,
@@ -297,33 +300,30 @@ class Learner(Role):
         timeout_ms: int,
         identities: Any,
     ) -> None:
-        """The old connection is closed first, even if the password is wrong."""
+        """Move a session to a new connection, after the leader has revalidated the session."""
         sessions = self._sessions
-        conn = Conn(link, number, session, tuple(map(tuple, identities)))
-        link.conns[number] = conn
-        old = sessions.owners.get(session)
-        if isinstance(old, Conn):
-            old.link.outbox.send(CloseConnMessage(old.number, "client_reconnect"))
+        conn = link.add(number, session, identities)
+        old = self._frontends.evict(session)
+        if old is not None:
             sessions.gone(old)
         if not sessions.password_fits(session, password):
-            conn.session = 0
-            self._frontends.attach(link, conn, None)
+            self._frontends.refuse(conn)
             return
         timeout_ms = sessions.clamp(timeout_ms)
-        self._metrics.connection_asked()
-        previous = old if isinstance(old, Conn) else None
+        self._metrics.revalidation_sent()
         # Clients reuse xids, so the writes of the earlier connection have to complete first.
         answers: list[bool] = []
         self.revalidate(session, timeout_ms, answers.append)
-        self.barrier(lambda _: self._attach(conn, timeout_ms, previous, valid=answers == [True]))
+        self.barrier(lambda _: self._attach(conn, timeout_ms, old, valid=answers == [True]))
 
     def revalidate(self, session: int, timeout_ms: int, then: Callable[[bool], None]) -> None:
-        """Make this server the session's owner. `then` learns whether the session exists."""
+        """Ask the leader to make this server the session's owner. `then` gets whether the session
+        exists."""
         self._revalidating.setdefault(session, deque()).append(then)
         self._driver.feed(Revalidate(session, timeout_ms))
 
     def revalidated(self, output: Revalidated) -> None:
-        """The leader's answer to the oldest question about the session."""
+        """Pass the leader's answer to the oldest revalidation of the session."""
         line = self._revalidating.get(output.session)
         if not line:
             return
@@ -341,17 +341,12 @@ class Learner(Role):
             self.barrier(lambda _: self._attach(conn, timeout_ms, old, valid=True))
             return
         if not valid or session not in sessions.known():
-            conn.session = 0
-            self._frontends.attach(link, conn, None)
+            self._frontends.refuse(conn)
             return
         sessions.own(session, timeout_ms, conn)
-        answer = (session, timeout_ms, sessions.password(session))
-        if old is not None and old.link is not link and old.number in old.link.conns:
-            sessions.wait(old, link, conn, answer, monotonic())
-        else:
-            self._frontends.attach(link, conn, answer)
+        self._frontends.attach(conn, timeout_ms, after=old)
 
-    # -- what the leader has ordered -----------------------------------------------------------
+    # -- the leader's transactions -------------------------------------------------------------
 
     def answered_by(self, applied: Applied) -> tuple[int, int, int, Any]:
         session = applied.session
@@ -370,15 +365,17 @@ class Learner(Role):
         return launch, number, xid, results
 
     def _take(self, line: list[Waiting], applied: Applied) -> Waiting | None:
-        """The request that a transaction answers. None: it was sent over another server, before the
-        session came here."""
+        """Remove and return the request that a transaction answers. None: the request was sent
+        through another server, before the session moved here."""
         session, cxid, zxid = applied.session, applied.cxid, applied.zxid
         request = line[0]
         if request.state == TXN and request.xid == cxid:
             line.pop(0)
             self._settle(line, session, zxid)
             return request
-        at = next((n for n, one in enumerate(line) if one.state == TXN and one.xid == cxid), None)
+        at = next(
+            (n for n, other in enumerate(line) if other.state == TXN and other.xid == cxid), None
+        )
         if at is None:
             return None
         request = line[at]
@@ -392,44 +389,45 @@ class Learner(Role):
         self._settle(line, session, zxid - 1)
         return request
 
-    def _handed_out(self) -> int:
-        """The last transaction in the log: a client's own may be in there and not committed, and no
-        longer be waited for here."""
+    def _last_logged(self) -> int:
+        """Return the last zxid in the log. A client's write may be logged and uncommitted, and then
+        is no longer in `_forwarded`."""
         return self._service.held.last(self._service.announced)
 
     def _settle(self, line: list[Waiting], session: int, zxid: int) -> None:
-        """Everything up to `zxid` is answered: so are the requests behind it whose answers are
-        there."""
+        """Release the answers at the head of a session's queue. Its earlier requests end at
+        `zxid`."""
         while line and line[0].state in (ANSWER, DONE):
             request = line.pop(0)
             if request.state == DONE:
                 zxid = max(zxid, request.answer)
             else:
                 answer = (request.number, request.xid, zxid, *request.answer)
-                self._ordered.append((zxid, request.launch, answer))
+                self.answer_in_order(zxid, request.launch, answer)
         if not line:
             self._forwarded.pop(session, None)
 
     def refused_by_relay(self, session: int, cxid: int) -> None:
-        """No transaction will answer this request: its session has moved to a neighbour."""
+        """Answer MOVED to a request that the relay has refused, because its session has moved to a
+        neighbor."""
         line = self._forwarded.get(session, [])
         for request in line:
             if request.state == TXN and request.xid == cxid:
                 request.state, request.answer = ANSWER, (MOVED, "session moved or expired")
-                self._settle(line, session, self._handed_out())
+                self._settle(line, session, self._last_logged())
                 return
 
     def before_commit(self, zxid: int) -> None:
         if not self._ordered:
             return
-        ready = [entry for entry in self._ordered if entry[0] <= zxid]
-        self._ordered = [entry for entry in self._ordered if entry[0] > zxid]
-        ready.sort(key=lambda entry: entry[0])  # front-ends give them in this order
-        for _, launch, answer in ready:
-            link = self._frontends.links.get(launch)
+        ready = [entry for entry in self._ordered if entry.zxid <= zxid]
+        self._ordered = [entry for entry in self._ordered if entry.zxid > zxid]
+        ready.sort(key=lambda entry: entry.zxid)  # front-ends give them in this order
+        for entry in ready:
+            link = self._frontends.links.get(entry.launch)
             if link is not None:
-                link.answers.append(answer)
+                link.answers.append(entry.answer)
 
     def touched(self, output: Touched) -> None:
-        """By observers of this follower."""
+        """Add the sessions of this follower's observers to the touch table."""
         self._sessions.table.update(output.sessions)

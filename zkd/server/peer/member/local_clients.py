@@ -1,8 +1,8 @@
-"""Clients whose sessions this member keeps for itself (`localSessionsEnabled`, read-only mode).
+"""Clients with sessions that only this member knows (`localSessionsEnabled`, read-only mode).
 
-What concerns only them is answered here, in front of the role that serves; a request that must
-be answered behind the client's others goes on as an item of its own: the upgrade of the
-session, its end, a refusal. See `zkd/zab/sessions/local_sessions.py`.
+Their requests are filtered before the role sees them. Connecting and reattaching are answered here.
+An upgrade, a close or a refusal must keep its place in the client's order, so it is passed to the
+role as an item with one of the opcodes below. See `zkd/zab/sessions/local_sessions.py`.
 """
 
 from __future__ import annotations
@@ -13,28 +13,30 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus.messages import NEW_SESSION, REATTACH, CloseConnMessage
 from zkd.base.jute.protocol import Op
-from zkd.server.peer.frontend_link import Conn, FrontEndLink
+from zkd.base.units import hexadecimal
+from zkd.server.peer.sessions import Conn, FrontEndLink
 from zkd.zab.sessions.local_sessions import UpgradeDecision
 
 if TYPE_CHECKING:
-    from zkd.server.peer.frontends import FrontEnds
+    from zkd.server.peer.frontends import FrontEndLinks
     from zkd.server.peer.member.sessions import MemberSessions
     from zkd.telemetry.logs import Log
 
 UPGRADE: Final = -40
-"""payload = timeout in ms: createSession of the connection's session, before what follows."""
+"""The opcode for making a local session global. Its payload is the timeout in ms."""
 END: Final = -41
-"""payload = None: closeSession of a local session."""
+"""The opcode for closing a local session."""
 REFUSE: Final = -42
-"""payload = None: EPHEMERALONLOCALSESSION."""
+"""The opcode for answering EPHEMERALONLOCALSESSION."""
 OWN: Final = frozenset({UPGRADE, END, REFUSE})
 Settle = Callable[[Callable[[int], None]], None]
+"""A barrier: calls its argument with a zxid when all forwarded writes have completed."""
 
 
 class LocalClients:
-    """The clients with local sessions, whatever the role."""
+    """Creates, reattaches and expires local sessions, in any role."""
 
-    def __init__(self, log: Log, frontends: FrontEnds, sessions: MemberSessions) -> None:
+    def __init__(self, log: Log, frontends: FrontEndLinks, sessions: MemberSessions) -> None:
         self._log = log
         self._frontends = frontends
         self._sessions = sessions
@@ -42,7 +44,8 @@ class LocalClients:
     def filter(
         self, link: FrontEndLink, items: list[Any], settle: Settle | None = None
     ) -> list[Any]:
-        """What is left for the role to do. `settle`: see `reattach`."""
+        """Handle the items that concern only local sessions, and return the items for the role.
+        `settle`: see `reattach`."""
         sessions = self._sessions
         local, owners, conns = sessions.local, sessions.owners, link.conns
         left = []
@@ -71,18 +74,16 @@ class LocalClients:
         return left
 
     def _fences(self, claim: tuple[int, bytes, int, Any]) -> bool:
-        """Whether a local session that returns has to become a session of the ensemble."""
-        sessions = self._sessions
-        return sessions.password_fits(claim[0], claim[1]) and sessions.fence(claim[0], monotonic())
+        """Upgrade a returning local session if it needs a fence, and return whether it did."""
+        sessions, (session, password, _, _) = self._sessions, claim
+        return sessions.password_fits(session, password) and sessions.fence(session, monotonic())
 
     def new(self, link: FrontEndLink, number: int, timeout_ms: int, identities: Any) -> None:
-        """A client comes without a session."""
-        sessions = self._sessions
-        session, timeout_ms, password = sessions.new(timeout_ms)
-        conn = Conn(link, number, session, tuple(map(tuple, identities)))
-        link.conns[number] = conn
+        """Create a local session for a new connection."""
+        session, timeout_ms, _ = self._sessions.new(timeout_ms)
+        conn = link.add(number, session, identities)
         self._own(conn, session, timeout_ms)
-        self._frontends.attach(link, conn, (session, timeout_ms, password))
+        self._frontends.attach(conn, timeout_ms)
 
     def _own(self, conn: Conn, session: int, timeout_ms: int) -> None:
         sessions = self._sessions
@@ -96,40 +97,29 @@ class LocalClients:
         claim: tuple[int, bytes, int, Any],
         settle: Settle | None = None,
     ) -> None:
-        """The session's client is back on this server. `settle` calls its argument when the writes
-        of the earlier connection have completed: clients reuse xids."""
+        """Move a local session to a new connection. With `settle`, the answer waits for the writes
+        of the old connection, because clients reuse xids."""
         session, password, timeout_ms, identities = claim
-        sessions = self._sessions
-        conn = Conn(link, number, session, tuple(map(tuple, identities)))
-        link.conns[number] = conn
-        old = sessions.owners.get(session)
-        if isinstance(old, Conn):
-            old.link.outbox.send(CloseConnMessage(old.number, "client_reconnect"))
+        sessions, frontends = self._sessions, self._frontends
+        conn = link.add(number, session, identities)
+        old = frontends.evict(session)
+        if old is not None:
             sessions.owners[session] = None
         if not sessions.password_fits(session, password):
-            conn.session = 0
-            self._frontends.attach(link, conn, None)
+            frontends.refuse(conn)
             return
         timeout_ms = sessions.clamp(timeout_ms)
         self._own(conn, session, timeout_ms)
-        answer = (session, timeout_ms, sessions.password(session))
-
-        def attach(_zxid: int) -> None:
-            if isinstance(old, Conn) and old.link is not link and old.number in old.link.conns:
-                sessions.wait(old, link, conn, answer, monotonic())
-            else:
-                self._frontends.attach(link, conn, answer)
-
         if settle is None:
-            attach(0)
+            frontends.attach(conn, timeout_ms, after=old)
         else:
-            settle(attach)
+            settle(lambda _: frontends.attach(conn, timeout_ms, after=old))
 
     def expire(self, now_s: float) -> None:
-        """End those that have been silent for too long."""
+        """End the expired local sessions, and close their connections."""
         sessions = self._sessions
         for session in sessions.expired_local(now_s, self._frontends.links.values()):
             conn = sessions.owners.pop(session, None)
-            self._log.info("session.expired", session=hex(session & (1 << 64) - 1))
+            self._log.info("session.expired", session=hexadecimal(session))
             if isinstance(conn, Conn):
                 conn.link.outbox.send(CloseConnMessage(conn.number, "session expired"))

@@ -1,36 +1,39 @@
-"""A member's metrics: elections, proposals, commits and learner synchronization.
+"""A member's metrics: elections, proposals, commits, latencies and learner synchronization.
 
-The words are Apache ZooKeeper's (`ServerMetrics.java`); times are ms. Nothing here costs more than
-a few additions a batch. What can be read from the core when somebody asks is in `status.py`.
+The names are Apache ZooKeeper's (`ServerMetrics.java`); times are ms. Nothing here costs more than
+a few additions a batch. Values that can be read from the core on demand are in `status.py`.
 """
 
 from __future__ import annotations
 
+import time
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus.txns import BODY, ZXID
 from zkd.base.jute.quorum import Kind
-from zkd.server.peer.member.latencies import Latencies
+from zkd.base.jute.txn import time_of
 from zkd.storage.txnlog.log import count_between
 from zkd.zab.electing.votes import ServerState
 
 if TYPE_CHECKING:
-    from zkd.telemetry.metrics.instruments import Sizes
+    from zkd.base.jute.quorum import Packet
+    from zkd.telemetry.metrics.instruments import Sizes, Summary
     from zkd.telemetry.metrics.moments import Marks
     from zkd.telemetry.metrics.registry import Metrics
 
 TIMED_MAX: Final = 1024
-"""This many batches on their way to a quorum are timed, not more."""
+"""The maximum number of uncommitted batches whose latency is being timed."""
 
 
 class MemberMetrics:
     """The counters of one process, over all its roles."""
 
     def __init__(self, metrics: Metrics, marks: Mapping[str, Marks]) -> None:
-        """`marks`: "prepared" and "committed" are fed here (frontend/slow_requests.py)."""
+        """`marks`: the timestamps that explain slow writes. "prepared" and "committed" are set
+        here."""
         self._metrics = metrics
         self._marks = marks
         self._looking = metrics.counter("looking_count")
@@ -55,7 +58,7 @@ class MemberMetrics:
         self.latencies = Latencies(metrics)
         self._sizes: Sizes | None = None
         self._timed: deque[tuple[int, int, float]] = deque()
-        """Last zxid, number of transactions, when: of batches that are proposed, not committed."""
+        """For each uncommitted batch: its last zxid, its size, and when it was proposed."""
         self._looking_since: float | None = monotonic()
         self._role_since = 0.0
         self._unserved_since: float | None = monotonic()
@@ -65,14 +68,14 @@ class MemberMetrics:
         self._serves: ServerState | None = None
 
     def compressed(self, before: int, after: int) -> None:
-        """Count the bytes of packets for another region."""
+        """Count the bytes for another region before and after compression."""
         self._plain.value += before
         self._compressed.value += after
 
     # -- roles ---------------------------------------------------------------------------------
 
     def role(self, role: ServerState) -> None:
-        """Another role has begun."""
+        """Record the beginning of a role or of an election."""
         now = self._role_since = monotonic()
         self._serves = None
         if self._sizes is not None:  # only a leader has them
@@ -91,7 +94,8 @@ class MemberMetrics:
             self._looking_since = None
 
     def serving(self, role: ServerState) -> int:
-        """The role serves; for how long a learner was brought up to date, in ms (a leader: 0)."""
+        """Record that the role serves. Return the ms that a learner's synchronization took; 0 on a
+        leader."""
         now, since = monotonic(), self._unserved_since
         self._count_leaderless(now)
         self._unserved_since = None
@@ -113,7 +117,7 @@ class MemberMetrics:
 
     @property
     def proposal_sizes(self) -> tuple[int, int, int]:
-        """Last, least and greatest proposal of this leader in bytes; -1 before the first."""
+        """The last, smallest and largest proposal of this leader in bytes; -1 before the first."""
         return self._sizes.dump() if self._sizes is not None else (-1, -1, -1)
 
     def _count_leaderless(self, now: float) -> None:
@@ -122,14 +126,15 @@ class MemberMetrics:
             self._counted_upto = now
 
     def left_by_voters(self, times: int) -> None:
-        """So often the present core has given up to lead because a voter looked elsewhere."""
+        """Record how often the current core has stopped leading because a voter chose another
+        server."""
         if times > self._left:
             counter = self._metrics.counter("quit_leading_due_to_disloyal_voter")
             counter.value += times - self._left
         self._left = times
 
     def refresh(self) -> None:
-        """Before the counters are read."""
+        """Update the derived counters before the metrics are read."""
         self._count_leaderless(monotonic())
         done = self._commits.value + self._commits_received.value
         self._metrics.counter("request_commit_queued").value = done
@@ -137,7 +142,7 @@ class MemberMetrics:
     # -- transactions --------------------------------------------------------------------------
 
     def proposed(self, batch: Sequence[tuple[Any, ...]]) -> None:
-        """This leader has proposed whole transactions."""
+        """Count a batch that this leader has proposed."""
         count = len(batch)
         self._proposals.value += count
         if self._sizes is not None:
@@ -148,19 +153,19 @@ class MemberMetrics:
             self._timed.append((batch[-1][ZXID], count, monotonic()))
 
     def received(self, txns: Sequence[tuple[int, bytes]]) -> None:
-        """The leader has proposed these to this server."""
+        """Count proposals that this learner has received."""
         self._proposals_received.value += len(txns)
         self._marks["prepared"].add(txns[-1][0], monotonic())
         if self.latencies.left:
             self.latencies.received(*txns[-1])
 
     def committed(self, zxid: int) -> None:
-        """All up to here is committed."""
+        """Count the transactions up to `zxid` as committed."""
         before, self._committed = self._committed, zxid
         now = monotonic()
         self._marks["committed"].add(zxid, now)
         if self._serves is None:
-            return  # what was there before
+            return  # transactions from before this role are not counted
         count = count_between(before, zxid)
         if self._serves is not ServerState.LEADING:
             self._commits_received.value += count
@@ -168,43 +173,142 @@ class MemberMetrics:
             return
         self._commits.value += count
         timed = self._timed
-        if timed and timed[0][0] <= zxid:
-            while timed and timed[0][0] <= zxid:
-                _, count, since = timed.popleft()
-                self._acked.add_many(int((now - since) * 1000), count)
+        while timed and timed[0][0] <= zxid:
+            _, count, since = timed.popleft()
+            self._acked.add_many(int((now - since) * 1000), count)
 
     # -- learners ------------------------------------------------------------------------------
 
     def forwarded(self, count: int) -> None:
-        """This learner sends this many requests to the leader at once."""
+        """Record the number of requests that this learner forwards in one write."""
         self._forwarded.add(count)
 
     def snapshot(self, under_way: int) -> None:
-        """A learner gets one, as this many do now."""
+        """Count a synchronization by SNAP; `under_way` of them are in progress."""
         self._snaps.value += 1
         self._in_flight[Kind.SNAP].add(under_way)
 
     def diff(self, under_way: int) -> None:
-        """A learner is brought up to date by transactions, as this many are now."""
+        """Count a synchronization by DIFF; `under_way` of them are in progress."""
         self._diffs.value += 1
         self._in_flight[Kind.DIFF].add(under_way)
 
-    def commits_sent(self, took_s: float) -> None:
-        """This observer master has sent commits to its observers."""
+    def master_sent(self, took_s: float) -> None:
+        """Record the time that this observer master took to send commits to its observers."""
         self._metrics.summary("om_commit_process_time_ms").add(int(took_s * 1000))
 
-    def taken_in(self, took_s: float) -> None:
-        """This observer master has taken in proposals."""
+    def master_received(self, took_s: float) -> None:
+        """Record the time that this observer master took to handle proposals."""
         self._metrics.summary("om_proposal_process_time_ms").add(int(took_s * 1000))
 
     def link_closed(self, took_s: float) -> None:
-        """A connection to another server has been closed by this one."""
+        """Record the time that this server took to close a quorum connection."""
         self._metrics.summary("socket_closing_time").add(int(took_s * 1000))
 
-    def asked(self) -> None:
-        """A learner wants a session revalidated."""
+    def revalidation_received(self) -> None:
+        """Count a learner's request to revalidate a session."""
         self._revalidated.value += 1
 
-    def connection_asked(self) -> None:
-        """A client has come to this learner with a session."""
+    def revalidation_sent(self) -> None:
+        """Count a client that has connected to this learner with an existing session."""
         self._connections_revalidated.value += 1
+
+
+SAMPLES_MAX: Final = 25
+"""The maximum number of batches that are sampled between two calls of `sample_queues`."""
+
+
+class Latencies:
+    """Sampled latencies of transactions between servers, under Apache ZooKeeper's metric names.
+
+        at a learner   prepared at the leader -> proposal here -> durable here -> committed here
+        at a leader    proposed -> acknowledged by each follower
+
+    The time of preparation comes from the leader's clock, so the figures show changes better than
+    absolute values. Source: `Follower.java`, `Leader.java`, `Request.logLatency`."""
+
+    def __init__(self, metrics: Metrics) -> None:
+        self.left = SAMPLES_MAX
+        """The number of batches that may still be sampled. At 0, do not call `proposed` or
+        `received`."""
+        self.proposed_at: tuple[int, float] | None = None
+        """The zxid and the time of the proposal whose ACKs are being timed."""
+        self._acked: set[int] = set()
+        self._undurable: deque[tuple[int, int]] = deque()
+        self._uncommitted: deque[tuple[int, int]] = deque()
+        """Both queues hold a zxid and its time of preparation in ms."""
+        self._since: dict[int, float] = {}
+        """For each learner with queued items, since when its queue has not been empty."""
+        self._received = metrics.summary("proposal_latency")
+        self._created = metrics.summary("proposal_ack_creation_latency")
+        self._committed = metrics.summary("commit_propagation_latency")
+        self._acks = metrics.summary_set("ack_latency")
+        self._queue = metrics.summary_set("learner_handler_qp_size")
+        self._queue_ms = metrics.summary_set("learner_handler_qp_time_ms")
+
+    def role(self) -> None:
+        """Drop the samples of the role that has ended."""
+        self.proposed_at = None
+        self._undurable.clear()
+        self._uncommitted.clear()
+        self._since.clear()
+
+    def proposed(self, zxid: int, body: bytes) -> None:
+        """Sample a transaction that this leader has proposed."""
+        self.left -= 1
+        self._undurable.append((zxid, time_of(body)))
+        now = monotonic()
+        if self.proposed_at is None or now - self.proposed_at[1] > 1.0:
+            self.proposed_at = (zxid, now)
+            self._acked.clear()
+
+    def received(self, zxid: int, body: bytes) -> None:
+        """Sample a proposal that this learner has received."""
+        self.left -= 1
+        prepared_ms = time_of(body)
+        _add(self._received, prepared_ms)
+        self._undurable.append((zxid, prepared_ms))
+        self._uncommitted.append((zxid, prepared_ms))
+
+    def durable(self, zxid: int) -> None:
+        """Record the latency of the samples that are now durable here."""
+        waiting = self._undurable
+        while waiting and waiting[0][0] <= zxid:
+            _add(self._created, waiting.popleft()[1])
+
+    def committed(self, zxid: int) -> None:
+        """Record the latency of the samples that are now committed on this learner."""
+        waiting = self._uncommitted
+        while waiting and waiting[0][0] <= zxid:
+            _add(self._committed, waiting.popleft()[1])
+
+    def acknowledged(self, sid: int, packets: Sequence[Packet], followers: int) -> None:
+        """Record a follower's ACK of the timed proposal, if the packets contain it. Call this only
+        while `proposed_at` is set."""
+        assert self.proposed_at is not None
+        zxid, at = self.proposed_at
+        if sid in self._acked or not any(p[0] == Kind.ACK and p[1] >= zxid for p in packets):
+            return
+        self._acked.add(sid)
+        self._acks.add(str(sid), int((monotonic() - at) * 1000))
+        if len(self._acked) >= followers:
+            self.proposed_at = None
+
+    def sample_queues(self, waiting: Iterable[tuple[int, int]]) -> None:
+        """Record each learner's queue, given as (server ID, queued items), and allow new
+        samples."""
+        self.left = SAMPLES_MAX
+        now = monotonic()
+        for sid, items in waiting:
+            since = self._since.setdefault(sid, now) if items else now
+            if not items:
+                self._since.pop(sid, None)
+            self._queue.add(str(sid), items)
+            self._queue_ms.add(str(sid), int((now - since) * 1000))
+
+
+def _add(summary: Summary, since_ms: int) -> None:
+    """Add the time since `since_ms`, unless this clock is behind the leader's clock."""
+    ms = int(time.time() * 1000) - since_ms
+    if ms >= 0:
+        summary.add(ms)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 FULL_BATCH: Final = 128
-"""A batch with this many transactions does not wait."""
+"""The number of transactions from which a batch is proposed without waiting."""
 NEAR_S: Final = 0.0002
 """A commit that comes this soon after the leader's own sync shows that the followers are near."""
 FAR: Final = 16
@@ -30,13 +30,14 @@ class Pacing:
         self._score = FAR
 
     def proposed(self, zxid: int) -> None:
-        """A batch that ends with this zxid has been proposed."""
+        """Record that a batch ending with `zxid` was proposed."""
         self._proposed = zxid
         if not self._timed:
             self._timed, self._durable_at = zxid, None
 
     def progress(self, durable: int, committed: int, now_s: float) -> None:
-        """The leader's log is durable up to one zxid, and the other one is committed."""
+        """Update the estimate of the followers' distance from the leader's durable and committed
+        zxids."""
         if not self._timed:
             return
         if committed >= self._timed:
@@ -47,7 +48,7 @@ class Pacing:
             self._durable_at = now_s
 
     def waits(self, size: int, durable: int, committed: int) -> bool:
-        """Whether a batch of this many transactions waits for the one before."""
+        """Return whether a batch of `size` transactions has to wait for the previous batch."""
         if size >= FULL_BATCH or committed >= self._proposed:
             return False
         return durable < self._proposed or self._score < FAR

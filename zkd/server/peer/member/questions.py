@@ -13,7 +13,7 @@ import itertools
 from collections.abc import Callable, Mapping
 from functools import partial
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from zkd.base.bus.messages import QueryMessage, ReplyMessage
 from zkd.base.bus.queries import AskMembers, pack
@@ -31,8 +31,15 @@ if TYPE_CHECKING:
     from zkd.server.peer.wire.election_port import ElectionNet
 
 RELAYED_MAX: Final = 64
-"""The questions of all other members that wait for the admin process."""
+"""The maximum number of questions from other members that wait for the admin process."""
 _APACHE: Final = pack_silence("apache", "it runs Apache ZooKeeper")
+
+
+class _Relayed(NamedTuple):
+    """Another member's question that waits for the admin process."""
+
+    sent_at: float
+    then: Then
 
 
 class MemberQuestions:
@@ -47,15 +54,16 @@ class MemberQuestions:
         self._identity = identity
         self._members: dict[int, Asking] = {}
         self._admin: Outbox | None = None
-        self._relayed: dict[int, tuple[float, Then]] = {}
-        """By the ident of the QUERY: when it was sent, and who gets the answer."""
+        self._relayed: dict[int, _Relayed] = {}
+        """By the ident of the QUERY."""
         self._idents = itertools.count(1)
         port.admit_asker = Askers(self._answer).admit
 
     # -- asking --------------------------------------------------------------------------------
 
     def ask(self, message: QueryMessage, query: AskMembers) -> None:
-        """Handle the QUERY of a local process. Its REPLY follows when no member is awaited."""
+        """Put a local process's question to the other members, and reply when each has answered or
+        failed."""
         self.members_changed()
         asked = [sid for sid in self._members if query.only is None or sid in query.only]
         bodies: dict[int, bytes] = {}
@@ -76,7 +84,7 @@ class MemberQuestions:
                 self._members[sid].ask(query.body, query.timeout_s, partial(take, sid))
 
     def members_changed(self) -> None:
-        """Follow the configuration that is in use."""
+        """Keep one `Asking` for each other member of the active configuration."""
         others = self._config.membership.servers.keys() - {self._config.my_id}
         for sid, member in list(self._members.items()):
             if sid not in others or member.addresses != self._port.addresses(sid):
@@ -88,10 +96,11 @@ class MemberQuestions:
         return self._identity().text().encode()
 
     def _is_apache(self, sid: int) -> bool:
-        """Whether the member's votes state no identity. Apache ZooKeeper would log an error with a
-        stack trace for each connection (`QuorumCnxManager.handleConnection`)."""
-        said = Notification.read(self._port.last_notification(sid))
-        return said is not None and not identities.is_stated(said.config)
+        """Return whether the member's votes state no identity. Apache ZooKeeper is not asked,
+        because it would log a stack trace for each connection
+        (`QuorumCnxManager.handleConnection`)."""
+        vote = Notification.read(self._port.last_notification(sid))
+        return vote is not None and not identities.is_stated(vote.config)
 
     # -- answering -----------------------------------------------------------------------------
 
@@ -99,14 +108,14 @@ class MemberQuestions:
         now = monotonic()
         if len(self._relayed) >= RELAYED_MAX:  # a REPLY is lost if this process stands still
             late = now - TIMEOUT_S_MAX
-            self._relayed = {ident: one for ident, one in self._relayed.items() if one[0] > late}
+            self._relayed = {ident: q for ident, q in self._relayed.items() if q.sent_at > late}
         if (silence := self._refusal(question)) is not None:
             then(pack_silence(*silence))
             return
         if self._admin is None:
             self._admin = self._bus.connect_queue("admin", self._bus.launches["admin"])
         ident = next(self._idents)
-        self._relayed[ident] = now, then
+        self._relayed[ident] = _Relayed(now, then)
         form = pack(AskMembers(question.body, TIMEOUT_S_MAX))
         self._admin.send(QueryMessage(ident, form, (self._bus.name, self._bus.launch)))
 
@@ -129,9 +138,9 @@ class MemberQuestions:
         return None
 
     def on_reply(self, message: ReplyMessage) -> None:
-        """Handle a REPLY of the admin process."""
+        """Send the admin process's answer to the member that has asked."""
         if (relayed := self._relayed.pop(message.ident, None)) is not None:
-            relayed[1](message.answer["body"])
+            relayed.then(message.answer["body"])
 
     def on_launches(self, launches: Mapping[str, int]) -> None:
         """End the questions that an earlier launch of the admin process has not answered."""

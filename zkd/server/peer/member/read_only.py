@@ -1,10 +1,9 @@
 """The role of a member that finds no leader and serves reads (`readonlymode.enabled`).
 
-To clients that ask for it alone; what would change something is refused by the front-end. A new
-client gets a session of this server's own, whether `localSessionsEnabled` or not (Apache ZooKeeper
-without it answers NOTREADONLY instead of a session, which clients take for a broken connection).
-Nobody can be asked about a session of the ensemble: its client is sent away with its session, to
-find a server that can write or to come without one.
+Only clients that allow read-only mode are served, and the front-end refuses their writes. A new
+client gets a local session, even without `localSessionsEnabled` (Apache ZooKeeper then answers
+NOTREADONLY, which clients treat as a broken connection). A global session cannot be validated, so
+its client is disconnected, and may find another server or return without the session.
 Source: `ReadOnlyZooKeeperServer.java`, `ReadOnlyRequestProcessor.java` of Apache ZooKeeper.
 """
 
@@ -22,33 +21,34 @@ from zkd.base.bus.messages import (
     CloseConnMessage,
 )
 from zkd.base.jute.protocol import Err, Op
-from zkd.server.peer.frontend_link import Conn, FrontEndLink
-from zkd.server.peer.role import Role
+from zkd.server.peer.role import PeerRole
+from zkd.server.peer.sessions import FrontEndLink
 
 if TYPE_CHECKING:
     from zkd.config import Config
-    from zkd.server.peer.frontends import FrontEnds
+    from zkd.server.peer.frontends import FrontEndLinks
     from zkd.server.peer.member.local_clients import LocalClients
-    from zkd.server.peer.member.service import Service
+    from zkd.server.peer.member.service import ClientService
     from zkd.server.peer.member.sessions import MemberSessions
     from zkd.server.peer.validator import Validator
 
 AFTER_S: Final = 2.0
-"""Without a leader for so long, or a tickTime if that is longer (QuorumPeer.java)."""
+"""The time without a leader before read-only mode begins, unless tickTime is longer
+(`QuorumPeer.java`)."""
 
 
 def allowed(config: Config, looking_s: float) -> bool:
-    """After so long a search for a leader, may this server serve reads?"""
+    """Return whether this server may serve reads after `looking_s` without a leader."""
     return bool(config.read_only_mode_enabled and looking_s > max(AFTER_S, config.tick_time / 1000))
 
 
-class ReadOnly(Role):
+class ReadOnlyRole(PeerRole):
     """Serves reads; every session is local."""
 
     def __init__(
         self,
-        service: Service,
-        frontends: FrontEnds,
+        service: ClientService,
+        frontends: FrontEndLinks,
         sessions: MemberSessions,
         local: LocalClients,
         validator: Validator,
@@ -64,7 +64,7 @@ class ReadOnly(Role):
         self._sessions.begin_read_only()
 
     def handle(self, link: FrontEndLink, items: list[Any]) -> None:
-        """Connections come and go; there are no writes."""
+        """Handle connections and sessions, and deny every other request."""
         sessions, seen = self._sessions, self._service.announced
         for number, xid, op, payload in items:
             if op == NEW_SESSION:
@@ -84,7 +84,8 @@ class ReadOnly(Role):
                 link.answers.append((number, xid, seen, DENIED, Err.NOT_READONLY))
 
     def _reattach(self, link: FrontEndLink, number: int, payload: Any) -> None:
-        """A client wants a session that it had: this server's own, or none."""
+        """Reattach a local session, disconnect the client of a global session, and refuse any
+        other."""
         session, tree = payload[0], self.validator.tree
         assert tree is not None
         if session in self._sessions.local:
@@ -94,5 +95,4 @@ class ReadOnly(Role):
                 CloseConnMessage(number, "an ensemble session is not served in read-only mode")
             )
         else:
-            conn = link.conns[number] = Conn(link, number, 0, ())
-            self._frontends.attach(link, conn, None)
+            self._frontends.refuse(link.add(number, 0, ()))

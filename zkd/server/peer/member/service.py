@@ -1,15 +1,14 @@
 """A member's service to its clients: the current role, and the messages to the front-ends.
 
     begun => there is a role, the tree is loaded, every front-end has been sent BEGIN
-    announced = the last COMMITTED that front-ends were sent; storage hears it a little later
+    announced = the last COMMITTED that front-ends were sent; storage gets it a little later
     held = rows of the log above `announced`, with their effects
 
-A front-end gets transactions together with the word that they are committed: it can do nothing with
-them before, and each message costs a wake-up. Before go the answers that stand before them in their
-clients' order. Whatever a role that is over was asked is lost. Nothing is announced between two
-roles, so front-ends that have kept their connections get every transaction with the next BEGIN.
+A front-end gets transactions together with their COMMITTED, because it cannot use them earlier and
+each message costs a wake-up. Answers that precede them in a client's order are sent first.
 
-A leader proposes what it has prepared in batches (pacing.py).
+Requests of a role that has ended are lost. Nothing is announced between two roles, so front-ends
+that have kept their connections get every transaction with the next BEGIN.
 """
 
 from __future__ import annotations
@@ -33,36 +32,45 @@ from zkd.base.bus.messages import (
 from zkd.base.bus.txns import BODY, ZXID, are_large, for_storage, without_bodies
 from zkd.config.derived import election_wait_s, staleness_s
 from zkd.config.servers import OBSERVER
-from zkd.server.peer.frontend_link import FrontEndLink
-from zkd.server.peer.held import Held
 from zkd.server.peer.member.pacing import Pacing
-from zkd.server.peer.role import NOBODY, Role
+from zkd.server.peer.role import NOBODY, PeerRole
+from zkd.server.peer.sessions import FrontEndLink
+from zkd.server.peer.storage_link import HeldTxns
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.inputs import Propose
-from zkd.zab.leading.leader import Leader
 
 if TYPE_CHECKING:
     import asyncio
 
     from zkd.config import Config
-    from zkd.server.peer.frontends import FrontEnds
+    from zkd.server.peer.frontends import FrontEndLinks
     from zkd.server.peer.member.driver import Driver
     from zkd.server.peer.member.metrics import MemberMetrics
     from zkd.server.peer.storage_link import StorageLink
     from zkd.server.peer.validator import Validator
     from zkd.tree.apply import Applied
-    from zkd.zab.outputs import Serving, Synced, Touched
+    from zkd.zab.outputs import Committed, Serving, Synced, Touched
 
 STORAGE_AFTER_S: Final = 0.01
-"""By how much storage may hear later than clients what is committed."""
+"""The maximum delay of COMMITTED to storage, compared with the front-ends."""
 BEGIN_BYTES: Final = 64 << 20
 """The maximum size of the committed transactions that front-ends get with a BEGIN."""
 TIMER_S: Final = 0.001
 """The resolution of the loop's timers."""
 
 
-class Service:
-    """Hands out what the core has ordered, on behalf of the present role."""
+class _Queued:
+    """A batch that front-ends get when its first transaction is committed."""
+
+    def __init__(self, first: int, last: int, frame: bytes) -> None:
+        self.first = first
+        self.last = last
+        self.frame = frame
+
+
+class ClientService:
+    """Runs the current role, proposes its batches, and delivers commits to storage and
+    front-ends."""
 
     def __init__(
         self,
@@ -70,7 +78,7 @@ class Service:
         config: Config,
         driver: Driver,
         storage: StorageLink,
-        frontends: FrontEnds,
+        frontends: FrontEndLinks,
         validator: Validator,
         metrics: MemberMetrics,
     ) -> None:
@@ -81,49 +89,54 @@ class Service:
         self._frontends = frontends
         self._validator = validator
         self._metrics = metrics
-        self.role: Role | None = None
-        """None while there is no leader, and while this server is brought up to date."""
+        self.role: PeerRole | None = None
+        """None during an election and during synchronization."""
         self.begun = False
         self.serial = 0
-        """Counts the roles."""
+        """The number of the current role, by which front-ends recognize outdated messages."""
         self._serving: Serving | None = None
-        """What the core has said of the present role; None in read-only mode."""
+        """The core's output that began the current role; None in read-only mode."""
         self._awaited_until = 0.0
         self._taken_at = 0.0
-        """When the present role began."""
-        self.configuration: tuple[bytes, int, int] | None = None
-        """What the ensemble has agreed on without a transaction: text, version, time in ms."""
+        """When the current role began."""
+        self.configuration: ConfiguredMessage | None = None
+        """The value of /zookeeper/config that was agreed without a transaction."""
         self.announced = 0
         self.committed = 0
-        """By the core's last word; `announced` follows."""
-        self.held = Held()
+        """The last zxid that the core has committed; `announced` follows it."""
+        self.held = HeldTxns()
         self.prepared: list[tuple[Any, ...]] = []
-        """Whole transactions that this leader has proposed and the core has not appended yet."""
+        """The transactions, with effects, that this leader has proposed and the core has not
+        appended yet."""
         self._pacing = Pacing()
-        self._queue: list[tuple[int, int, bytes]] = []
-        """First and last zxid, and frame, of what front-ends get when it begins to be committed."""
+        self._queue: list[_Queued] = []
         self._queued_after = 0
-        """Front-ends have everything handed out up to here, the queue begins above."""
+        """The last zxid that front-ends have; `_queue` begins above it."""
         self._storage_knows = 0
         """The last COMMITTED that storage was sent."""
         self._storage_due = 0.0
-        """When storage has to be sent the next one."""
+        """The deadline for the next COMMITTED to storage."""
         self._announcing: asyncio.TimerHandle | None = None
 
     # -- beginning and end ---------------------------------------------------------------------
 
     def start_at(self, committed: int) -> None:
-        """Storage has begun an incarnation, and knows that this is committed."""
+        """Start with a new incarnation of storage, which has committed up to `committed`."""
         self.announced = self.committed = self._storage_knows = committed
 
     def snapshot_installed(self, zxid: int, end: int) -> None:
-        """A leader's snapshot at `zxid` has taken the tree's place; the log ends at `end`."""
+        """Reset the positions after a snapshot at `zxid`, with a log that ends at `end`."""
         self.announced = self._storage_knows = zxid
-        # The ensemble may have gone on from less than was committed here.
+        # The ensemble may have continued from less than was committed here.
         self.committed = max(zxid, min(self.committed, end))
 
-    def take(self, role: Role, serving: Serving | None = None) -> None:
-        """Serve in this role, as soon as the tree is there."""
+    def configure(self, text: bytes, version: int, time_ms: int) -> None:
+        """Show a configuration in /zookeeper/config from the next BEGIN on."""
+        self.configuration = ConfiguredMessage(text, version, time_ms)
+
+    def take(self, role: PeerRole, serving: Serving | None = None) -> None:
+        """Serve in this role as soon as the tree is loaded. `serving` is None for read-only
+        mode."""
         self.role, self._serving, self._taken_at = role, serving, monotonic()
         self.serial += 1
         self._pacing = Pacing()
@@ -131,7 +144,7 @@ class Service:
             self.begin()
 
     def begin(self) -> None:
-        """Serve clients and learners: there is a role, and the tree."""
+        """Begin to serve clients and learners. The role must be set and the tree loaded."""
         role = self.role
         assert role is not None
         role.begin()
@@ -149,7 +162,7 @@ class Service:
         role.resume()
 
     def end(self, *, keep: bool) -> None:
-        """Serve nobody. `keep`: clients may wait for the next role."""
+        """End the role. `keep`: the clients' connections may wait for the next role."""
         begun, self.begun = self.begun, False
         if self.role is not None:
             self.role.end()
@@ -161,9 +174,7 @@ class Service:
                 self._await()
         elif not keep:
             self.dismiss()
-        for link in self._frontends.links.values():
-            link.conns.clear()
-            link.answers = []
+        self._frontends.forget_connections()
 
     def _await(self) -> None:
         config = self._config
@@ -178,20 +189,21 @@ class Service:
         return monotonic() < self._awaited_until
 
     def dismiss(self) -> None:
-        """Have the connections closed that wait for the next role."""
+        """Have the front-ends close the connections that wait for the next role."""
         if self.awaited:
             self._awaited_until = 0.0
             self._frontends.grant(NO_GRANT, REFUSE)
 
     def join(self, name: str, launch: int, living: list[Any]) -> None:
-        """A front-end reports, with the connections that it has kept from the last peer."""
+        """Register a front-end, and send it BEGIN if this server serves. `living`: the connections
+        that it has kept from the previous peer process."""
         link = self._frontends.join(name, launch)
         if link is None:
             return
         for number in list(link.conns):  # it has closed them before it joins again
             self._frontends.gone(link, number)
         if self.begun:
-            self.hand_on()
+            self.submit()
             self._begin([link])
         elif living:
             self._await()
@@ -204,7 +216,7 @@ class Service:
         self._send_freshness()
         for link in links:
             if self.configuration is not None:
-                link.outbox.send(ConfiguredMessage(*self.configuration))
+                link.outbox.send(self.configuration)
             if serving is not None:
                 observes = serving.role is ServerState.OBSERVING
                 term = TermMessage(
@@ -217,13 +229,14 @@ class Service:
     # -- grants --------------------------------------------------------------------------------
 
     def grant(self) -> None:
-        """Let front-ends serve on."""
+        """Renew the front-ends' permission to serve."""
         if self.begun:
             self._send_freshness()
             self._frontends.grant(self._until(), self._writes())
 
     def _send_freshness(self) -> None:
-        """An observer's front-ends enforce `observer.maxStaleness` by their own clock."""
+        """Send an observer's front-ends the age of its data, so that they enforce
+        `observer.maxStaleness`."""
         serving, core = self._serving, self._driver.core
         if serving is None or core is None or serving.role is not ServerState.OBSERVING:
             return
@@ -233,13 +246,14 @@ class Service:
             link.outbox.send(message)
 
     def grant_if_changed(self) -> None:
-        """Tell front-ends at once when writes are to be held, and when not any longer."""
+        """Send a grant at once if writes must now be held, or need no longer be held."""
         ready = self.begun and self._validator.tree is not None
         if ready and self._writes() != self._frontends.writes:
             self.grant()
 
     def _until(self) -> float:
-        """Until when clients may be served, by the core's word; of reads alone, by our own."""
+        """Return the end of a grant: from the core's lease, or in read-only mode from the local
+        clock."""
         if self.role is not None and self.role.read_only:
             return monotonic() + self._frontends.grace_s
         core = self._driver.core
@@ -247,62 +261,68 @@ class Service:
         return lease_ms / 1000 + election_wait_s(self._config) if lease_ms else NO_GRANT
 
     def _writes(self) -> int:
-        """What front-ends may do with writes."""
+        """Return the grant's rule for writes, such as ACCEPT or HOLD."""
         if self.role is not None and self.role.read_only:
             return READ_ONLY
         return self._validator.writes()
 
-    # -- handing out ---------------------------------------------------------------------------
+    # -- proposals and commits -----------------------------------------------------------------
 
     @property
     def leads(self) -> bool:
-        """Does this server lead, and serve?"""
+        """Whether this server is the leader of an established epoch."""
         return self.role is not None and self.role.leads
 
     def seen_zxid(self) -> int:
-        """The last transaction that a client must see who gets a session now."""
+        """Return the last zxid that a client must see if it gets a session now."""
         return self._validator.zxid if self.leads else self.announced
 
     def resume(self) -> None:
-        """A step of the core is through."""
+        """Let the role do the work that has waited for the end of the core's step."""
         if self.role is not None:
             self.role.resume()
 
+    def on_committed(self, output: Committed) -> None:
+        """Note a commit. `flush` announces it when the core is idle."""
+        self.committed = output.zxid
+        self._metrics.committed(output.zxid)
+
     def synced(self, output: Synced) -> None:
-        """A sync of one of this server's clients is through."""
+        """Pass a completed sync to the role."""
         if self.role is not None:
             self.role.synced(output)
 
     def touched(self, output: Touched) -> None:
-        """A learner reports which sessions it has heard of."""
+        """Pass a learner's report of active sessions to the role."""
         if self.role is not None:
             self.role.touched(output)
 
     def answered_by(self, applied: Applied) -> tuple[int, int, int, Any]:
-        """Whose request this transaction of the leader's answers (`Role.answered_by`)."""
+        """Return the local request that a leader's transaction answers (see
+        `PeerRole.answered_by`)."""
         if self.role is None:
             return (*NOBODY, applied.results)
         return self.role.answered_by(applied)
 
-    def hand_on_in_turn(self) -> None:
-        """Hand on, but let a small batch wait for the one before."""
+    def submit_paced(self) -> None:
+        """Like `submit`, but let a small batch wait for the previous batch (pacing.py)."""
         if self._waits():
             self._send_answers()
         else:
-            self.hand_on()
+            self.submit()
 
     def _waits(self) -> bool:
-        """Whether what this leader has prepared waits for its last batch."""
-        size, core = len(self._validator.batch), self._driver.core
-        if not size or core is None or not isinstance(core.role, Leader):
+        """Return whether this leader's prepared batch has to wait for the previous batch."""
+        size, leader = len(self._validator.batch), self._driver.leader()
+        if not size or leader is None:
             return False
-        if core.role.is_handing_over():  # a batch that is never proposed costs a reload of the tree
+        if leader.is_handing_over():  # a batch that is never proposed costs a reload of the tree
             return False
-        return self._pacing.waits(size, self._storage.durable, core.role.committed)
+        return self._pacing.waits(size, self._storage.durable, leader.committed)
 
-    def hand_on(self) -> None:
-        """Send the answers; give what has been prepared to the core, which has it appended and
-        proposed."""
+    def submit(self) -> None:
+        """Send the waiting answers, and give the prepared batch to the core, which logs and
+        proposes it."""
         self._send_answers()
         validator = self._validator
         if validator.batch:
@@ -317,8 +337,8 @@ class Service:
         elif not self._driver.stepping:
             self.flush()
 
-    def hand_out(self, batch: list[tuple[Any, ...]]) -> None:
-        """Transactions of the log, to storage and to the front-ends that serve."""
+    def distribute(self, batch: list[tuple[Any, ...]]) -> None:
+        """Send a batch to storage, and queue it for the front-ends until it is committed."""
         storage = self._storage
         incarnation, seq = storage.incarnation, storage.seq + len(self._queue)
         large = are_large(batch)
@@ -337,19 +357,19 @@ class Service:
         if self.begun:
             if large:
                 frame = encode(TxnsMessage(incarnation, seq, without_bodies(batch)))
-            self._queue.append((batch[0][ZXID], batch[-1][ZXID], frame))
+            self._queue.append(_Queued(batch[0][ZXID], batch[-1][ZXID], frame))
 
     def flush(self) -> None:
-        """Announce what is committed, and propose what has waited for the last batch."""
+        """Announce new commits, and propose a batch that has waited for them."""
         self.announce()
-        core = self._driver.core
-        if core is not None and isinstance(core.role, Leader):
-            self._pacing.progress(self._storage.durable, core.role.committed, monotonic())
+        leader = self._driver.leader()
+        if leader is not None:
+            self._pacing.progress(self._storage.durable, leader.committed, monotonic())
         if self._validator.batch and not self._waits():
-            self.hand_on()
+            self.submit()
 
     def announce(self) -> None:
-        """Announce what is committed, and send the answers that come before it in their clients'
+        """Send new commits to the front-ends, after the answers that precede them in a client's
         order."""
         if self.role is None or self._validator.tree is None:
             return
@@ -364,16 +384,17 @@ class Service:
         zxid = self.announced = self.committed
         self.held.drop(zxid)
         if self.begun:
-            self._hand_committed(zxid)
+            self._send_committed(zxid)
         if self._announcing is None:
             self._announcing = self._loop.call_later(STORAGE_AFTER_S, self._announce_to_storage)
 
-    def _hand_committed(self, zxid: int) -> None:
-        """The transactions and the word that they are committed, at once."""
+    def _send_committed(self, zxid: int) -> None:
+        """Send the front-ends the queued batches up to `zxid` together with their COMMITTED."""
         storage, queue, frames = self._storage, self._queue, []
-        while queue and queue[0][0] <= zxid:
-            _, self._queued_after, frame = queue.pop(0)
-            frames.append(frame)
+        while queue and queue[0].first <= zxid:
+            queued = queue.pop(0)
+            self._queued_after = queued.last
+            frames.append(queued.frame)
         storage.seq += len(frames)
         frames.append(encode(CommittedMessage(storage.incarnation, zxid)))
         for link in self._frontends.links.values():
@@ -381,7 +402,7 @@ class Service:
             failpoints.hit("peer.between-frontends")
 
     def _announce_to_storage(self) -> None:
-        """It takes what is committed into the tree: no client waits for that."""
+        """Send storage a COMMITTED that no batch has carried. No client waits for this message."""
         self._announcing = None
         connected = self._storage.outbox is not None and self._driver.core is not None
         if not connected or self.announced <= self._storage_knows:
@@ -394,7 +415,8 @@ class Service:
             self._storage.send(CommittedMessage(self._storage.incarnation, self.announced))
 
     def _send_answers(self) -> None:
-        """An answer of a leader's first moments waits for no transaction of its epoch."""
+        """Send the waiting answers. A new leader's zxid names no transaction yet, so answers wait
+        only for the tree's last zxid."""
         tree = self._validator.tree
         if tree is not None and self._validator.zxid > tree.zxid:
             for link in self._frontends.links.values():

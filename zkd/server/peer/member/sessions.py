@@ -1,10 +1,9 @@
-"""A member's sessions: all sessions on a leader, and only its own clients' on a learner.
+"""A member's sessions: all sessions on a leader, and only its own clients' sessions on a learner.
 
-A leader tracks every session of the ensemble; an owner is a connection here, or a learner. A
-learner tracks nothing: it reports to the leader whom it has heard of
-(`zkd/zab/learning/reports.py`). Local sessions outlive elections. Source:
-`LeaderSessionTracker.java`, `LearnerSessionTracker.java`, `LearnerHandler.java` of Apache
-ZooKeeper; docs/development/quorum-protocol.md 9.
+A leader tracks every session of the ensemble, whose owner is a local connection or a learner. A
+learner tracks no expiry: it reports its active sessions to the leader. Local sessions outlive
+elections. Source: `LeaderSessionTracker.java`, `LearnerSessionTracker.java`, `LearnerHandler.java`
+of Apache ZooKeeper; docs/development/quorum-protocol.md 9.
 """
 
 from __future__ import annotations
@@ -14,8 +13,15 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from zkd.base.jute.protocol import Err
-from zkd.server.peer.frontend_link import Conn, FrontEndLink
-from zkd.server.peer.sessions import STALL_MS, VACATED, LearnerOwner, Sessions, shown
+from zkd.server.peer.sessions import (
+    STALL_MS,
+    VACATED,
+    Conn,
+    FrontEndLink,
+    LearnerOwner,
+    SessionTable,
+    shown,
+)
 from zkd.zab.sessions.leases import GRACE_MS
 from zkd.zab.sessions.local_sessions import LocalSessions
 
@@ -23,29 +29,31 @@ if TYPE_CHECKING:
     from zkd.config import Config
 
 
-class MemberSessions(Sessions):
-    """`Sessions`, and what a leader and its learners know of each other's."""
+class MemberSessions(SessionTable):
+    """Adds learners as owners, the touch table, and local sessions to a standalone server's
+    table."""
 
     def __init__(self, config: Config) -> None:
         super().__init__(config)
         self.known: Callable[[], Mapping[int, int]] = dict
-        """The sessions of the tree, with their timeouts; set when there is a validator."""
+        """Returns the tree's sessions with their timeouts. The process sets it once it has a
+        validator."""
         self.local = LocalSessions(
             config.tick_time, upgrading=config.local_sessions_upgrading_enabled
         )
-        """Those that only this server knows."""
+        """The sessions that only this server knows."""
         self._before_read_only: set[int] | None = None
-        """In read-only mode, the local sessions that are older than it."""
+        """In read-only mode, the local sessions that existed before that mode; otherwise None."""
         self.grace_ms = GRACE_MS
         self._spared: dict[int, float] = {}
         """Sessions that are created again if their clients return before these times."""
         self.unfenced: set[int] = set()
         """Local sessions whose writes from an earlier role may still reach the present leader."""
         self._epoch = 0
-        self.rest()
+        self.reset()
 
     def __len__(self) -> int:
-        """The sessions of the whole ensemble."""
+        """Return the number of sessions of the whole ensemble."""
         return len(self.known())
 
     def attached(self, answer: tuple[int, int, bytes]) -> tuple[Any, ...]:
@@ -53,8 +61,8 @@ class MemberSessions(Sessions):
         return answer if session in self.local else (*answer, self.known().get(session, timeout_ms))
 
     def returning(self, session: int, password: bytes, timeout_ms: int, now_s: float) -> None:
-        """A client waits for a confirmation before it gets its session back: that is a sign of
-        life. The confirmation may wait behind data for longer than the timeout."""
+        """Touch the session of a client that waits for a confirmation before it reattaches. The
+        confirmation may take longer than the session's timeout."""
         now_ms = int(now_s * 1000)
         if not self.password_fits(session, password) or self.local.touch(session, now_ms):
             return
@@ -64,20 +72,23 @@ class MemberSessions(Sessions):
             self.table[session] = timeout_ms
 
     def lead(self, sessions: dict[int, int], now_s: float) -> None:
-        """All sessions of the ensemble, each with its full time; nobody has one yet."""
-        self.rest()
+        """Begin to track all sessions of the ensemble, each with a full timeout and without an
+        owner."""
+        self.reset()
         self.leading = True
         self.restart(sessions, now_s)
 
-    def rest(self) -> None:
-        """Of no role, or beginning one: nobody is served. Local sessions get their full time, as
-        the ensemble's do from a new leader. Those that began in read-only mode end with it."""
+    def reset(self) -> None:
+        """Forget all owners, at the end or the beginning of a role. Local sessions get a full
+        timeout, as global sessions do from a new leader. Sessions that began in read-only mode
+        end."""
         self.leading = False
         self.owners = {}
         self.timeouts: dict[int, int] = {}
-        """Of a learner's own clients."""
+        """The timeouts of the sessions of this learner's own clients."""
         self.table: dict[int, int] = {}
-        """Heard of since the last report: session -> timeout."""
+        """The touch table: the sessions that were active since the last report, with their
+        timeouts."""
         older, self._before_read_only = self._before_read_only, None
         known, now_ms = self.known(), int(monotonic() * 1000)
         for session in list(self.local.tracker):
@@ -85,17 +96,17 @@ class MemberSessions(Sessions):
                 self.local.touch(session, now_ms)
             else:
                 self.local.close(session)
-        self._waiting.clear()
 
     def begin_read_only(self) -> None:
-        """Read-only mode begins."""
-        self.rest()
+        """Reset the table, and remember which local sessions outlive read-only mode."""
+        self.reset()
         self._before_read_only = set(self.local.tracker)
 
-    # -- the leader's, for learners ------------------------------------------------------------
+    # -- on a leader, for its learners ---------------------------------------------------------
 
     def check(self, session: int, learner: int) -> int:
-        """0 if the session's requests may come from this learner, else an error code."""
+        """Return 0 if this learner may send the session's requests, and otherwise an error code.
+        The first learner to send a request becomes the owner of a session without an owner."""
         if session not in self.owners:
             elsewhere = session >> 56 & 0xFF != self.config.my_id
             local = self.config.local_sessions_enabled and elsewhere
@@ -108,14 +119,15 @@ class MemberSessions(Sessions):
         return 0
 
     def create_at(self, session: int, timeout_ms: int, learner: int, now_s: float) -> None:
-        """A learner's client has a new session."""
+        """Track a new session that this learner owns."""
         self.owners[session] = LearnerOwner(learner)
         self.tracker.create(session, timeout_ms, int(now_s * 1000))
 
     def revalidate(
         self, session: int, timeout_ms: int, learner: int, now_s: float
     ) -> tuple[bool, Conn | None]:
-        """A session's client has come to this learner: is it valid; what connection it had here."""
+        """Make a learner the owner of a session. Return whether the session is valid, and its
+        previous connection to this server, which the caller must close."""
         if session not in self.owners or session in self.local:
             return False, None
         old = self.owners[session]
@@ -126,13 +138,13 @@ class MemberSessions(Sessions):
         return True, old if isinstance(old, Conn) else None
 
     def heard_by_learner(self, sessions: Sequence[tuple[int, int]], now_s: float) -> None:
-        """A learner's touch table."""
+        """Touch the sessions in a learner's touch table."""
         now_ms = int(now_s * 1000)
         touch = self.tracker.touch
         for session, timeout_ms in sessions:
             touch(session, now_ms, timeout_ms)
 
-    # -- a learner's ---------------------------------------------------------------------------
+    # -- on a learner --------------------------------------------------------------------------
 
     def touched(self, link: FrontEndLink, sent_ms: int, touches: list[tuple[int, int]]) -> None:
         if len(self.local):
@@ -150,7 +162,7 @@ class MemberSessions(Sessions):
                 table[session] = timeouts[session]
 
     def own(self, session: int, timeout_ms: int, conn: Conn) -> None:
-        """A client here has the session."""
+        """Make a local connection the owner of a session, and report the session to the leader."""
         self._spared.pop(session, None)
         self.owners[session] = conn
         self.timeouts[session] = self.table[session] = timeout_ms
@@ -175,19 +187,19 @@ class MemberSessions(Sessions):
         self.timeouts.pop(session, None)
 
     def end_local(self, session: int) -> None:
-        """Of this server alone: it is over."""
+        """End a local session."""
         self.local.close(session)
         self.owners.pop(session, None)
 
     def take_table(self) -> Mapping[int, int]:
-        """Whom this learner has heard of since the last time."""
+        """Return the touch table, and begin an empty table."""
         table, self.table = self.table, {}
         return table
 
     # -- sessions that are created again -------------------------------------------------------
 
     def spare(self, session: int, until_s: float, now_s: float) -> None:
-        """Let a session without ephemerals outlive its expiry, until that time."""
+        """Let a session without ephemerals be created again after its expiry, until `until_s`."""
         spared = self._spared
         spared.pop(session, None)
         spared[session] = until_s
@@ -195,18 +207,19 @@ class MemberSessions(Sessions):
             del spared[oldest]
 
     def is_spared(self, session: int, now_s: float) -> bool:
-        """Whether the session is to be created again if it has expired."""
+        """Return whether the session is created again if it has expired."""
         return now_s < self._spared.get(session, 0.0)
 
     def serves(self, epoch: int) -> None:
-        """A role begins. A later leader executes no request of an earlier epoch."""
+        """Note the epoch of a new role. A later leader executes no request of an earlier epoch, so
+        a new epoch needs no fences."""
         if epoch != self._epoch:
             self._epoch = epoch
             self.unfenced.clear()
 
     def fence(self, session: int, now_s: float) -> bool:
-        """Give up an unfenced local session, so that the ensemble creates it: the leader then
-        checks its owner. False if the session needs no fence."""
+        """Upgrade an unfenced local session to a global session, whose owner the leader checks.
+        Return False if the session needs no fence."""
         if session not in self.unfenced or session not in self.local:
             return False
         self.unfenced.remove(session)
@@ -221,12 +234,12 @@ class MemberSessions(Sessions):
             self.local.tracker.give_back(int(late_s * 1000))
 
     def _renew_local(self, link: FrontEndLink, now_ms: int) -> None:
-        """Give the local sessions of a front-end their full time."""
+        """Give the local sessions of a front-end a full timeout."""
         for conn in link.conns.values():
             self.local.touch(conn.session, now_ms)
 
     def expired_local(self, now_s: float, links: Iterable[FrontEndLink]) -> list[int]:
-        """End the expired local sessions, except the sessions of stalled front-ends."""
+        """End and return the expired local sessions, except the sessions of stalled front-ends."""
         now_ms = int(now_s * 1000)
         for link in links:
             if len(self.local) and self.is_stalled(link, now_s * 1000):
@@ -236,10 +249,11 @@ class MemberSessions(Sessions):
     # -- seen from outside ---------------------------------------------------------------------
 
     def by_kind(self, known: Mapping[int, int], now_s: float, wall_s: float) -> dict[str, Any]:
-        """What the word `dump` shows besides. `known`: session -> timeout, of all servers."""
-        found: dict[str, Any] = {}
+        """Return the local and global sessions for the command `dump`. `known`: the tree's
+        sessions."""
+        answer: dict[str, Any] = {}
         if self.config.local_sessions_enabled:
-            found["local_sessions"] = shown(self.local.tracker, now_s, wall_s)
+            answer["local_sessions"] = shown(self.local.tracker, now_s, wall_s)
         if not self.leading:
-            found["global_sessions"] = dict(known)
-        return found
+            answer["global_sessions"] = dict(known)
+        return answer

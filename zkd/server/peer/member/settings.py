@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import random
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
@@ -17,35 +16,37 @@ from zkd.config.tls.names import stands_for
 from zkd.server.peer.wire.election_connection import ElectionPortSettings
 from zkd.server.peer.wire.quorum_port import LinkSettings
 from zkd.server.peer.wire.remote import RemoteSettings
+from zkd.server.peer.wire.snapshots import STALL_S, SnapshotSettings
 from zkd.server.peer.wire.sockets import PLAIN, Address, Security, SocketOptions
 from zkd.storage.identity import new_id
 from zkd.telemetry import logs
+from zkd.tree.settings import TreeSettings
 from zkd.zab.leading.synchronize import DiffLimits
 from zkd.zab.settings import ElectionSettings, StoredState, ZabSettings
+from zkd.zab.zxid import epoch_of
 
 if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.config.servers import ServerLine
-    from zkd.server.peer.wire.snapshots import SnapshotSettings
 
 QUORUM_QUEUE_BYTES_MAX = 256 << 20
 BRIEF_FINALIZE_MS: Final = 20
-"""A leader that has left its role and still runs has this long to vote."""
+"""The time that a leader which has left its role, but still runs, gets to vote."""
 DIFF_BYTES: Final = 16 << 20
-"""A learner takes about `election.wait` to apply this many bytes of small transactions."""
+"""The size of the small transactions that a learner applies in about `election.wait`."""
 CONNECT_S_MAX: Final = 130.0
-"""After this Linux gives up a connection that is not answered: the limit with cnxTimeout=0."""
+"""The connect timeout if cnxTimeout=0. Linux gives up an unanswered connection after this time."""
 
 
 def sync_limits(config: Config) -> DiffLimits:
-    """When a learner gets a snapshot. Limits that an operator has changed apply as they are."""
+    """Return the limits above which a learner gets a snapshot instead of a DIFF. Limits that an
+    operator has set apply unchanged."""
     limits = DiffLimits(config.commit_log_count, config.snapshot_size_factor)
     keeps_connections = config.election_wait > 0 and limits == DiffLimits()
     return DiffLimits(least_bytes=DIFF_BYTES) if keeps_connections else limits
 
 
 def core_settings(config: Config) -> ZabSettings:
-    """The numbers of the core."""
     wait_ms = config.leader_max_time_to_wait_for_epoch
     return ZabSettings(
         tick_ms=config.tick_time,
@@ -73,9 +74,9 @@ def core_settings(config: Config) -> ZabSettings:
     )
 
 
-def tell_slow_sync(took_ms: int, config: Config) -> None:
-    """Warn if a learner needed more than half of initLimit: the next time, with more data, its
-    leader may give it up before it is there."""
+def warn_of_slow_sync(took_ms: int, config: Config) -> None:
+    """Warn if a learner's synchronization took more than half of initLimit: with more data, the
+    next one may time out."""
     enough = math.ceil(2 * took_ms / config.tick_time)
     if enough > config.init_limit:
         logs.get("peer").warning(
@@ -86,7 +87,7 @@ def tell_slow_sync(took_ms: int, config: Config) -> None:
         )
 
 
-def standing_of(
+def stored_state(
     config: Config,
     durable: int,
     accepted: int,
@@ -98,19 +99,20 @@ def standing_of(
     doubts: int | None = None,
     identity: EnsembleIdentity | None = None,
 ) -> StoredState:
-    """What the disk says. A database that came from elsewhere may bring no epochs: they are those
-    of its last zxid then, as for Apache ZooKeeper (QuorumPeer.loadDataBase)."""
+    """Return the state on disk for a new core. Imported data may lack epochs, which then come from
+    the last zxid, as in Apache ZooKeeper (`QuorumPeer.loadDataBase`)."""
     assert config.my_id is not None
     logged = max(durable, committed)
-    current = max(current, logged >> 32)
+    current = max(current, epoch_of(logged))
     epochs = max(accepted, current), current
     return StoredState(
         config.my_id, *epochs, logged, committed, trusted, sound, doubts, identity, new_id()
     )
 
 
-def oracle_says(config: Config) -> str | None:
-    """The file of `oraclePath`: "" if it cannot be read, None if there is none."""
+def read_oracle(config: Config) -> str | None:
+    """Return the content of the file `oraclePath`; "" if it is unreadable, None if the key is not
+    set."""
     if config.oracle_path is None:
         return None
     try:
@@ -120,14 +122,15 @@ def oracle_says(config: Config) -> str | None:
 
 
 def reachability_ms(config: Config) -> int | None:
-    """How long a network may be silent; None: there is no other one to go to."""
+    """Return how long a network may be silent before another is used; None if the check is off or
+    no server has a second address."""
     several = any(len(line.addresses) > 1 for line in config.membership.servers.values())
     wanted = several and config.multi_address_reachability_check_enabled
     return config.multi_address_reachability_check_timeout if wanted else None
 
 
 def _options(config: Config, ticks: int) -> SocketOptions:
-    """`ticks`: how long the other side may accept no data."""
+    """Return socket options that end a connection whose peer accepts no data for `ticks`."""
     check_ms = reachability_ms(config)
     return SocketOptions(
         nodelay=config.leader_nodelay and config.follower_nodelay,
@@ -138,12 +141,12 @@ def _options(config: Config, ticks: int) -> SocketOptions:
 
 
 def _tls(config: Config) -> Security:
-    """OperatorError if there is none with this configuration."""
+    """Return the TLS settings. Raises OperatorError if a key store or a trust store is unusable."""
     if not (config.ssl_quorum or config.port_unification):
         return PLAIN
     settings = config.quorum_tls
     stores = Stores(settings, "ssl.quorum.", logs.get("peer"))
-    stores.accepting()  # fails now if something is wrong with them
+    stores.accepting()  # raises now if a store is unusable
 
     def allows(certificate: Mapping[str, Any], address: str) -> bool:
         lines = reachable(config).servers.values()
@@ -161,12 +164,12 @@ def _tls(config: Config) -> Security:
 
 
 def security(config: Config, loop: asyncio.AbstractEventLoop) -> Security:
-    """How connections between servers are protected, and how they prove to each other who they are.
-    OperatorError if one could not."""
+    """Return the TLS and SASL settings between servers. Raises OperatorError if they are
+    unusable."""
     tls = _tls(config)
     if not config.quorum_auth_enable_sasl:
         return tls
-    from zkd.server.peer.wire.login import QuorumLogins  # with YAML, which few members need
+    from zkd.server.peer.wire.login import QuorumLogins  # imports YAML, which few members need
 
     logins = QuorumLogins(config, loop)
     client = logins.client if config.quorum_auth_learner_require_sasl else None
@@ -174,7 +177,7 @@ def security(config: Config, loop: asyncio.AbstractEventLoop) -> Security:
 
 
 def election_settings(config: Config, secured: Security) -> ElectionPortSettings:
-    """The election port of this server."""
+    """Return the settings of this server's election port."""
     assert config.my_id is not None
     handshake_ms = config.quorum_cnxn_timeout
     if handshake_ms < 0:
@@ -192,16 +195,10 @@ def election_settings(config: Config, secured: Security) -> ElectionPortSettings
     )
 
 
-def master_link_settings(config: Config, secured: Security) -> LinkSettings:
-    """The connections of the observer master port: what waits for an observer is limited."""
-    return replace(
-        link_settings(config, secured), queue_bytes_max=config.observer_master_size_limit
-    )
-
-
 def link_settings(config: Config, secured: Security) -> LinkSettings:
-    """The connections of the quorum port. They start with the synchronization limits: a learner
-    reads nothing while it stores a snapshot. The core applies syncLimit from UPTODATE on."""
+    """Return the settings of quorum connections. Their timeouts allow for synchronization, because
+    a learner reads nothing while it stores a snapshot. The core applies syncLimit from UPTODATE
+    on."""
     ticks = max(config.init_limit, config.sync_limit)
     return LinkSettings(
         limit=config.jute_maxbuffer + config.jute_maxbuffer_extrasize,
@@ -210,6 +207,18 @@ def link_settings(config: Config, secured: Security) -> LinkSettings:
         options=_options(config, ticks),
         security=secured,
     )
+
+
+def master_link_settings(config: Config, secured: Security) -> LinkSettings:
+    """Return the settings of the observer master port, which has its own queue limit."""
+    limit = config.observer_master_size_limit
+    return replace(link_settings(config, secured), queue_bytes_max=limit)
+
+
+def snapshot_settings(config: Config, tree: TreeSettings) -> SnapshotSettings:
+    limit = config.jute_maxbuffer + config.jute_maxbuffer_extrasize
+    stall_s = max(STALL_S, config.init_limit * config.tick_time / 1000)
+    return SnapshotSettings(config.data_dir, config.data_log_dir, tree, limit, stall_s)
 
 
 def remote_settings(config: Config, snapshots: SnapshotSettings) -> RemoteSettings:
@@ -222,7 +231,7 @@ def remote_settings(config: Config, snapshots: SnapshotSettings) -> RemoteSettin
 
 
 def election_addresses(servers: Mapping[int, ServerLine]) -> dict[int, list[Address]]:
-    """Where each server listens for votes."""
+    """Return the addresses of each server's election port."""
     return {
         sid: [(address.host, address.election_port) for address in line.addresses]
         for sid, line in servers.items()
@@ -230,41 +239,10 @@ def election_addresses(servers: Mapping[int, ServerLine]) -> dict[int, list[Addr
 
 
 def quorum_addresses(config: Config) -> list[Address]:
-    """Where this server listens while it leads."""
+    """Return the addresses on which this server listens while it leads."""
     return [(address.host, address.quorum_port) for address in own_addresses(config)]
 
 
 def master_addresses(config: Config) -> list[Address]:
-    """Where it listens for observers while it follows."""
+    """Return the addresses on which this server listens for observers while it follows."""
     return [(host, config.observer_master_port) for host, _ in quorum_addresses(config)]
-
-
-class Masters:
-    """To whom an observer connects instead of the leader: all voters, in an order of this
-    launch."""
-
-    def __init__(self, config: Config, rng: random.Random) -> None:
-        port = config.observer_master_port
-        voters = reachable(config).voters() if port and is_observer(config) else []
-        self._rng = rng
-        self._delay_s = config.observer_reconnect_delay / 1000
-        self._all = [
-            (line.id, [(address.host, port) for address in line.addresses]) for line in voters
-        ]
-        self._rng.shuffle(self._all)
-        self._tried = 0
-
-    def __bool__(self) -> bool:
-        return bool(self._all)
-
-    def next(self, leader: int, first: int | None = None) -> tuple[dict[Address, int], float]:
-        """The addresses to try, in order, with their servers; and how long to wait first, when each
-        has been the first once. The leader's port is closed, and the last choice may be dead.
-        `first`: a server that precedes the others."""
-        at = self._tried % len(self._all)
-        pause_s = self._rng.random() * self._delay_s if self._tried and not at else 0.0
-        self._tried += 1
-        order = self._all[at:] + self._all[:at]
-        order.sort(key=lambda master: master[0] != first)
-        masters = [master for master in order if master[0] != leader] or order
-        return {address: sid for sid, addresses in masters for address in addresses}, pause_s

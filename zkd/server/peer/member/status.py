@@ -1,23 +1,38 @@
-"""A member's status for operators: its mode and state, and the learners of a leader.
+"""A member's answers to operators: statistics, gauges, and systemd's status line.
 
-Everything is read from the core when it is asked for. The words are Apache ZooKeeper's
-(`QuorumPeer.getDetailedPeerState`, `LeaderZooKeeperServer.registerMetrics`); a number that only a
-leader has is None elsewhere, and then is not shown.
+Everything is read from the core and the other parts on demand. The terms are Apache ZooKeeper's
+(`QuorumPeer.getDetailedPeerState`, `LeaderZooKeeperServer.registerMetrics`). A gauge that only a
+leader has is None on other servers, and is then not shown.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from time import monotonic, time
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.bus.queries import MoveLeader, Query, Reply, Reset, Statistics, reply
 from zkd.base.jute.quorum import Kind
-from zkd.server.peer.member.driver import now_ms
+from zkd.config.derived import staleness_s
+from zkd.server.child import NOT_SERVING, Child
+from zkd.server.peer.member.driver import Driver, now_ms
+from zkd.server.peer.member.hindrances import election_blocker
+from zkd.server.peer.member.lag import Behind, LearnerMonitor
+from zkd.server.peer.member.leader_move import LeaderMove
+from zkd.server.peer.member.metrics import MemberMetrics
+from zkd.server.peer.member.service import ClientService
+from zkd.server.peer.member.sessions import MemberSessions
+from zkd.server.peer.parts import Parts
+from zkd.server.peer.storage_link import DISK_FULL
+from zkd.telemetry.status.answers import STALE
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.leading.leader import Leader
 from zkd.zab.leading.learner_handler import FORWARDING, relayed
 from zkd.zab.learning.learner import Learner
 
 if TYPE_CHECKING:
+    from zkd.server.peer.member.lifecycle import Lifecycle
+    from zkd.server.peer.member.network import Network
     from zkd.server.peer.wire.link import Link
     from zkd.telemetry.metrics.registry import Metrics
     from zkd.zab.leading.learner_handler import LearnerHandler
@@ -25,6 +40,10 @@ if TYPE_CHECKING:
     from zkd.zab.peer import QuorumPeer
 
 READ_ONLY: Final = "read-only"
+
+REFUSED_S: Final = 10.0
+"""How long a looking server still reports an epoch conflict. It usually finds the same leader again
+within that time."""
 _MODES: Final = {
     ServerState.LEADING: "leader",
     ServerState.FOLLOWING: "follower",
@@ -35,12 +54,13 @@ _HEADS: Final = {Kind.DIFF: "diff", Kind.TRUNC: "trunc", Kind.SNAP: "snap"}
 
 
 def mode(core: QuorumPeer, *, read_only: bool = False) -> str:
-    """leader, follower, observer, read-only; looking while none of them (nobody is served then)."""
+    """Return "leader", "follower", "observer", "read-only", or "looking" while no client is
+    served."""
     return READ_ONLY if read_only else _MODES[core.server_state]
 
 
 def detailed_state(core: QuorumPeer) -> str:
-    """`peer_state` of mntr: "leading - broadcast", "following - synchronization - diff"."""
+    """Return `peer_state` of mntr, such as "following - synchronization - diff"."""
     parts = [core.server_state.name.lower()]
     role = core.role
     if role is not None:
@@ -54,7 +74,7 @@ def detailed_state(core: QuorumPeer) -> str:
 
 
 def statistics(core: QuorumPeer, *, read_only: bool = False) -> dict[str, Any]:
-    """The parts of what the peer answers that an ensemble adds (status/answers.py, `Peer`)."""
+    """Return the core's part of the statistics (`Peer` in zkd/telemetry/status/answers.py)."""
     answer: dict[str, Any] = {
         "mode": mode(core, read_only=read_only),
         "serving": core.serving or read_only,
@@ -75,29 +95,28 @@ def statistics(core: QuorumPeer, *, read_only: bool = False) -> dict[str, Any]:
 
 
 def behind_ms(core: QuorumPeer | None) -> int:
-    """How long this server is known to have lacked something that its leader has sent."""
+    """Return how long this learner is known to have lacked data that its leader has sent."""
     role = core.role if core is not None else None
     return role.reports.behind_ms() if isinstance(role, Learner) and role.reports else 0
 
 
 def data_age_s(freshness: Freshness, core: QuorumPeer | None) -> float | None:
-    """The time since this server last knew that it had everything that the leader had committed;
-    None if it has not known that since the peer process started."""
+    """Return the time since this server last knew that it had all of the leader's commits; None if
+    it has not known that since the peer process started."""
     fresh_ms = freshness.fresh_ms(0 if core is None else core.state.positions.delivered)
     return None if fresh_ms is None else max(0, now_ms() - fresh_ms) / 1000
 
 
 def leader_of(core: QuorumPeer) -> int | None:
-    """The id of who leads; None while that is open."""
+    """Return the leader's server ID; None during an election."""
     if isinstance(core.role, Leader):
         return core.state.sid
     return core.role.leader if core.role is not None else None
 
 
 def ensemble(core: QuorumPeer, links: Mapping[int, Link], *, forget: bool) -> dict[str, Any]:
-    """What the admin server tells of an ensemble: the configuration in force, and the observers
-    that this server brings up to date (`LearnerHandler.getLearnerHandlerInfo`). `forget`: begin to
-    count their packets anew."""
+    """Return the active configuration and the observers that this server feeds
+    (`LearnerHandler.getLearnerHandlerInfo`). `forget`: reset their packet counters first."""
     seen, observers = Followers(core), []
     for learner in seen.links():
         link = links.get(learner.conn)
@@ -123,13 +142,14 @@ def ensemble(core: QuorumPeer, links: Mapping[int, Link], *, forget: bool) -> di
 
 
 class Followers:
-    """The learners of a core that leads, or follows and serves observers."""
+    """Counts the learners of a leader or an observer master. A count is None in a role without
+    it."""
 
     def __init__(self, core: QuorumPeer) -> None:
         self._core = core
 
     def links(self) -> list[LearnerHandler]:
-        """All connections of learners."""
+        """Return the handlers of all connected learners."""
         role = self._core.role
         if isinstance(role, Leader):
             return list(role.handlers.values())
@@ -138,19 +158,19 @@ class Followers:
         return []
 
     def _synced(self, *, observers: bool) -> list[LearnerHandler]:
-        """Those that are sent what is proposed, or what is committed."""
+        """Return the handlers of the followers, or the observers, that receive the broadcast."""
         return [
             link for link in self.links() if link.phase in FORWARDING and link.observer is observers
         ]
 
     @property
     def learners(self) -> int | None:
-        """All connections, whatever they are at."""
+        """The number of learners that are connected to this leader, in any phase."""
         return len(self.links()) if isinstance(self._core.role, Leader) else None
 
     @property
     def synced_followers(self) -> int | None:
-        """Followers, voting or not, that are up to date."""
+        """The number of followers that are up to date, whether they vote or not."""
         leads = isinstance(self._core.role, Leader)
         return len(self._synced(observers=False)) if leads else None
 
@@ -164,7 +184,7 @@ class Followers:
 
     @property
     def synced_observers(self) -> int | None:
-        """Observers that are up to date, whether connected here or through a relay."""
+        """The number of observers that are up to date, connected directly or through a relay."""
         role = self._core.role
         serves = isinstance(role, Leader) or (role is not None and role.master is not None)
         return len(self._synced(observers=True)) + len(relayed(self.links())) if serves else None
@@ -176,7 +196,8 @@ class Followers:
 
 
 def _leader_timeout_s(core: QuorumPeer | None) -> float | None:
-    """After how much silence this learner suspects its leader; None if it does not serve as one."""
+    """Return the silence after which this learner suspects its leader; None if it is no serving
+    learner."""
     if core is None or not core.serving or not isinstance(core.role, Learner):
         return None
     heartbeats = core.role.heartbeats
@@ -186,8 +207,8 @@ def _leader_timeout_s(core: QuorumPeer | None) -> float | None:
 def register(
     metrics: Metrics, core: Callable[[], QuorumPeer | None], led_ms: Callable[[], int | None]
 ) -> None:
-    """Have `metrics` show all of this. `core`: the present one, if any; `led_ms`: how long this
-    server has led, None if it does not. The sizes of proposals are fed by whoever proposes."""
+    """Add the gauges that are read from the core. `core` returns the current core, or None.
+    `led_ms` returns how long this server has led, or None."""
 
     def of(read: Callable[[QuorumPeer], int | None]) -> Callable[[], int | None]:
         return lambda: read(present) if (present := core()) is not None else None
@@ -200,3 +221,135 @@ def register(
     metrics.gauge("leader_uptime", led_ms)
     metrics.gauge("zkd_leader_timeout_seconds", lambda: _leader_timeout_s(core()))
     metrics.gauge("quorum_size", of(lambda peer: len(peer.state.committed.voters())))
+
+
+class MemberStatus:
+    """Answers the queries about a member, and registers its gauges."""
+
+    def __init__(
+        self,
+        child: Child,
+        parts: Parts,
+        sessions: MemberSessions,
+        driver: Driver,
+        service: ClientService,
+        network: Network,
+        lifecycle: Lifecycle,
+        leader_move: LeaderMove,
+        metrics: MemberMetrics,
+    ) -> None:
+        self._child = child
+        self._config = child.config
+        self._parts = parts
+        self._sessions = sessions
+        self._driver = driver
+        self._service = service
+        self._network = network
+        self._lifecycle = lifecycle
+        self._leader_move = leader_move
+        self._metrics = metrics
+
+    def register(self, learners: LearnerMonitor) -> None:
+        """Add a member's gauges to the metrics of the process."""
+        metrics, driver = self._parts.metrics, self._driver
+
+        def lags(name: str, size: Callable[[Behind], int]) -> None:
+            metrics.gauge_set(name, lambda: {str(lag.sid): size(lag) for lag in learners.behind()})
+
+        metrics.before_dump.append(self._metrics.refresh)
+        register(metrics, lambda: driver.core, self._led_ms)
+        lags("zkd_follower_lag_txns", lambda lag: lag.txns)
+        lags("zkd_follower_lag_bytes", lambda lag: lag.queued_bytes)
+        metrics.gauge("zkd_replication_lag_seconds", lambda: behind_ms(driver.core) / 1000)
+        metrics.gauge("zkd_data_age_seconds", self._data_age_s)
+        metrics.gauge("local_sessions", lambda: len(self._sessions.local))
+
+    def summary(self) -> str:
+        """Return the mode and the last zxid, for systemd's status line."""
+        core, service = self._driver.core, self._service
+        name = mode(core, read_only=self._is_read_only()) if core is not None else "looking"
+        text = f"{name} at zxid {service.seen_zxid():#x}"
+        if service.begun and not self._is_stale():
+            return text
+        usual = "no leader" if name == "looking" else "synchronizing"
+        return f"{NOT_SERVING}, {text}: {self._hindrance() or usual}"
+
+    def answer(self, query: Query) -> Reply:
+        """Answer a query for statistics, after executing its order if it is one."""
+        return reply(query, self._statistics, {Reset: self._reset, MoveLeader: self._move_leader})
+
+    def _reset(self, order: Reset) -> Reply:
+        self._parts.reset(order)
+        return self._ensemble(forget=True) if order.scope == "observers" else {}
+
+    def _move_leader(self, order: MoveLeader) -> None:
+        self._leader_move.request(order.to)
+
+    def _statistics(self, asked: Statistics) -> Reply:
+        answer = self._parts.statistics(asked, self._role_statistics())
+        answer["move_refused"] = self._leader_move.refused
+        tree = self._parts.validator.tree
+        if "ensemble" in asked.parts:
+            answer |= self._ensemble(forget=False)
+        if "sessions" in asked.parts and tree is not None:
+            answer |= self._sessions.by_kind(tree.sessions, monotonic(), time())
+        return answer
+
+    def _role_statistics(self) -> dict[str, Any]:
+        config, service, core = self._config, self._service, self._driver.core
+        answer: dict[str, Any] = {
+            "accepting": service.begun and not self._is_stale(),
+            "hindrance": self._hindrance(),
+            "zxid": service.seen_zxid(),
+        }
+        if region := config.region_of(config.my_id or 0):
+            answer["region"] = region
+        if (age_s := self._data_age_s()) is not None:
+            answer["data_age_seconds"] = age_s
+        if core is None:
+            return answer | {"mode": "looking", "serving": False, "server_id": config.my_id}
+        answer |= statistics(core, read_only=self._is_read_only()) | {"serving": service.begun}
+        if core.serving and core.server_state is not ServerState.LEADING:
+            answer["fed_by"] = self._network.connector.learner_master
+        if service.leads:
+            answer["proposal_sizes"] = self._metrics.proposal_sizes
+        elif core.server_state is ServerState.OBSERVING:
+            answer["observer_master_id"] = self._network.connector.learner_master
+        return answer
+
+    def _hindrance(self) -> str:
+        """Return why this server does not serve; empty if no special reason is known."""
+        lifecycle, core = self._lifecycle, self._driver.core
+        if lifecycle.disk_full:
+            return DISK_FULL
+        if lifecycle.disk_stall.reason:
+            return lifecycle.disk_stall.reason
+        if self._is_stale():
+            return STALE
+        blocked = "" if core is None or self._service.begun else election_blocker(core)
+        if lifecycle.looking and not blocked:
+            blocked = self._network.election.port.rejection()
+        outdated = lifecycle.looking and monotonic() - lifecycle.looking_since > REFUSED_S
+        return self._child.progress or blocked or ("" if outdated else lifecycle.conflict.reason)
+
+    def _ensemble(self, *, forget: bool) -> dict[str, Any]:
+        core = self._driver.core
+        if core is None:
+            return {"membership": self._config.membership.text(), "observers": []}
+        return ensemble(core, self._network.links.by_number, forget=forget)
+
+    def _is_read_only(self) -> bool:
+        return self._service.role is not None and self._service.role.read_only
+
+    def _is_stale(self) -> bool:
+        """Return whether this observer's front-ends refuse clients because its data is too old."""
+        core, limit_s = self._driver.core, staleness_s(self._config)
+        observes = core is not None and core.server_state is ServerState.OBSERVING
+        return observes and self._service.begun and 0 < limit_s < (self._data_age_s() or 0)
+
+    def _data_age_s(self) -> float | None:
+        return data_age_s(self._lifecycle.freshness, self._driver.core)
+
+    def _led_ms(self) -> int | None:
+        since = self._lifecycle.led_since
+        return int((monotonic() - since) * 1000) if self._service.leads else None

@@ -37,7 +37,7 @@ from zkd.server.peer.wire.snapshots import (
     generation_of,
 )
 from zkd.server.peer.wire.sockets import log
-from zkd.storage.files import LOG_NAME, tree_path, database_files
+from zkd.storage.files import LOG_NAME, database_files, tree_path
 from zkd.storage.treefile.generation import remove_tree
 from zkd.storage.txnlog.log import LogReader
 from zkd.zab.leading.synchronize import count_rows

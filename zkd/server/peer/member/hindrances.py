@@ -1,0 +1,244 @@
+"""Why a member does not serve, in words for the operator: data of another ensemble, absent servers,
+an epoch conflict, or a stalled disk. Each cause is logged once, and shown in the status."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+from zkd.base.ensemble_identity import EnsembleIdentity
+from zkd.storage import identity
+from zkd.zab.electing.votes import ServerState
+from zkd.zab.leading.leader import Leader
+from zkd.zab.state import DISK_STALLED
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from zkd.config import Config
+    from zkd.telemetry.logs import Log
+    from zkd.zab.outputs import LeaderBelow, RoleChanged, SaveIdentity, Stranger
+    from zkd.zab.peer import QuorumPeer
+
+REPORTED_MAX: Final = 100
+"""The maximum number of foreign servers that are logged. Any host that reaches the port may be
+one."""
+REPORT_AFTER_S: Final = 3.0
+"""How long an election waits for particular servers before that is logged."""
+
+
+class IdentityKeeper:
+    """Stores the ensemble identity (docs/development/zab.md), and logs when it blocks an
+    election."""
+
+    def __init__(self, config: Config, log: Log) -> None:
+        self._config = config
+        self._log = log
+        self._strangers: set[tuple[int, str, str]] = set()
+        self._identity: EnsembleIdentity | None = None
+        self._wait = ""
+        self._report_at: float | None = None
+
+    def read(self, *, blank: bool) -> EnsembleIdentity:
+        """Read the identity from disk. `blank`: the server has neither a transaction nor an epoch,
+        so an ID from a standalone start is dropped. Raises OperatorError."""
+        stored = identity.read(self._config.data_dir)
+        self._identity = (
+            EnsembleIdentity(floor=stored.floor) if blank and stored.settled else stored
+        )
+        return self._identity
+
+    def current(self) -> EnsembleIdentity:
+        """Return the identity, even while there is no core. Raises OperatorError."""
+        return self._identity or self.read(blank=False)
+
+    def save(self, output: SaveIdentity) -> None:
+        """Write the identity to disk. Raises OperatorError."""
+        identity.write(self._config.data_dir, output.identity)
+        self._identity = stored = output.identity
+        self._log.info("member.identity", ensemble=stored.id, settled=stored.settled)
+
+    def stranger(self, output: Stranger) -> None:
+        """Log each server of another ensemble once."""
+        key = (output.sid, output.theirs.id, output.ours.id)
+        if key not in self._strangers and len(self._strangers) < REPORTED_MAX:
+            self._strangers.add(key)
+            self._log.error(
+                "member.other_ensemble",
+                sid=output.sid,
+                theirs=str(output.theirs),
+                ours=str(output.ours),
+                mend=_remedy(output.sid, output.theirs, output.ours),
+            )
+
+    def watch(self, core: QuorumPeer | None, now: float) -> None:
+        """Log once if the election has waited for particular servers for REPORT_AFTER_S."""
+        wait = "" if core is None or core.serving else _waits_for(core)
+        if wait != self._wait:
+            self._wait, self._report_at = wait, now + REPORT_AFTER_S if wait else None
+        elif self._report_at is not None and now >= self._report_at:
+            self._report_at = None
+            self._log.warning("member.waits", reason=wait)
+
+
+def election_blocker(core: QuorumPeer) -> str:
+    """Return which rule about identities or absent servers keeps this server from serving, with the
+    remedy; empty if none does."""
+    own = core.state.identity
+    if core.serving or own is None:
+        return ""
+    strangers = core.election.identities.strangers(own)
+    if not strangers:
+        return _waits_for(core)
+    sid = core.election.identities.successor(own) or min(strangers)
+    theirs = strangers[sid]
+    return (
+        f"the data of server {core.state.sid} belongs to ensemble {own}, but the data of server "
+        f"{sid} belongs to ensemble {theirs}. To fix it: {_remedy(sid, theirs, own)}"
+    )
+
+
+def _remedy(sid: int, theirs: EnsembleIdentity, ours: EnsembleIdentity) -> str:
+    """Return the remedy for two identities. It blames neither side: only the operator knows which
+    data is wanted."""
+    remedy = (
+        "stop the server that has the wrong data, run `zkd init CONFIG --myid N --empty` there, "
+        "and start it"
+    )
+    if ours.id in theirs.former:
+        remedy += f". Server {sid} was restored or recovered, and this server was not"
+        if theirs.id:
+            remedy += (
+                "; after a recovery, also add this server again with `zkd ensemble add`. If the "
+                f"recovery was a mistake, stop server {sid} and restart this server"
+            )
+    elif theirs.id in ours.former:
+        remedy += f". This server was restored or recovered, and server {sid} was not"
+    return remedy
+
+
+def _waits_for(core: QuorumPeer) -> str:
+    role = core.role
+    awaited = role.awaited() if isinstance(role, Leader) else core.election.awaited()
+    if awaited:
+        return (
+            "an empty server does not vote while an absent server may have newer data. Start "
+            f"server {_numbers(awaited)}. If that is impossible, stop the empty servers and run "
+            "`zkd ensemble recover` on the server with the highest zxid"
+        )
+    if missed := core.election.missed_lists():
+        return (
+            "the last active member list (members.json) also needs a majority, and includes the "
+            f"servers {_numbers(missed)}. Start them. If this directory is a copy, or if the "
+            "server IDs have changed, stop all servers and run `zkd ensemble fork CONFIG` on each"
+        )
+    return ""
+
+
+def _numbers(sids: Iterable[int]) -> str:
+    return ", ".join(map(str, sorted(sids)))
+
+
+class EpochConflict:
+    """Reports that this server cannot follow, because the leader's epoch is below an accepted
+    epoch.
+
+    Usually the directory has the data of another ensemble. The core tries again after every
+    election, as Apache ZooKeeper does, but the conflict is logged only once."""
+
+    def __init__(self, log: Log, config: Config) -> None:
+        self._log = log
+        self._config = config
+        self._logged: LeaderBelow | None = None
+        """The conflict that was logged last, while it lasts."""
+        self.repeats = False
+        """Whether the current role ends because of a conflict that is already logged."""
+
+    @property
+    def reason(self) -> str:
+        """The conflict and its remedy; empty if this server can follow."""
+        if self._logged is None:
+            return ""
+        return f"{self._why(self._logged)}. {self._remedy(self._logged, 'CONFIG')}"
+
+    def report(self, output: LeaderBelow) -> None:
+        """Log a conflict, unless it is the same as before."""
+        self.repeats = True
+        if output == self._logged:
+            return
+        self._logged = output
+        self._log.error(
+            "member.cannot_follow",
+            reason=self._why(output),
+            mend=self._remedy(output, str(self._config.source or "CONFIG")),
+        )
+
+    def role_changed(self, output: RoleChanged) -> bool:
+        """Follow a change of role. Return True if it only begins or ends a retry, and need not be
+        logged."""
+        if output.role is not ServerState.LOOKING:
+            self.repeats = False
+            if self._logged is not None and output.leader != self._logged.leader:
+                self._logged = None
+            return self._logged is not None
+        repeated, self.repeats = self.repeats, False
+        if not repeated:
+            self._logged = None
+        return repeated
+
+    def clear(self) -> None:
+        """Forget the conflict, because this server serves."""
+        self._logged = None
+        self.repeats = False
+
+    def _why(self, below: LeaderBelow) -> str:
+        own = self._config.my_id
+        leads = f"server {below.leader} is the leader in epoch {below.epoch}"
+        if below.current > below.epoch:
+            return (
+                f"server {own} has data from epoch {below.current}, but {leads}: either the data "
+                "belongs to another ensemble, or the other servers have lost their data"
+            )
+        return (
+            f"server {own} has accepted epoch {below.accepted} from an earlier leader, but {leads}"
+        )
+
+    def _remedy(self, below: LeaderBelow, config: str) -> str:
+        if below.current > below.epoch:
+            return (
+                "To move the data aside and sync from the leader, stop this server, run `zkd init "
+                f"{config} --myid {self._config.my_id} --empty`, and start it"
+            )
+        return "This server can follow after the next leader change; see `zkd leader move --help`"
+
+
+class DiskStall:
+    """Logs when the core steps down because the disk does not answer, and when the disk answers
+    again."""
+
+    def __init__(self, log: Log, log_dir: Path) -> None:
+        self._log = log
+        self._log_dir = log_dir
+        self._since: float | None = None
+
+    @property
+    def reason(self) -> str:
+        """The text for the status during a stall; otherwise empty."""
+        return "" if self._since is None else DISK_STALLED
+
+    def check(self, core: QuorumPeer | None, now: float) -> None:
+        """Log a change of the core's disk state. Without a core, storage is restarting and a stall
+        continues."""
+        if core is None:
+            return
+        if core.disk.stalled and self._since is None:
+            self._since = now
+            self._log.error(
+                "member.disk_stalled",
+                where=str(self._log_dir),
+                mend="check the disk (dmesg, iostat), or write less; the member rejoins when the "
+                "disk has caught up",
+            )
+        elif not core.disk.stalled and self._since is not None:
+            self._log.info("member.disk_answers", seconds=round(now - self._since, 1))
+            self._since = None

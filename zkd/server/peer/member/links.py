@@ -1,0 +1,308 @@
+"""The quorum connections of the current role, which the core knows by number.
+
+A number is never used twice, and events of a link without a number are dropped. Packets for
+several learners are encoded once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections import deque
+from collections.abc import Iterable, Sequence
+from functools import partial
+from time import monotonic
+from typing import TYPE_CHECKING, Final
+
+from zkd.base.jute import quorum
+from zkd.base.jute.quorum import Kind, Packet, encode
+from zkd.server.peer.wire.link import Link
+from zkd.server.peer.wire.remote import GREETINGS, Remote
+from zkd.telemetry.logs.format import stamp
+from zkd.zab import inputs as i
+from zkd.zab import outputs as o
+from zkd.zab.leading.learner_handler import HandlerPhase
+from zkd.zab.learning.learner import Learner
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+    from zkd.server.peer.member.driver import Driver
+    from zkd.server.peer.member.metrics import MemberMetrics
+    from zkd.server.peer.member.service import ClientService
+    from zkd.server.peer.member.sessions import MemberSessions
+    from zkd.telemetry.logs import Log
+
+CLOSE_WITHIN_S: Final = 0.5
+"""How long a stopping server waits for its learners to close their connections."""
+_SYNC_KINDS: Final = frozenset({Kind.DIFF, Kind.TRUNC, Kind.SNAP})
+_DIFF_KINDS: Final = frozenset({Kind.DIFF, Kind.TRUNC})
+
+
+class QuorumLinks:
+    """Feeds received packets to the core, and sends the core's packets."""
+
+    def __init__(
+        self,
+        config: Config,
+        log: Log,
+        driver: Driver,
+        service: ClientService,
+        sessions: MemberSessions,
+        metrics: MemberMetrics,
+        remote: Remote,
+        read_timeout_s: float,
+    ) -> None:
+        self._config = config
+        self._log = log
+        self._driver = driver
+        self._service = service
+        self._sessions = sessions
+        self._metrics = metrics
+        self._remote = remote
+        self._read_timeout_s = read_timeout_s
+        self.by_number: dict[int, Link] = {}
+        self._numbers: dict[Link, int] = {}
+        self._last_number = 0
+        self.role_number = 0
+        """The number of roles that have ended. A task compares it to detect its role's end."""
+        self._observer_master = False
+        self._unflushed: list[Link] = []
+        self._held: dict[int, list[list[Packet]]] = {}
+        """The packets that have followed a SNAP whose snapshot is still being stored."""
+        self._closing: dict[Link, float] = {}
+        """The links that this server has begun to close, and when."""
+        tracked = config.message_tracker_enabled
+        self._tracker = PacketLog(log, config.message_tracker_buffer_size) if tracked else None
+
+    # -- beginning and end of links ------------------------------------------------------------
+
+    def add(self, link: Link) -> int:
+        """Register a link, and return its number."""
+        self._last_number += 1
+        self.by_number[self._last_number] = link
+        self._numbers[link] = self._last_number
+        return self._last_number
+
+    def serve_observers(self) -> None:
+        """Record the metrics of an observer master for the rest of this role."""
+        self._observer_master = True
+
+    def on_learner(self, link: Link) -> None:
+        if self._config.regions:
+            self._remote.opened(link)
+        self._driver.feed(i.Accepted(self.add(link)))
+
+    def on_closed(self, link: Link, reason: str) -> None:
+        if self._tracker is not None:
+            self._tracker.closed(link, reason)
+        if link in self._closing:
+            self._metrics.link_closed(monotonic() - self._closing.pop(link))
+        number = self._numbers.pop(link, None)
+        if number is not None:
+            del self.by_number[number]
+            self._driver.feed(i.Disconnected(number, reason))
+
+    def close(self, output: o.Close, *, logged: bool = False) -> None:
+        """Close a link for the core. `logged`: the reason is in the log already."""
+        link = self.by_number.pop(output.conn, None)
+        if link is None:
+            return
+        del self._numbers[link]
+        log = self._log
+        write = log.debug if logged else log.warning if self._service.leads else log.info
+        write("quorum.closed", peer=link.where, reason=output.reason)
+        self._closing[link] = monotonic()
+        if output.dead:
+            link.reset(output.reason)
+        else:
+            link.close(output.reason)
+
+    def role_over(self) -> None:
+        """Abort all links of the role that has ended."""
+        self.role_number += 1
+        self._observer_master = False
+        links = list(self.by_number.values())
+        self.by_number.clear()
+        self._numbers.clear()
+        for link in links:
+            link.abort("the role has ended")
+
+    async def wait_closed(self) -> None:
+        """Wait until the followers have read their last packets, which name the next leader. If
+        this process exited first, its kernel would answer their packets with a reset."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(CLOSE_WITHIN_S):
+                while self._closing:
+                    await asyncio.sleep(0.001)
+        for link in self._closing:
+            link.abort("the server is shutting down")
+
+    # -- receiving -----------------------------------------------------------------------------
+
+    def on_packets(self, link: Link, packets: list[Packet]) -> None:
+        number = self._numbers.get(link)
+        if number is None:
+            return
+        if self._tracker is not None:
+            self._tracker.received(link, packets)
+        if link in self._remote.opening:
+            packets = self._remote.received(link, packets)
+            if not packets:
+                return
+        held = self._held.get(number)
+        if held is not None:
+            held.append(packets)
+            return
+        if not self._service.begun:
+            self._log_sync_kind(packets)
+        if self._metrics.latencies.proposed_at is not None:
+            self._time_acks(number, packets)
+        if not self._observer_master:
+            self._driver.feed(i.Received(number, packets))
+            return
+        began = monotonic()
+        self._driver.feed(i.Received(number, packets))
+        if packets[0][0] == Kind.PROPOSAL:
+            self._metrics.master_received(monotonic() - began)
+
+    def hold(self, conn: int) -> None:
+        """Keep a link's packets from the core until `release`."""
+        self._held[conn] = []
+
+    def release(self, conn: int) -> list[list[Packet]]:
+        """Stop holding a link's packets, and return them. The caller must feed them to the core."""
+        return self._held.pop(conn)
+
+    def report_progress(self) -> None:
+        """Report partly received packets to the core: on a slow network, one packet may take longer
+        than syncLimit."""
+        for number, link in list(self.by_number.items()):
+            if link.unfinished:
+                link.unfinished = False
+                self._driver.feed(i.Receiving(number))
+
+    def _time_acks(self, number: int, packets: list[Packet]) -> None:
+        leader = self._driver.leader()
+        if leader is None:
+            return
+        handler = leader.handlers.get(number)
+        if handler is not None and handler.sid is not None and not handler.observer:
+            followers = sum(not other.observer for other in leader.handlers.values())
+            self._metrics.latencies.acknowledged(handler.sid, packets, followers)
+
+    def _log_sync_kind(self, packets: list[Packet]) -> None:
+        for kind, zxid, _, _ in packets:
+            if kind in _SYNC_KINDS:
+                self._log.info("member.synchronising", by=quorum.name(kind), zxid=hex(zxid))
+
+    # -- sending -------------------------------------------------------------------------------
+
+    def _send(
+        self, conns: Iterable[int], data: bytes, count: int = 1, *, at_once: bool = True
+    ) -> None:
+        """Send `data`, which has `count` packets. `at_once`: do not wait for `flush`, so that the
+        receivers work in parallel with this server."""
+        for conn in conns:
+            link = self.by_number.get(conn)
+            if link is not None:
+                link.put(data)
+                link.traffic.sent += count
+                if self._tracker is not None:
+                    self._tracker.sent(link, data)
+                if at_once:
+                    link.flush()
+                else:
+                    self._unflushed.append(link)
+
+    def flush(self) -> None:
+        """Write the packets that have waited until the core is idle."""
+        while self._unflushed:
+            self._unflushed.pop().flush()
+
+    def send_packets(self, output: o.SendPackets) -> None:
+        first = output.packets[0]
+        kind = first[0]
+        if kind in _DIFF_KINDS:
+            self._metrics.diff(self.syncs_in_progress(Kind.DIFF))
+        elif kind == Kind.PING and self._waits_at_relay(output.conn):
+            self.by_number[output.conn].set_read_timeout(self._read_timeout_s)
+        elif kind in GREETINGS:
+            link = self.by_number.get(output.conn)
+            if link is not None and link in self._remote.opening:
+                self._remote.greet(link, first, partial(self._send, (output.conn,)))
+                return
+        self._send((output.conn,), quorum.encode_all(output.packets))
+
+    def send_proposals(self, output: o.SendProposals) -> None:
+        self._send(output.conns, quorum.encode_proposals(output.txns), len(output.txns))
+
+    def send_informs(self, output: o.SendInforms) -> None:
+        began = monotonic()
+        informs = quorum.encode_proposals(output.txns, Kind.INFORM)
+        self._send(output.conns, informs, len(output.txns), at_once=False)
+        if self._observer_master:
+            self._metrics.master_sent(monotonic() - began)
+
+    def send_commits(self, output: o.SendCommits) -> None:
+        """Queue COMMITs, which leave after the messages for this server's own clients."""
+        zxids = range(output.first, output.last + 1)
+        self._send(output.conns, quorum.encode_commits(zxids), len(zxids), at_once=False)
+
+    def send_acks(self, output: o.SendAcks) -> None:
+        zxids = range(output.first, output.last + 1)
+        self._send((output.conn,), quorum.encode_acks(zxids), len(zxids))
+
+    def send_ping(self, output: o.SendPing) -> None:
+        table = quorum.touches(self._sessions.take_table())
+        self._send((output.conn,), encode(Kind.PING, output.zxid, table))
+
+    def syncs_in_progress(self, kind: int) -> int:
+        """Return the number of learners that this leader is synchronizing by DIFF, or by SNAP."""
+        leader = self._driver.leader()
+        if leader is None:
+            return 0
+        return sum(handler.sync == kind for handler in leader.handlers.values())
+
+    def _waits_at_relay(self, conn: int) -> bool:
+        """Return whether an observer waits for its turn at this relay, and is therefore silent."""
+        role = self._driver.core.role if self._driver.core is not None else None
+        if not isinstance(role, Learner) or role.master is None or conn not in self.by_number:
+            return False
+        handler = role.master.handlers.get(conn)
+        return handler is not None and handler.phase is HandlerPhase.READY
+
+
+class PacketLog:
+    """Logs the last packets of a link when the link ends (`messageTracker.Enabled`).
+
+    It keeps the kind and the time of `size` packets for each direction. Of the packets that are
+    sent with one call, only the first is kept. Source: `MessageTracker.java`."""
+
+    def __init__(self, log: Log, size: int) -> None:
+        self._log = log
+        self._size = size
+        self._last: dict[Link, tuple[deque[str], deque[str]]] = {}
+
+    def sent(self, link: Link, data: bytes) -> None:
+        sent = self._of(link)[0]
+        sent.append(_entry(int.from_bytes(data[:4], "big", signed=True)))
+
+    def received(self, link: Link, packets: Sequence[Packet]) -> None:
+        received = self._of(link)[1]
+        received.extend([_entry(kind) for kind, _, _, _ in packets[-self._size :]])
+
+    def _of(self, link: Link) -> tuple[deque[str], deque[str]]:
+        if link not in self._last:
+            self._last[link] = (deque(maxlen=self._size), deque(maxlen=self._size))
+        return self._last[link]
+
+    def closed(self, link: Link, reason: str) -> None:
+        if link in self._last:
+            sent, received = self._last.pop(link)
+            packets = {"sent": list(sent), "received": list(received)}
+            self._log.info("quorum.last_packets", peer=link.where, reason=reason, **packets)
+
+
+def _entry(kind: int) -> str:
+    return f"{stamp(time.time())[11:]}:{quorum.name(kind)}"

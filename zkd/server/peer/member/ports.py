@@ -1,0 +1,353 @@
+"""The ports on which a member accepts learners.
+
+Normally the quorum port is open while this server leads, and the observer master port while it
+follows (`LearnerPorts`). In a region (docs/development/regions.md), the quorum port opens with the
+first role that has neighbors, and stays open between roles (`RelayPort`). The successor in a
+handover (`zkd/zab/leading/handover.py`) opens it in the same way, for a limited time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import math
+from collections.abc import Callable, Coroutine, Sequence
+from time import monotonic
+from typing import TYPE_CHECKING, Any, Final
+
+from zkd.base.errors import OperatorError
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.neighbors import RELAYED_VERSION, Status
+from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode
+from zkd.server.peer.member import settings
+from zkd.server.peer.member.links import QuorumLinks
+from zkd.server.peer.wire.quorum_port import (
+    HandshakeFailed,
+    LearnerListener,
+    LinkSettings,
+    connect_once,
+)
+from zkd.server.peer.wire.sockets import Tasks, log
+from zkd.zab import inputs as i
+from zkd.zab.leading.leader import Leader
+from zkd.zab.learning.learner import Learner
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+    from zkd.server.peer.member.driver import Driver
+    from zkd.server.peer.wire.link import Link
+    from zkd.server.peer.wire.sockets import Address
+    from zkd.zab import outputs as o
+
+BIND_AGAIN_S: Final = 0.5
+"""The pause between attempts to bind a port."""
+LEADS_WITHIN_S: Final = 0.5
+"""How long a learner's connection waits for a role: a learner may learn before this server that
+this server leads."""
+
+
+class LearnerPorts:
+    """Opens and closes the listeners for learners as roles begin and end."""
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        config: Config,
+        link_settings: LinkSettings,
+        driver: Driver,
+        links: QuorumLinks,
+        addresses: Callable[[int], Sequence[Address]],
+        tasks: Tasks,
+    ) -> None:
+        """`addresses` returns the addresses of a member's quorum port."""
+        self._loop = loop
+        self._config = config
+        self._settings = link_settings
+        self._driver = driver
+        self._links = links
+        self._addresses = addresses
+        self._tasks = tasks
+        self.relay = RelayPort(loop, config, driver, link_settings, links, addresses, tasks)
+        self._listener: LearnerListener | None = None
+        self._last_change: asyncio.Task[None] | None = None
+        """The last task that opens or frees a port. The next such task waits for its end."""
+
+    def listen_as_leader(self) -> None:
+        if self.relay.opened:
+            self.relay.leads()
+        else:
+            self._open(settings.quorum_addresses(self._config), self._settings)
+
+    def listen_as_observer_master(self) -> None:
+        config = self._config
+        self._links.serve_observers()
+        limited = settings.master_link_settings(config, self._settings.security)
+        self._open(settings.master_addresses(config), limited)
+
+    def listen_for_neighbors(self) -> None:
+        """Open the quorum port to the region, if the learner role that has begun has neighbors."""
+        role = self._driver.core.role if self._driver.core is not None else None
+        if isinstance(role, Learner) and role.neighbors is not None:
+            self.relay.open(self._last_change)
+
+    def open_for_handover(self, output: o.OpenQuorumPort) -> None:
+        """Open the quorum port for a limited time, to answer the probes of a handover."""
+        self.relay.open(self._last_change, monotonic() + output.for_ms / 1000)
+
+    def tick(self, now: float) -> None:
+        """Close the port of a handover when its time is over and this server serves as a learner.
+        `zkd ensemble add` treats an open quorum port as a mistake."""
+        core, relay = self._driver.core, self.relay
+        if relay.is_expired(now) and core is not None and core.serving and core.next_zxid is None:
+            self._last_change = self._tasks.spawn(relay.free(self._last_change))
+
+    def role_over(self) -> None:
+        """Free the port of the role that has ended. The relay port stays open."""
+        self.relay.role_over()
+        if self._last_change is not None:
+            self._last_change = self._tasks.spawn(self._free(self._last_change))
+
+    async def close(self) -> None:
+        if self._listener is not None:
+            await self._listener.close("the server is shutting down")
+        await self.relay.close()
+
+    def _open(self, addresses: list[Address], link: LinkSettings) -> None:
+        work = self._listen(addresses, link, self._links.role_number, self._last_change)
+        self._last_change = self._tasks.spawn(work)
+
+    async def _listen(
+        self,
+        addresses: list[Address],
+        link: LinkSettings,
+        role: int,
+        before: asyncio.Task[None] | None,
+    ) -> None:
+        if before is not None:
+            await asyncio.wait([before])
+        while role == self._links.role_number:
+            listener = LearnerListener(self._loop, link, self._links, self._addresses)
+            try:
+                await listener.start(addresses, everywhere=self._config.quorum_listen_on_all_ips)
+            except OperatorError as e:
+                log.error("quorum.bind_failed", what=e.what, where=e.where)
+                await asyncio.sleep(BIND_AGAIN_S)
+                continue
+            if role != self._links.role_number:
+                await listener.close("the role has ended")
+            else:
+                self._listener = listener
+            return
+
+    async def _free(self, before: asyncio.Task[None]) -> None:
+        await asyncio.wait([before])
+        listener, self._listener = self._listener, None
+        if listener is not None:
+            await listener.free("the role has ended")
+
+
+class RelayPort:
+    """A quorum port that outlives roles, and the questions between neighbors.
+
+    It answers the neighbors' questions at any time, and passes other connections to `QuorumLinks`
+    if the current role accepts them."""
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        config: Config,
+        driver: Driver,
+        link_settings: LinkSettings,
+        links: QuorumLinks,
+        addresses: Callable[[int], Sequence[Address]],
+        tasks: Tasks,
+    ) -> None:
+        self._loop = loop
+        self._config = config
+        self._driver = driver
+        self._settings = link_settings
+        self._links = links
+        self._addresses = addresses
+        self._tasks = tasks
+        self.opened = False
+        self._until = 0.0
+        self._opening: asyncio.Task[None] | None = None
+        self._tried = asyncio.Event()
+        """Set after the first attempt to bind the port, whether that succeeded or failed."""
+        self._listener = LearnerListener(loop, link_settings, self, addresses, self._asked)
+        self._waiting: dict[Link, list[Packet]] = {}
+        """The connections that no role has accepted yet, with their packets."""
+        self._askers: dict[int, Link] = {}
+        self._tags = itertools.count(1)
+        self._questions: set[asyncio.Task[None]] = set()
+        self._rejected: set[int] = set()
+        """The neighbors whose failed handshake has been logged."""
+
+    # -- the port ------------------------------------------------------------------------------
+
+    def open(self, before: asyncio.Task[None] | None, until: float = math.inf) -> None:
+        """Listen until at least `until`, starting after the task `before` has freed the port."""
+        self._until = max(self._until, until)
+        if not self.opened:
+            self.opened = True
+            self._opening = self._tasks.spawn(self._listen(before))
+
+    def is_expired(self, now: float) -> bool:
+        """Return whether the port is open although its time is over."""
+        return self.opened and now > self._until
+
+    def free(self, before: asyncio.Task[None] | None) -> Coroutine[Any, Any, None]:
+        """Stop listening. The returned coroutine ends when `before` has ended and the port is
+        free."""
+        assert self._opening is not None
+        self.opened = False
+        self._opening.cancel()
+        return self._free([task for task in (before, self._opening) if task is not None])
+
+    async def _free(self, tasks: list[asyncio.Task[None]]) -> None:
+        await asyncio.wait(tasks)
+        await self._listener.free("the handover is over")
+
+    async def _listen(self, before: asyncio.Task[None] | None) -> None:
+        if before is not None:
+            await asyncio.wait([before])
+        config = self._config
+        while True:
+            try:
+                addresses = settings.quorum_addresses(config)
+                await self._listener.start(addresses, everywhere=config.quorum_listen_on_all_ips)
+                return
+            except OperatorError as e:
+                if not self._tried.is_set():
+                    log.error("quorum.bind_failed", what=e.what, where=e.where)
+            finally:
+                self._tried.set()
+            await asyncio.sleep(BIND_AGAIN_S)
+
+    async def close(self) -> None:
+        await self._listener.close("the server is shutting down")
+
+    def leads(self) -> None:
+        """Admit the learners that have waited for this server to become the leader."""
+        for link in list(self._waiting):
+            self._admit(link)
+
+    def on_learner(self, link: Link) -> None:
+        self._waiting[link] = []
+
+    def on_packets(self, link: Link, packets: list[Packet]) -> None:
+        held = self._waiting.get(link)
+        if held is None:
+            self._links.on_packets(link, packets)
+            return
+        held += packets
+        if self._is_taken(held[0]):
+            self._admit(link)
+        elif len(held) == len(packets):
+            link.pause_reading()
+            self._loop.call_later(LEADS_WITHIN_S, self._refuse, link)
+
+    def on_closed(self, link: Link, reason: str) -> None:
+        if self._waiting.pop(link, None) is None:
+            self._links.on_closed(link, reason)
+
+    def _is_taken(self, first: Packet) -> bool:
+        """Return whether the current role accepts a connection that begins with this packet."""
+        role = self._driver.core.role if self._driver.core is not None else None
+        if role is None or isinstance(role, Leader):
+            return role is not None
+        if role.master is None or not role.master.relay:
+            return False
+        kind, _, data, _ = first
+        try:
+            return kind == Kind.SIDE or LearnerInfo.read(data).protocol_version == RELAYED_VERSION
+        except Malformed:
+            return False
+
+    def _admit(self, link: Link) -> None:
+        packets = self._waiting.pop(link)
+        link.resume_reading()
+        self._links.on_learner(link)
+        self._links.on_packets(link, packets)
+
+    def _refuse(self, link: Link) -> None:
+        if link in self._waiting:
+            link.abort("this server is neither its leader nor its relay")
+
+    # -- questions -----------------------------------------------------------------------------
+
+    def _asked(self, link: Link, packet: Packet) -> None:
+        status = _status_in(packet)
+        if status is None or self._driver.core is None:
+            link.abort("no answer")
+            return
+        tag = next(self._tags)
+        self._askers[tag] = link
+        link.ended.add_done_callback(lambda _: self._askers.pop(tag, None))
+        self._driver.feed(i.NeighborAsks(tag, status))
+
+    def answer(self, output: o.AnswerNeighbor) -> None:
+        link = self._askers.get(output.tag)
+        if link is not None:
+            link.put(encode(Kind.NEIGHBOUR, 0, output.status.encode()))
+            link.close("answered")
+
+    def ask(self, output: o.AskNeighbor) -> None:
+        task = self._tasks.spawn(self._ask(output.sid, output.status))
+        self._questions.add(task)
+        task.add_done_callback(self._questions.discard)
+
+    async def _ask(self, sid: int, own: Status) -> None:
+        """Ask a neighbor for its status, after this server's own port listens. If two servers ask
+        each other at once, at least one then gets an answer."""
+        if self.opened:
+            await self._tried.wait()
+        within_s = self._config.sync_limit * self._config.tick_time / 1000
+        events, status = _Answer(), None
+        try:
+            async with asyncio.timeout(within_s):
+                addresses = self._addresses(sid)
+                link = await connect_once(self._loop, addresses, self._settings, events, within_s)
+                try:
+                    link.put(encode(Kind.NEIGHBOUR, 0, own.encode()))
+                    link.flush()
+                    await events.done.wait()
+                finally:
+                    link.abort("answered")
+            self._rejected.discard(sid)
+        except HandshakeFailed as e:
+            if sid not in self._rejected:
+                self._rejected.add(sid)
+                log.warning("region.handshake_failed", sid=sid, reason=str(e))
+        except OSError as e:
+            log.debug("region.no_answer", sid=sid, reason=str(e) or "it timed out")
+        if events.status is not None and events.status.sid == sid:
+            status = events.status
+        self._driver.feed(i.NeighborAnswered(sid, status))
+
+    def role_over(self) -> None:
+        """Cancel the questions of the role that has ended."""
+        for task in self._questions:
+            task.cancel()
+
+
+def _status_in(packet: Packet) -> Status | None:
+    try:
+        return Status.read(packet[2]) if packet[0] == Kind.NEIGHBOUR else None
+    except Malformed:
+        return None
+
+
+class _Answer:
+    """Collects the answer on a question's connection."""
+
+    def __init__(self) -> None:
+        self.status: Status | None = None
+        self.done = asyncio.Event()
+
+    def on_packets(self, link: Link, packets: list[Packet]) -> None:
+        self.status = _status_in(packets[0])
+        self.done.set()
+
+    def on_closed(self, link: Link, reason: str) -> None:
+        self.done.set()

@@ -1,0 +1,157 @@
+"""The transfers that synchronize a learner: a part of the log (a history), or a snapshot.
+
+While this server sends either, the log keeps the rows that the learner still needs. While it
+receives a snapshot, the core gets no packet from that link.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+import apsw
+
+from zkd.base.errors import OperatorError
+from zkd.base.jute.quorum import Kind, Packet
+from zkd.server.peer.wire.history import PurgeHolds, TransferProgress, history
+from zkd.server.peer.wire.snapshots import SnapshotSettings, receive_snapshot, send_snapshot
+from zkd.storage.files import tree_path
+from zkd.storage.treefile.generation import remove_tree
+from zkd.zab import inputs as i
+from zkd.zab import outputs as o
+
+if TYPE_CHECKING:
+    from zkd.server.peer.member.driver import Driver
+    from zkd.server.peer.member.links import QuorumLinks
+    from zkd.server.peer.member.metrics import MemberMetrics
+    from zkd.server.peer.wire.link import Link, LinkWriter
+    from zkd.server.peer.wire.remote import Remote
+    from zkd.server.peer.wire.sockets import Tasks
+    from zkd.zab.peer import QuorumPeer
+
+
+class SyncTransfers:
+    """Executes the core's outputs SendHistory, SendSnapshot and ReceiveSnapshot."""
+
+    def __init__(
+        self,
+        settings: SnapshotSettings,
+        driver: Driver,
+        links: QuorumLinks,
+        remote: Remote,
+        holds: PurgeHolds,
+        tasks: Tasks,
+        metrics: MemberMetrics,
+        send_failed: Callable[[Exception], None],
+    ) -> None:
+        """`send_failed` gets each error that keeps a history or a snapshot from a learner."""
+        self._settings = settings
+        self._driver = driver
+        self._links = links
+        self._remote = remote
+        self._holds = holds
+        self._tasks = tasks
+        self._metrics = metrics
+        self._send_failed = send_failed
+        self._received: int | None = None
+        """The generation of a tree that was received and is not installed yet."""
+
+    # -- sending -------------------------------------------------------------------------------
+
+    def send_history(self, output: o.SendHistory) -> None:
+        link = self._links.by_number.get(output.conn)
+        if link is not None:
+            link.produce(history(self._settings.log_dir, output.after, output.upto))
+            self._track(link, output.conn, output.after)
+
+    def send_snapshot(self, output: o.SendSnapshot) -> None:
+        link = self._links.by_number.get(output.conn)
+        if link is not None:
+            self._metrics.snapshot(self._links.syncs_in_progress(Kind.SNAP))
+            self._tasks.spawn(self._send_snapshot(link, output.conn))
+
+    async def _send_snapshot(self, link: Link, conn: int) -> None:
+        self._holds.hold(link, 0)  # the zxid of the snapshot is not known yet
+        try:
+            if link in self._remote.opening:
+                zxid = await self._remote.send_snapshot(link)
+            else:
+                zxid = await send_snapshot(link, self._settings)
+        except (OSError, OperatorError, apsw.Error) as e:
+            link.abort(f"the snapshot cannot be sent: {e}")
+            self._send_failed(e)
+        else:
+            if self._links.by_number.get(conn) is link:
+                self._driver.feed(i.SnapshotStarted(conn, zxid))
+                self._track(link, conn, zxid)
+        finally:
+            self._holds.release(link)
+
+    def _track(self, link: Link, conn: int, after: int) -> None:
+        """Hold the log's rows above `after` until the link's queue is written, and then notify the
+        core."""
+        progress = TransferProgress(link)
+        self._holds.hold(progress, after)
+
+        def ended(_: object) -> None:
+            self._holds.release(progress)
+            if link.failure is not None:
+                self._send_failed(link.failure)
+
+        async def written(writer: LinkWriter) -> None:
+            self._holds.release(progress)
+            await writer.drained()
+            progress.written()
+            if self._links.by_number.get(conn) is link:
+                self._driver.feed(i.AllSent(conn))
+
+        link.ended.add_done_callback(ended)
+        link.produce(written)
+
+    # -- receiving -----------------------------------------------------------------------------
+
+    def receive_snapshot(self, output: o.ReceiveSnapshot) -> None:
+        link = self._links.by_number.get(output.conn)
+        if link is None:
+            self._driver.feed(i.SnapshotFailed("the connection has ended"))
+        else:
+            self._links.hold(output.conn)
+            role, core = self._links.role_number, self._driver.core
+            self._tasks.spawn(self._receive(link, output.conn, output.zxid, role, core))
+
+    async def _receive(
+        self, link: Link, conn: int, zxid: int, role: int, core: QuorumPeer | None
+    ) -> None:
+        outcome: i.SnapshotReceived | i.SnapshotFailed = i.SnapshotReceived(zxid)
+        following: list[Packet] = []
+        try:
+            if link.closed:
+                raise ConnectionError(link.reason)
+            if link in self._remote.opening:
+                following = await self._remote.receive_snapshot(link)
+            else:
+                self._remote.discard_received()
+                self._received = (await receive_snapshot(link, zxid, self._settings)).generation
+        except (OSError, OperatorError, apsw.Error) as e:
+            outcome = i.SnapshotFailed(str(e))
+        held = [*self._links.release(conn), following]
+        if role != self._links.role_number:
+            self._remove_received()
+        if self._driver.core is core:
+            self._driver.feed(outcome, *[i.Received(conn, packets) for packets in held if packets])
+
+    def installing(self) -> None:
+        """Forget the received tree without removing it: storage installs it."""
+        self._received = None
+        self._remote.installing()
+
+    def role_over(self) -> None:
+        """Remove a received tree. A resumable snapshot is kept as long as the core lives."""
+        self._remove_received()
+        if self._driver.core is None:  # storage opens again, and removes unfinished trees
+            self._remote.clear()
+
+    def _remove_received(self) -> None:
+        if self._received is not None:
+            remove_tree(tree_path(self._settings.data_dir, self._received))
+            self._received = None
