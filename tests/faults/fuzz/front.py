@@ -17,6 +17,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from tests.harness.certificates import Authority
+from tests.harness.connection_states import TRANSITIONS
 from zkd.base.bus import messages as bus
 from zkd.base.jute.protocol import Op
 from zkd.base.sasl import users
@@ -24,9 +25,9 @@ from zkd.config import load
 from zkd.config.derived import storage_settings
 from zkd.server.child import Board, Child
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.client import Client
-from zkd.server.frontend.connections.connection import Connection
-from zkd.server.frontend.process import FrontEnd
+from zkd.server.frontend.connections.acceptor import ClientProtocol
+from zkd.server.frontend.connections.client import ClientConnection
+from zkd.server.frontend.process import FrontEndProcess
 from zkd.storage.engine import Engine
 from zkd.storage.txnlog.replay import replayer
 from zkd.telemetry import logs
@@ -69,7 +70,7 @@ class Transport:
     def write(self, data: bytes) -> None:
         self.written += len(data)
         at = 0
-        if isinstance(self.protocol, Connection) and self.protocol.state == states.WORD:
+        if isinstance(self.protocol, ClientProtocol) and self.protocol.client.state == states.WORD:
             return
         while at < len(data) and not self.words:
             size = int.from_bytes(data[at : at + 4], "big", signed=True)
@@ -97,11 +98,11 @@ class Transport:
         return 0
 
 
-STATE: Any = vars(Client)["state"]
+STATE: Any = vars(ClientConnection)["state"]
 
 
-class Checked(Connection):
-    """Goes only from one state to another as states.TRANSITIONS says."""
+class Checked(ClientConnection):
+    """Goes only from one state to another as TRANSITIONS says."""
 
     @property
     def state(self) -> int:
@@ -110,7 +111,7 @@ class Checked(Connection):
     @state.setter
     def state(self, state: int) -> None:
         before = STATE.__get__(self) if self.transport is not None else state
-        assert state == before or state in states.TRANSITIONS[before], (before, state)
+        assert state == before or state in TRANSITIONS[before], (before, state)
         STATE.__set__(self, state)
 
 
@@ -126,18 +127,18 @@ class StandIn:
         settings = front.replica.settings
         self.base = front.replica.open_tree()
         self.state = TreeState(self.base, cache_bytes=1 << 20, settings=settings)
-        self.preparer = Preparer(self.state, settings, front.shared.auth)
+        self.preparer = Preparer(self.state, settings, front.frontend.auth)
 
     def send(self, message: bus.Message) -> None:
         if not isinstance(message, bus.RequestsMessage):
             return
-        stream = self.front.shared.from_peer
+        stream = self.front.frontend.from_peer
         for number, xid, op, payload in message.items:
             answer = self._answer(number, xid, op, payload)
             if answer is not None:
                 stream.answers.append((self.zxid, (number, xid, self.zxid, *answer)))
         stream.committed = self.zxid
-        self.front.frontend.apply_ready(float("inf"))
+        self.front.frontend.commits.apply_ready(float("inf"))
 
     def _answer(self, number: int, xid: int, op: int, payload: Any) -> tuple[int, Any] | None:
         if op in (bus.NEW_SESSION, bus.REATTACH):
@@ -158,9 +159,9 @@ class StandIn:
         if not body:
             return bus.UNREADABLE, None
         self.zxid += 1
-        launch = self.front.shared.child.launch
+        launch = self.front.frontend.child.launch
         txn = (self.zxid, launch, number, xid, err, body, effects, results)
-        self.front.shared.from_peer.txns.append(txn)
+        self.front.frontend.from_peer.txns.append(txn)
         return None
 
 
@@ -188,44 +189,45 @@ class Front:
         self.ours, theirs = socket.socketpair()
         child = Child("frontend 1", 1, config, theirs, self.folder, Board(1))
         self.loop = asyncio.new_event_loop()
-        self.frontend = FrontEnd(child, child.join_bus(), self.loop)
-        self.shared = self.frontend.shared
-        self.replica = self.shared.replica
+        self.frontend = FrontEndProcess(child, child.join_bus(), self.loop)
+        self.replica = self.frontend.replica
         self.begin()
 
     def begin(self) -> None:
         """An empty tree."""
-        replica, shared = self.replica, self.shared
+        replica, frontend = self.replica, self.frontend
         if replica.started:
             replica.view.reader.close()
             self.peer.base.close()
         replica.started = False
         replica.watches.__init__()  # type: ignore[misc]
-        replica.catch_up(0, lambda: None)
-        shared.grant.deadline = float("inf")
-        shared.grant.writes = bus.ACCEPT
-        shared.from_peer.incarnation = 1
-        shared.from_peer.txns.clear()
-        shared.from_peer.answers.clear()
+        replica.catch_up(0)
+        frontend.grant.deadline = float("inf")
+        frontend.grant.writes = bus.ACCEPT
+        frontend.from_peer.incarnation = 1
+        frontend.from_peer.txns.clear()
+        frontend.from_peer.answers.clear()
         self.peer: StandIn = StandIn(self)
-        shared.to_peer.peer = self.peer  # type: ignore[assignment]
-        shared.board[shared.slot] = 0
-        shared.serving = True
+        frontend.to_peer.peer = self.peer  # type: ignore[assignment]
+        frontend.applied.publish()
+        frontend.grant.serving = True
 
-    def client(self, *, attached: bool) -> Connection:
+    def client(self, *, attached: bool) -> ClientProtocol:
         """Somebody has connected; with `attached` he has a session, too."""
         if self.peer.state.node_count > NODES_MAX:
             self.begin()
-        conn = Checked(self.shared)
+        frontend = self.frontend
+        client = Checked(frontend.context)
+        conn = ClientProtocol(client, frontend.acceptor, frontend.handshakes, frontend.pipeline)
         transport = Transport()
         transport.protocol = conn
         conn.connection_made(transport)
         if attached:
-            conn.state = states.STARTING
-            conn.pending.append((states.SENT, 0, bus.REATTACH, 0.0))
-            self.peer.identities[conn.number] = conn.identities
-            conn.attached(SESSION, 30000, PASSWORD)
-            conn.flush()
+            client.state, client.started = states.STARTING, True
+            client.add_forwarded(0, bus.REATTACH)
+            self.peer.identities[client.number] = client.identities
+            frontend.handshakes.attach(client, SESSION, 30000, PASSWORD)
+            client.flush()
         return conn
 
     def unknown(self, pieces: Iterable[bytes]) -> None:
@@ -241,30 +243,30 @@ class Front:
             self._settle()
         transport.protocol.connection_lost(None)
         self._settle()
-        assert self.frontend.tls.entering == 0
+        assert self.frontend.tls.handshakes == 0
 
-    def feed(self, conn: Connection, data: bytes) -> None:
+    def feed(self, conn: ClientProtocol, data: bytes) -> None:
         """Bytes have come; whatever they set off is done when this returns."""
-        if conn.transport.closing:
+        if conn.client.transport.closing:
             return
         conn.data_received(data)
         self._settle()
 
     def _settle(self) -> None:
         self.loop.run_until_complete(asyncio.sleep(0))
-        while self.shared.tasks:
-            self.loop.run_until_complete(asyncio.gather(*self.shared.tasks))
-        while any(map(self.shared.logins.waits, self.shared.clients.connections.values())):
+        while self.frontend.tasks.running:
+            self.loop.run_until_complete(asyncio.gather(*self.frontend.tasks.running))
+        while any(map(self.frontend.logins.waits, self.frontend.clients.connections.values())):
             self.loop.run_until_complete(asyncio.sleep(0))
         self.loop.run_until_complete(asyncio.sleep(0))
 
-    def leave(self, conn: Connection) -> None:
+    def leave(self, conn: ClientProtocol) -> None:
         """The client goes; nothing of it may be left."""
-        conn.transport.close()
+        conn.client.transport.close()
         conn.connection_lost(None)
         self._settle()
-        clients = self.shared.clients
-        left = (clients.connections, clients.fresh, self.replica.watches.count)
+        clients = self.frontend.clients
+        left = (clients.connections, clients.sessionless, self.replica.watches.count)
         assert not any(left), left
 
     def close(self) -> None:
@@ -273,5 +275,5 @@ class Front:
         self.loop.close()
         self.frontend.bus.close()
         self.ours.close()
-        self.shared.child.control.close()
+        self.frontend.child.control.close()
         shutil.rmtree(self.folder, ignore_errors=True)

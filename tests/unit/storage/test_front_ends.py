@@ -11,14 +11,14 @@ from storage_model import Model, open_engine
 
 from tests.harness.data_files import new_generation
 from zkd.config import load
+from zkd.server.frontend.connections.client import Clients
+from zkd.server.frontend.grant import AppliedZxid
 from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.storage.treefile.schema import FRESH_NODES
+from zkd.telemetry import logs
 
 APPLIED: Final = 6
-
-
-def nothing(*_: Any) -> None:
-    pass
 
 
 @pytest.fixture(name="replaced")
@@ -35,13 +35,14 @@ def _replaced(tmp_path: Path) -> Callable[[int], Replica]:
         folders = {"dataDir": tmp_path / "data", "dataLogDir": tmp_path / "log"}
         config = load(None, {key: str(path) for key, path in folders.items()})
         auth: Any = None
-        served = Replica(config, auth, {}, queued=nothing, ended=nothing, damaged=nothing)
-        served.catch_up(APPLIED, nothing)
+        metrics = FrontEndMetrics("frontend 1", config, logs.get("test"))
+        served = Replica(config, auth, AppliedZxid([0], 0), Clients(), metrics)
+        served.catch_up(APPLIED)
         writer = new_generation(engine)
         writer.nodes((path, data, stat, acl) for path, data, stat, acl in FRESH_NODES)
         writer.finish(0)
         engine.switch_generation(0, rows=[(txn[0], txn[5]) for txn in txns[:length]])
-        served.catch_up(0, nothing)
+        served.catch_up(0)
         engine.close()
         return served
 

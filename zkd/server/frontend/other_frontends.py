@@ -1,118 +1,99 @@
-"""Coordination with the other front-ends of a server: applied zxids and shared limits.
+"""Coordination with the other front-ends of a server: one order of replies, and shared limits.
 
-Each front-end writes the zxid that its answers reflect into its slot of the board before they
-leave. A front-end that serves a client first applies up to the greatest of them: what one client
-has seen, every client of the server sees. The reader pays, no write waits for another front-end.
+A front-end serves a request only after it has applied every zxid on the board (grant.py): what one
+client has seen, every client of the server sees.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
 
+from zkd.base.bus.bus import Bus
 from zkd.base.bus.messages import CountsMessage, TenantsMessage
 from zkd.base.bus.sockets import Outbox
-from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.client import Client
+from zkd.server.frontend.flow.admission import Admission
 from zkd.server.frontend.flow.tenant_meter import Report
-from zkd.server.frontend.reading.replica import Replica
-from zkd.server.frontend.writing.from_peer import FromPeer
-
-if TYPE_CHECKING:
-    from zkd.base.bus.bus import Bus
-    from zkd.server.frontend.connections.admission import Admission
+from zkd.server.frontend.grant import AppliedZxid
 
 
 class OtherFrontEnds:
-    """As one front-end knows them."""
+    """One front-end's view of the other front-ends of its server."""
 
     def __init__(
         self,
+        frontends: int,
         bus: Bus,
-        board: Any,
+        applied: AppliedZxid,
         admission: Admission,
-        replica: Replica,
-        from_peer: FromPeer,
         take_messages: Callable[[], None],
     ) -> None:
-        """`board`: the zxids that all have applied. `take_messages`: handles what has come by the
-        bus."""
-        self.waiting: list[tuple[int, Callable[[], None]]] = []
-        """(zxid, what is called when it is applied here)"""
+        """`take_messages` handles the messages that have arrived on the bus, if that is safe."""
+        self._exist = frontends > 1
         self._bus = bus
-        self._board = board
+        self._applied = applied
         self._admission = admission
-        self._replica = replica
-        self._from_peer = from_peer
         self._take_messages = take_messages
+        self._waiting: list[tuple[int, Callable[[], None]]] = []
+        """Each function to call, with the zxid that must be applied first."""
         self._outboxes: dict[str, Outbox] = {}
-        self._is_new = False
-        """One of them does not know the counts of this front-end."""
+        self._must_send_counts = False
+        """Whether a front-end has started that does not know the counts of this one."""
 
-    # -- what they have applied ----------------------------------------------------------------
+    # -- applied zxids -------------------------------------------------------------------------
 
-    def ahead(self) -> bool:
-        """Has one of them shown its clients something that is not applied here?"""
-        if max(self._board) <= self._replica.applied:
+    def are_ahead(self) -> bool:
+        """Return whether another front-end has shown a zxid that is not applied here. To catch up,
+        this may handle messages of the bus, which may close any connection."""
+        applied = self._applied
+        if not self._exist or applied.highest() <= applied.zxid:
             return False
-        if not self._from_peer.applying:  # else the next transaction comes before the present one
-            self._take_messages()
-        return bool(max(self._board) > self._replica.applied)
-
-    def applied(self) -> int:
-        """The greatest zxid that any front-end has applied."""
-        return int(max(self._board))
+        self._take_messages()
+        return applied.highest() > applied.zxid
 
     def wait_for(self, zxid: int, then: Callable[[], None]) -> None:
-        """Call `then` as soon as zxid is applied."""
-        self.waiting.append((zxid, then))
+        """Call `then` as soon as `zxid` is applied."""
+        self._waiting.append((zxid, then))
 
-    def hold(self, client: Client, data: bytes) -> None:
-        """Serve this data once all that others have applied is applied here too."""
-        client.hold()
-        client.buffer = [data]
-        self.wait_for(self.applied(), lambda: _resume(client))
+    def wait_for_all(self, then: Callable[[], None]) -> None:
+        """Call `then` as soon as every zxid that is now on the board is applied."""
+        self.wait_for(self._applied.highest(), then)
 
     def wake(self) -> None:
-        """More has been applied."""
-        applied = self._replica.applied
-        due = [then for zxid, then in self.waiting if zxid <= applied]
-        self.waiting = [entry for entry in self.waiting if entry[0] > applied]
+        """Call the waiting functions whose zxids are applied by now."""
+        if not self._waiting:
+            return
+        applied = self._applied.zxid
+        due = [then for zxid, then in self._waiting if zxid <= applied]
+        self._waiting = [(zxid, then) for zxid, then in self._waiting if zxid > applied]
         for then in due:
             then()
 
-    # -- limits per address --------------------------------------------------------------------
+    # -- shared limits -------------------------------------------------------------------------
 
-    def meet(self, name: str, launch: int) -> None:
-        """Connect to the present launch of one of them."""
+    def connect(self, name: str, launch: int) -> None:
+        """Connect to this launch of another front-end, unless it is connected already."""
         outbox = self._outboxes.get(name)
         if not launch or (outbox is not None and outbox.launch >= launch):
             return
         if outbox is not None:
             outbox.close()
         self._outboxes[name] = self._bus.connect_queue(name, launch)
-        self._admission.others(name, {})
-        self._is_new = True
+        self._admission.set_counts_of(name, {})
+        self._must_send_counts = True
 
     def send_counts(self) -> None:
-        """Send them how many connections each address has here, if that has changed."""
+        """Send the others this front-end's connections per address, if these have changed."""
         if not self._outboxes:
             return
-        counts = self._admission.news()
-        if counts is None and self._is_new:
-            counts = self._admission.own()
+        counts = self._admission.changed_counts()
+        if counts is None and self._must_send_counts:
+            counts = self._admission.own_counts()
         if counts is not None:
-            self._is_new = False
+            self._must_send_counts = False
             for outbox in self._outboxes.values():
                 outbox.send(CountsMessage(self._bus.name, counts))
 
     def send_tenants(self, reports: dict[str, Report]) -> None:
-        """Send them what each tenant uses here."""
+        """Send the others each tenant's use of this front-end."""
         for outbox in self._outboxes.values():
             outbox.send(TenantsMessage(self._bus.name, reports))
-
-
-def _resume(client: Client) -> None:
-    if client.state == states.HELD:
-        client.resume()
-        client.flush()

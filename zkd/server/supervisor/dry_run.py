@@ -28,7 +28,7 @@ from zkd.ops.local.units import STATE
 from zkd.plugins import loader
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections import tls
-from zkd.server.frontend.logins import login_required
+from zkd.server.frontend.logins.authenticator import required_schemes
 from zkd.server.peer import session_passwords
 from zkd.server.peer.member import settings as member_settings
 from zkd.server.supervisor import client_ports
@@ -185,7 +185,7 @@ def _session_key(config: Config) -> None:
 def _client_logins(config: Config) -> None:
     with closing(loader.load(config.raw, "peer")) as plugins:  # an audit sink would create files
         auth = AuthRegistry(plugins, config.raw)
-        login_required.schemes(config, auth)
+        required_schemes(config, auth)
         if serves_tls(config):
             tls.require_provider(config, auth)
 

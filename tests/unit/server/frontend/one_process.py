@@ -19,8 +19,8 @@ from zkd.config import load
 from zkd.config.derived import storage_settings
 from zkd.server.child import Board, Child
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.connection import Connection
-from zkd.server.frontend.process import FrontEnd
+from zkd.server.frontend.connections.client import ClientConnection
+from zkd.server.frontend.process import FrontEndProcess
 from zkd.storage.engine import Engine
 from zkd.storage.txnlog.replay import replayer
 from zkd.tree.prepare import Preparer
@@ -91,13 +91,13 @@ class Peer:
         self.seq = 1
         self.sessions = 0
 
-    def begin(self, frontend: FrontEnd) -> None:
+    def begin(self, frontend: FrontEndProcess) -> None:
         """Let the front-end serve."""
         replica = frontend.replica
         self.frontend = frontend
         self.tree = replica.open_tree()
         state = TreeState(self.tree, cache_bytes=1 << 20, settings=replica.settings)
-        self.preparer = Preparer(state, replica.settings, frontend.shared.auth)
+        self.preparer = Preparer(state, replica.settings, frontend.auth)
         self.tell(
             bus.BeginMessage,
             PEER_LAUNCH,
@@ -113,7 +113,7 @@ class Peer:
     def tell(self, kind: type, *fields: Any) -> None:
         """Send the front-end a message of the present incarnation."""
         self.frontend.handlers[kind](kind(INCARNATION, *fields))
-        self.frontend.apply_ready(float("inf"))
+        self.frontend.commits.apply_ready(float("inf"))
 
     def received(self) -> list[Any]:
         """The messages that have come since the last call."""
@@ -171,12 +171,12 @@ class Peer:
 class Client:
     """One client of the front-end."""
 
-    def __init__(self, front: InOneProcess, address: str, kind: type[Connection]) -> None:
+    def __init__(self, front: InOneProcess, address: str, trusted: bool) -> None:
         self.front = front
         self.transport = Transport(address)
-        self.connection = kind(front.frontend.shared)
-        self.transport.protocol = self.connection
-        self.connection.connection_made(self.transport)
+        self.protocol = self.transport.protocol = front.frontend.acceptor.protocol(trusted=trusted)
+        self.connection = self.protocol.client
+        self.protocol.connection_made(self.transport)
         self.xid = 0
 
     def send(self, data: bytes) -> None:
@@ -232,8 +232,7 @@ class InOneProcess:
         child = Child("frontend 1", LAUNCH, config, theirs, folder, Board(config.frontends))
         child.launches = {"peer": PEER_LAUNCH, "frontend 1": LAUNCH}
         self.loop = asyncio.new_event_loop()
-        self.frontend = FrontEnd(child, child.join_bus(), self.loop)
-        self.shared = self.frontend.shared
+        self.frontend = FrontEndProcess(child, child.join_bus(), self.loop)
         assert child.on_launches is not None
         child.on_launches(child.launches)
         self.peer.begin(self.frontend)
@@ -242,9 +241,9 @@ class InOneProcess:
     def iterate(self) -> None:
         """Do what the event loop has to do now."""
         self.loop.run_until_complete(asyncio.sleep(0))
-        while self.shared.tasks:
-            self.loop.run_until_complete(asyncio.gather(*self.shared.tasks))
-        while any(map(self.shared.logins.waits, self.shared.clients.connections.values())):
+        while self.frontend.tasks.running:
+            self.loop.run_until_complete(asyncio.gather(*self.frontend.tasks.running))
+        while any(map(self.frontend.logins.waits, self.frontend.clients.connections.values())):
             self.loop.run_until_complete(asyncio.sleep(0))
         self.loop.run_until_complete(asyncio.sleep(0))
 
@@ -255,9 +254,13 @@ class InOneProcess:
             assert time.monotonic() < end, "it did not happen in time"
             self.loop.run_until_complete(asyncio.sleep(0.001))
 
-    def connect(self, address: str = "127.0.0.1", kind: type[Connection] = Connection) -> Client:
+    def connect(self, address: str = "127.0.0.1", *, trusted: bool = False) -> Client:
         """A client that has only connected."""
-        return Client(self, address, kind)
+        return Client(self, address, trusted)
+
+    def unconnected(self) -> ClientConnection:
+        """A connection without a transport, which no part of the front-end knows."""
+        return ClientConnection(self.frontend.context)
 
     def client(self, address: str = "127.0.0.1") -> Client:
         """A client with a session."""
@@ -273,9 +276,9 @@ class InOneProcess:
         self.frontend.replica.view.reader.close()
         self.loop.run_until_complete(self.loop.shutdown_default_executor())
         self.loop.close()
-        if self.shared.to_peer.peer is not None:
-            self.shared.to_peer.peer.close()
+        if self.frontend.to_peer.peer is not None:
+            self.frontend.to_peer.peer.close()
         self.frontend.bus.close()
         self.peer.close()
         self.control.close()
-        self.shared.child.control.close()
+        self.frontend.child.control.close()

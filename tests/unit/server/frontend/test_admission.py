@@ -8,8 +8,7 @@ from one_process import InOneProcess
 
 from tests.harness import wire
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.admin_clients import AdminClient
-from zkd.server.frontend.connections.admission import SECURE
+from zkd.server.frontend.flow.admission import SECURE
 from zkd.tree.prepare import TRUSTED
 
 Begin = Callable[..., InOneProcess]
@@ -17,31 +16,31 @@ Begin = Callable[..., InOneProcess]
 
 def test_an_address_has_so_many_connections_over_all_front_ends(begin: Begin) -> None:
     front = begin(maxClientCnxns="2")
-    admission = front.shared.admission
+    admission = front.frontend.admission
     assert front.connect().state == states.NEW
-    admission.others("frontend 2", {"127.0.0.1": 1, SECURE + "127.0.0.1": 5})
+    admission.set_counts_of("frontend 2", {"127.0.0.1": 1, SECURE + "127.0.0.1": 5})
     refused = front.connect()
     assert refused.transport.closing
     assert front.connect("10.0.0.1").state == states.NEW
-    admission.others("frontend 2", {})
+    admission.set_counts_of("frontend 2", {})
     assert front.connect().state == states.NEW
 
 
 def test_the_others_hear_only_of_changes(front: InOneProcess) -> None:
-    admission = front.shared.admission
+    admission = front.frontend.admission
     client = front.connect()
-    assert admission.news() == {"127.0.0.1": 1}
-    assert admission.news() is None
-    client.connection.connection_lost(None)
-    assert admission.news() == {}
+    assert admission.changed_counts() == {"127.0.0.1": 1}
+    assert admission.changed_counts() is None
+    client.protocol.connection_lost(None)
+    assert admission.changed_counts() == {}
 
 
 def test_clients_by_the_port_for_tls_count_apart(begin: Begin) -> None:
-    admission = begin(maxClientCnxns="1").shared.admission
+    admission = begin(maxClientCnxns="1").frontend.admission
     assert admission.connect("10.0.0.1", 10) == ""
     assert admission.connect("10.0.0.1", 11, secure=True) == ""
     assert "Too many connections" in admission.connect("10.0.0.1", 12)
-    assert admission.own() == {"10.0.0.1": 1, SECURE + "10.0.0.1": 1}
+    assert admission.own_counts() == {"10.0.0.1": 1, SECURE + "10.0.0.1": 1}
 
 
 def test_requests_beyond_the_rate_of_an_address_wait(begin: Begin) -> None:
@@ -59,6 +58,6 @@ def test_requests_beyond_the_rate_of_an_address_wait(begin: Begin) -> None:
 def test_the_admin_process_needs_no_room_and_may_do_everything(begin: Begin) -> None:
     front = begin(maxClientCnxns="1")
     front.connect("")
-    client = front.connect("", AdminClient)
+    client = front.connect("", trusted=True)
     assert client.connection.identities == (TRUSTED,)
     assert client.connection.trusted

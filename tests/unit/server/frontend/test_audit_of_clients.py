@@ -47,7 +47,7 @@ def _sink(monkeypatch: pytest.MonkeyPatch) -> Memory:
 
 def events(front: InOneProcess, sink: Memory) -> list[tuple[str, str, str | None]]:
     """Operation, result and path of all that was audited; ends the audit."""
-    audited = front.shared.audit
+    audited = front.frontend.reporters.audit
     assert isinstance(audited, Audit)
     audited.stop()
     return [(one.operation, one.result, one.znode) for one in sink.seen]
@@ -59,7 +59,7 @@ def test_a_write_is_audited_once_also_if_its_client_has_gone(begin: Begin, sink:
     staying.request(wire.CREATE, wire.create("/a", b"", wire.OPEN, 0))
     leaving.request(wire.CREATE, wire.create("/b", b"", wire.OPEN, 0))
     requests = front.peer.requests()
-    leaving.connection.connection_lost(None)
+    leaving.protocol.connection_lost(None)
     front.peer.work(requests)
     assert events(front, sink) == [
         ("serverStart", "success", None),
@@ -85,8 +85,8 @@ def test_reads_are_audited_on_demand(begin: Begin, sink: Memory) -> None:
 
 
 def test_without_a_sink_there_is_no_audit(front: InOneProcess) -> None:
-    shared = front.shared
-    shared.child.config = load(None, {"dataDir": "/tmp", "audit.enable": "true"})
-    registry = shared.metrics.registry
+    frontend = front.frontend
+    frontend.child.config = load(None, {"dataDir": "/tmp", "audit.enable": "true"})
+    registry = frontend.metrics.registry
     nothing = loader.PluginSet()
-    assert audit.begin(shared.child, shared.log, registry, shared.auth, nothing) is None
+    assert audit.open_audit(frontend.child, frontend.log, registry, frontend.auth, nothing) is None

@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from zkd.server.frontend.connections.client_names import ClientNames
+from zkd.server.frontend.connections.tls import ClientNames
 
 
 def test_clients_of_one_address_share_a_lookup(monkeypatch: pytest.MonkeyPatch) -> None:

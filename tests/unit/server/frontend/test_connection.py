@@ -10,9 +10,10 @@ import pytest
 from one_process import PASSWORD, Client, InOneProcess
 
 from tests.harness import wire
+from tests.harness.connection_states import TRANSITIONS
 from tests.harness.wire import RAW_STAT
-from zkd.server.frontend.connections import connection, replies, states
-from zkd.server.frontend.connections.connection import Connection
+from zkd.server.frontend.connections import replies, states
+from zkd.server.frontend.connections.client import ClientConnection
 
 Begin = Callable[..., InOneProcess]
 
@@ -101,7 +102,7 @@ def test_a_length_that_no_request_can_have_ends_the_connection(
     client = front.client()
     client.send(wire.int_(length) + bytes(8))
     assert client.transport.closing
-    assert front.shared.clients.connections == {}
+    assert front.frontend.clients.connections == {}
 
 
 def test_an_unknown_opcode_is_answered_and_ends_the_connection(front: InOneProcess) -> None:
@@ -113,10 +114,10 @@ def test_an_unknown_opcode_is_answered_and_ends_the_connection(front: InOneProce
 
 def test_a_client_that_takes_nothing_gets_its_answers_later(front: InOneProcess) -> None:
     client = front.client()
-    client.connection.pause_writing()
+    client.protocol.pause_writing()
     client.request(wire.EXISTS, wire.watched("/zookeeper"))
     assert client.replies() == []
-    client.connection.resume_writing()
+    client.protocol.resume_writing()
     assert [reply[0] for reply in client.replies()] == [1]
 
 
@@ -129,15 +130,15 @@ def close_session(client: Client) -> None:
 
 
 def be_slow(client: Client) -> None:
-    client.connection.pause_writing()
+    client.protocol.pause_writing()
 
 
 def take(client: Client) -> None:
-    client.connection.resume_writing()
+    client.protocol.resume_writing()
 
 
 def leave(client: Client) -> None:
-    client.connection.connection_lost(None)
+    client.protocol.connection_lost(None)
 
 
 def hello(client: Client) -> None:
@@ -181,30 +182,32 @@ def word(client: Client) -> None:
     ],
 )
 def test_states_follow_each_other_as_the_table_says(
-    front: InOneProcess, steps: list[Callable[[Client], None]], end: int
+    front: InOneProcess,
+    steps: list[Callable[[Client], None]],
+    end: int,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    seen: list[int] = []
-    client = front.connect(kind=recorded(seen))
+    seen = record_states(monkeypatch)
+    client = front.connect()
     for step in steps:
         step(client)
     assert client.state == end
     changes = {(before, after) for before, after in pairwise(seen) if before != after}
-    assert changes <= {
-        (one, after) for one in states.TRANSITIONS for after in states.TRANSITIONS[one]
-    }
+    assert changes <= {(one, after) for one in TRANSITIONS for after in TRANSITIONS[one]}
 
 
-def recorded(seen: list[int]) -> type[Connection]:
-    """A connection that adds each of its states to `seen`. Compiled ones cannot do that."""
-    if not hasattr(Connection.flush, "__code__"):
-        return Connection
-    slot: Any = vars(connection.Client)["state"]
+def record_states(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The states that connections take from now on. Compiled ones cannot record them."""
+    seen: list[int] = []
+    if hasattr(ClientConnection.flush, "__code__"):
+        slot: Any = vars(ClientConnection)["state"]
 
-    def change(self: Connection, state: int) -> None:
-        seen.append(state)
-        slot.__set__(self, state)
+        def change(self: ClientConnection, state: int) -> None:
+            seen.append(state)
+            slot.__set__(self, state)
 
-    return type("Recorded", (Connection,), {"state": property(slot.__get__, change)})
+        monkeypatch.setattr(ClientConnection, "state", property(slot.__get__, change))
+    return seen
 
 
 def test_a_client_that_has_to_log_in_is_served_after_it(begin: Begin) -> None:
@@ -220,8 +223,8 @@ def test_a_client_that_has_to_log_in_is_served_after_it(begin: Begin) -> None:
 
 
 def test_every_state_leads_to_the_end() -> None:
-    assert all(states.CLOSED in after for after in states.TRANSITIONS.values() if after)
-    assert states.TRANSITIONS[states.CLOSED] == frozenset()
+    assert all(states.CLOSED in after for after in TRANSITIONS.values() if after)
+    assert TRANSITIONS[states.CLOSED] == frozenset()
 
 
 def test_prepared_replies_leave_in_the_order_of_their_requests(front: InOneProcess) -> None:
@@ -241,3 +244,14 @@ def test_prepared_replies_leave_in_the_order_of_their_requests(front: InOneProce
         for path, (_, _, err, body) in zip(asked, answers, strict=True):
             assert err == (-101 if path == "/none" else 0)
             assert path == "/none" or len(body) == 4 + sizes[path] + 68
+
+
+def test_a_socket_is_read_again_when_no_reason_for_the_pause_is_left(front: InOneProcess) -> None:
+    client = front.client()
+    client.connection.pause_reading(states.WRITES_WAIT)
+    client.connection.pause_reading(states.ADDRESS_RATE)
+    client.connection.resume_reading(states.ADDRESS_RATE)
+    client.connection.resume_reading(states.BUFFER_FULL)
+    assert not client.transport.reading
+    client.connection.resume_reading(states.WRITES_WAIT)
+    assert client.transport.reading

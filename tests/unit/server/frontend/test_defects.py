@@ -23,12 +23,12 @@ def only_it_pays(front: InOneProcess, client: Client, other: Client) -> None:
     front.until(lambda: client.state == states.CLOSED)
     assert other.ask(wire.CREATE, wire.create("/other", b"", wire.OPEN, 0))[0] == 0
     assert other.ask(wire.EXISTS, wire.watched("/other"))[0] == 0
-    assert front.shared.to_peer.outstanding() == 0
+    assert front.frontend.to_peer.outstanding() == 0
 
 
 def test_a_read_that_has_waited_for_a_write(front: InOneProcess) -> None:
     client, other = front.client(), front.client()
-    front.shared.handlers = front.shared.handlers | {wire.GET_ACL: mistake}
+    front.frontend.reads.handlers[wire.GET_ACL] = mistake
     write = client.request(wire.CREATE, NODE)
     client.request(wire.GET_ACL, wire.text("/a"))
     client.request(wire.EXISTS, wire.watched("/a"))
@@ -40,10 +40,10 @@ def test_a_read_that_has_waited_for_a_write(front: InOneProcess) -> None:
 def test_a_later_slice_of_a_long_read(front: InOneProcess) -> None:
     client, other = front.client(), front.client()
     steps = (1 // number for number in (1, 0))
-    read = long_reads.LongRead(front.shared, client.connection, "/", steps, print, bytes)
-    read.start(1, wire.GET_CHILDREN)
+    read = long_reads.LongRead(client.connection, 1, wire.GET_CHILDREN, "/", steps, print, bytes)
+    front.frontend.long_reads.start(read)
     only_it_pays(front, client, other)
-    assert front.shared.replica.view.holds == 0
+    assert front.frontend.replica.view.holds == 0
 
 
 def test_the_reply_to_a_write_which_is_applied_all_the_same(front: InOneProcess) -> None:
@@ -65,6 +65,6 @@ def test_an_answer_without_a_transaction(front: InOneProcess) -> None:
 
 def test_a_login(front: InOneProcess, monkeypatch: pytest.MonkeyPatch) -> None:
     client, other = front.client(), front.client()
-    monkeypatch.setattr(front.shared.auth, "login", mistake)
+    monkeypatch.setattr(front.frontend.auth, "login", mistake)
     client.request(wire.AUTH, wire.auth("digest", b"ann:one"))
     only_it_pays(front, client, other)

@@ -9,8 +9,8 @@ import pytest
 from one_process import InOneProcess
 
 from tests.harness import wire
-from zkd.server.frontend.connections.connection import PIECE_BYTES
-from zkd.server.frontend.writing.to_peer import BULKY, BULKY_BYTES
+from zkd.server.frontend.connections.frames import PIECE_BYTES
+from zkd.server.frontend.writing.write_queue import BULKY, BULKY_BYTES
 
 Begin = Callable[..., InOneProcess]
 LONG_PATH = "/" + "x" * 1000
@@ -28,7 +28,7 @@ def test_writes_beyond_the_outstanding_limit_stay_at_the_front_end(
     flooding, quiet = front.client(), front.client()
     write = wire.set_data("/", bytes(1000), -1)
     flooding.send(frames(250, wire.SET_DATA, write))
-    assert front.shared.to_peer.in_flight <= limit + PIECE_BYTES // 1000
+    assert front.frontend.to_peer.in_flight <= limit + PIECE_BYTES // 1000
     quiet.request(wire.SET_DATA, write)
     assert quiet.transport.reading
     assert not flooding.transport.reading
@@ -49,11 +49,11 @@ def test_a_connection_is_not_read_from_while_much_of_it_is_unhandled(begin: Begi
     front = begin(**{"jute.maxbuffer": "4096"})
     client = front.client()
     connection = client.connection
-    connection.data_received(frames(4000, wire.EXISTS, wire.watched(LONG_PATH)))
+    client.protocol.data_received(frames(4000, wire.EXISTS, wire.watched(LONG_PATH)))
     assert 0 < connection.sent < 4000
     while sum(map(len, connection.buffer)) > 4096:
         assert not client.transport.reading
-        connection.answer_more()
+        front.frontend.pipeline.continue_reads(connection)
     front.until(lambda: connection.sent == 4001)
     assert client.transport.reading
     assert [reply[0] for reply in client.replies()] == list(range(1, 4001))
@@ -113,7 +113,7 @@ def test_bulky_writes_wait_for_the_flush_of_the_tree_but_a_small_write_passes(
     begin: Begin, frontends: int
 ) -> None:
     front = begin(**{"cache.bytes": "8MB", "frontends": str(frontends)})
-    replica, size = front.shared.replica, 200_000
+    replica, size = front.frontend.replica, 200_000
     quiet, *clients = [front.client() for _ in range(20)]
     for number, client in enumerate(clients):
         client.request(wire.CREATE, wire.create(f"/{number}", bytes(size), wire.OPEN, 0))
@@ -130,18 +130,18 @@ def test_bulky_writes_wait_for_the_flush_of_the_tree_but_a_small_write_passes(
         front.peer.work([passed])
         front.iterate()
     replica.view.pinned_bytes = 0
-    front.shared.to_peer.let_go()
+    front.frontend.writes.release()
     assert front.peer.requests()
 
 
 def test_a_member_pings_a_client_whose_writes_wait_for_their_turn(begin: Begin) -> None:
     front = begin(globalOutstandingLimit="1")
-    front.shared.to_peer.resumes = True
+    front.frontend.writes.outlasts_roles = True
     waiting, other = front.client(), front.client()
     write = wire.set_data("/", b"", -1)
-    waiting.connection.heard = waiting.connection.answered = time.monotonic() - 19
+    waiting.connection.heard_at = waiting.connection.answered_at = time.monotonic() - 19
     for xid in (1, 2, 3):
-        front.shared.to_peer.send_write(waiting.connection, xid, wire.SET_DATA, write)
+        front.frontend.writes.submit(waiting.connection, xid, wire.SET_DATA, write)
     other.request(wire.SET_DATA, write)
     front.peer.work(front.peer.requests()[-1:])
     front.frontend.tick()
@@ -150,13 +150,13 @@ def test_a_member_pings_a_client_whose_writes_wait_for_their_turn(begin: Begin) 
 
 def test_a_member_pings_a_client_whose_write_waits_while_none_is_in_flight(begin: Begin) -> None:
     front = begin()
-    front.shared.to_peer.resumes = True
+    front.frontend.writes.outlasts_roles = True
     waiting = front.client()
-    front.shared.replica.view.pinned_bytes = front.shared.replica.cache_bytes + 1
-    front.shared.to_peer.sated.add(waiting.connection)
-    waiting.connection.heard = waiting.connection.answered = time.monotonic() - 19
+    front.frontend.replica.view.pinned_bytes = front.frontend.replica.cache_bytes + 1
+    front.frontend.writes._had_last_write.add(waiting.connection)
+    waiting.connection.heard_at = waiting.connection.answered_at = time.monotonic() - 19
     write = wire.set_data("/", bytes(BULKY), -1)
-    front.shared.to_peer.send_write(waiting.connection, 1, wire.SET_DATA, write)
+    front.frontend.writes.submit(waiting.connection, 1, wire.SET_DATA, write)
     front.frontend.tick()
     assert not front.peer.requests()
     assert [reply[0] for reply in waiting.replies()] == [wire.PING_XID]
@@ -177,7 +177,7 @@ def test_a_client_that_leaves_before_it_has_a_local_session_leaves_nothing_in_fl
 ) -> None:
     client = front.connect()
     client.send(wire.frame(wire.connect_request()))
-    assert front.shared.to_peer.in_flight == 1
-    client.connection.connection_lost(None)
+    assert front.frontend.to_peer.in_flight == 1
+    client.protocol.connection_lost(None)
     front.peer.work()
-    assert front.shared.to_peer.in_flight == 0
+    assert front.frontend.to_peer.in_flight == 0

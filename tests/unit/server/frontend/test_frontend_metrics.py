@@ -12,10 +12,7 @@ from one_process import LAUNCH, InOneProcess
 from tests.harness import wire
 from zkd.base.bus.queries import Reset, Statistics
 from zkd.config import load
-from zkd.server.frontend.connections.client import Client
-from zkd.server.frontend.reporting import answering
-from zkd.server.frontend.reporting.commit_metrics import BATCHES_A_TICK, CommitMetrics
-from zkd.server.frontend.reporting.counters import Counters
+from zkd.server.frontend.reporting.counters import BATCHES_A_TICK, CommitMetrics, Counters
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.server.frontend.reporting.request_metrics import LEFT_MAX, parts_of, path_of
 from zkd.telemetry import logs
@@ -26,7 +23,7 @@ Begin = Callable[..., InOneProcess]
 
 
 def metrics(front: InOneProcess) -> dict[str, Any]:
-    found: dict[str, Any] = answering.reply(front.shared, Statistics(["metrics"]))["metrics"]
+    found: dict[str, Any] = front.frontend.queries.reply(Statistics(["metrics"]))["metrics"]
     return found
 
 
@@ -48,14 +45,14 @@ def test_every_request_counts_as_its_operation(front: InOneProcess) -> None:
 def test_reset_statistics_begin_at_0(front: InOneProcess) -> None:
     client = front.client()
     client.ask(wire.EXISTS, wire.watched("/"))
-    answer = answering.reply(front.shared, Reset("server"))
+    answer = front.frontend.queries.reply(Reset("server"))
     assert (answer["packets_received"], answer["packets_sent"], answer["latency_count"]) == (
         0,
         0,
         0,
     )
     client.ask(wire.EXISTS, wire.watched("/"))
-    answer = answering.reply(front.shared, Statistics())
+    answer = front.frontend.queries.reply(Statistics())
     assert (answer["packets_received"], answer["packets_sent"]) == (1, 1)
 
 
@@ -64,17 +61,17 @@ def test_the_last_requests_and_their_clients(begin: Begin) -> None:
     client = front.client()
     client.ask(wire.EXISTS, wire.watched("/zookeeper"))
     session = client.connection.session
-    client.connection.connection_lost(None)
-    answer = answering.reply(front.shared, Statistics(["requests"], clients=[session]))
+    client.protocol.connection_lost(None)
+    answer = front.frontend.queries.reply(Statistics(["requests"], clients=[session]))
     assert answer["requests"][-1][3:6] == (session, "EXIS", "/zookeeper")
     assert answer["clients"] == {session: ("127.0.0.1", 40000)}
 
 
 def test_the_addresses_of_the_last_clients_are_kept(front: InOneProcess) -> None:
     """A session that comes back and leaves again counts as one that left last."""
-    kept = front.shared.request_metrics
+    kept = front.frontend.reporters.request_metrics
     for session in (*range(1, LEFT_MAX + 1), 1, LEFT_MAX + 1):
-        client = Client()
+        client = front.unconnected()
         client.session, client.address = session, ("10.0.0.1", session)
         kept.disconnected(client)
     assert kept.clients([1, 2, 3]) == {1: ("10.0.0.1", 1), 3: ("10.0.0.1", 3)}
@@ -83,19 +80,18 @@ def test_the_addresses_of_the_last_clients_are_kept(front: InOneProcess) -> None
 
 def test_all_processes_are_asked_and_their_answers_come_together(front: InOneProcess) -> None:
     found: list[Gathered] = []
-    front.shared.child.launches = {"frontend 1": LAUNCH}
-    answering.gather(front.shared, Statistics(), found.append)
+    front.frontend.child.launches = {"frontend 1": LAUNCH}
+    front.frontend.queries.gather(Statistics(), found.append)
     (gathered,) = found
     assert [one and one["name"] for one in gathered.frontends] == ["frontend 1"]
 
 
 def test_batches_of_commits_are_sampled() -> None:
-    registry, waiting = Metrics(), Client()
+    registry = Metrics()
     commits = CommitMetrics(registry, sampling=True)
     commits.applied(time.monotonic(), count=3, own=2, drained=1)
     assert commits.batches == BATCHES_A_TICK - 1
-    waiting.pending.extend([(0, 1, 1, 0.0)] * 3)
-    commits.tick(1, [waiting, Client()])
+    commits.tick(1, [3])
     dump = registry.dump()
     assert dump["write_commit_proc_issued"][:2] == (1, 2)
     assert dump["read_commit_proc_req_queued"][:2] == (1, 2)
@@ -153,3 +149,10 @@ def test_the_first_commit_of_an_epoch_counts_as_one_transaction(
     ((number, *request),) = front.peer.requests()
     front.peer.work([(number + 1, *request)])  # another connection's write
     assert metrics(front)["write_final_proc_time_ms"][0] == writes_before + 1
+
+
+def test_only_sessions_with_pending_requests_have_a_queue(front: InOneProcess) -> None:
+    waiting, _ = front.client(), front.client()
+    for _ in range(3):
+        waiting.request(wire.SYNC, wire.text("/"))
+    assert front.frontend.clients.queue_lengths() == [3]

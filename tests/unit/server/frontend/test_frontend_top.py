@@ -12,7 +12,6 @@ from one_process import Client, InOneProcess
 
 from tests.harness import wire
 from zkd.base.bus.queries import Statistics
-from zkd.server.frontend.reporting import answering
 from zkd.telemetry.status.top import TopLists, top_lists
 
 TICKS = 8
@@ -30,18 +29,18 @@ def _seeded() -> Iterator[None]:
 def read(client: Client, paths: Iterable[str]) -> None:
     """Send reads in one buffer, and let the front-end answer all."""
     frames = [wire.frame(wire.request(1, wire.EXISTS, wire.watched(path))) for path in paths]
-    counters = client.front.shared.counters
+    counters = client.front.frontend.reporters.counters
     answered = counters.packets_received + len(frames)
     client.send(b"".join(frames))
     client.front.until(lambda: counters.packets_received >= answered)
 
 
 def tick(front: InOneProcess) -> None:
-    front.shared.request_metrics.tick(0.0)
+    front.frontend.reporters.request_metrics.tick(0.0)
 
 
 def lists(front: InOneProcess) -> TopLists:
-    dump: dict[str, Any] = answering.reply(front.shared, Statistics(["metrics"]))["metrics"]
+    dump: dict[str, Any] = front.frontend.queries.reply(Statistics(["metrics"]))["metrics"]
     return top_lists([dump])
 
 
@@ -87,7 +86,7 @@ def test_the_top_sessions_of_an_even_load_have_at_least_the_mean(front: InOnePro
         for client in clients * 6:
             read(client, ["/a"])
         tick(front)
-    sessions = front.shared.request_metrics.sessions
+    sessions = front.frontend.reporters.request_metrics.sessions
     top = sessions.top(monotonic())
     assert sum(top.values()) >= len(top) * 4 * 6
 

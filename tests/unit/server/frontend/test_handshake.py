@@ -9,14 +9,14 @@ from one_process import LAUNCH, InOneProcess
 
 from tests.harness import wire
 from zkd.base.bus import messages as bus
-from zkd.server.frontend.connections import handshake, states
+from zkd.server.frontend.connections import states, words
 
 Begin = Callable[..., InOneProcess]
 
 
 def refusals(front: InOneProcess) -> dict[str, int]:
     """How many clients were refused for which reason."""
-    found: dict[str, int] = front.shared.metrics.registry.dump()["zkd_requests_refused_total"]
+    found: dict[str, int] = front.frontend.metrics.registry.dump()["zkd_requests_refused_total"]
     return found
 
 
@@ -46,10 +46,10 @@ def test_a_word_is_answered_byte_by_byte_and_ends_the_connection(front: InOnePro
     assert client.transport.closing
 
 
-@pytest.mark.parametrize("word", sorted(handshake.WORDS - {b"stmk"}))
+@pytest.mark.parametrize("word", sorted(words.WORDS - {b"stmk"}))
 def test_every_word_is_answered_by_a_front_end_alone(begin: Begin, word: bytes) -> None:
     front = begin(**{"4lw.commands.whitelist": "*"})
-    front.shared.child.launches = {"frontend 1": LAUNCH}
+    front.frontend.child.launches = {"frontend 1": LAUNCH}
     client = front.connect()
     client.send(word)
     assert client.transport.written
@@ -70,7 +70,7 @@ def test_a_client_that_has_seen_more_is_sent_away(front: InOneProcess) -> None:
 
 
 def test_a_server_that_is_cut_off_takes_clients_that_only_read(front: InOneProcess) -> None:
-    front.shared.grant.writes = bus.READ_ONLY
+    front.frontend.grant.writes = bus.READ_ONLY
     writer, reader = front.connect(), front.connect()
     writer.send(wire.frame(wire.connect_request()))
     reader.send(wire.frame(wire.connect_request(read_only=b"\1")))

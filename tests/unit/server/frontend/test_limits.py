@@ -16,7 +16,7 @@ from zkd.server.frontend.flow.limits import (
     LargeRequestBudget,
     RequestThrottle,
     SessionKind,
-    Verdict,
+    ThrottleVerdict,
     Weights,
 )
 
@@ -187,20 +187,20 @@ def throttle(**settings: float) -> RequestThrottle:
 def test_off_everything_passes() -> None:
     off = throttle()
     assert not off.on
-    assert off.verdict(10**6, 10**6, stale=True, throttlable=True) is Verdict.PASS
+    assert off.verdict(10**6, 10**6, stale=True, throttlable=True) is ThrottleVerdict.PASS
 
 
 @pytest.mark.parametrize(
     ("in_process", "stale", "verdict"),
     [
-        (9, False, Verdict.PASS),
-        (10, False, Verdict.STALL),
-        (9, True, Verdict.DROP),
-        (10, True, Verdict.DROP),
+        (9, False, ThrottleVerdict.PASS),
+        (10, False, ThrottleVerdict.STALL),
+        (9, True, ThrottleVerdict.DROP),
+        (10, True, ThrottleVerdict.DROP),
     ],
 )
 def test_requests_are_stalled_and_stale_ones_dropped(
-    in_process: int, stale: bool, verdict: Verdict
+    in_process: int, stale: bool, verdict: ThrottleVerdict
 ) -> None:
     on = throttle(request_throttle_max_requests=10)
     assert on.on
@@ -209,20 +209,20 @@ def test_requests_are_stalled_and_stale_ones_dropped(
 
 def test_stale_requests_stay_if_dropping_is_off() -> None:
     on = throttle(request_throttle_max_requests=10, request_throttle_drop_stale=False)
-    assert on.verdict(10, 0, stale=True, throttlable=True) is Verdict.STALL
-    assert on.verdict(9, 0, stale=True, throttlable=True) is Verdict.PASS
+    assert on.verdict(10, 0, stale=True, throttlable=True) is ThrottleVerdict.STALL
+    assert on.verdict(9, 0, stale=True, throttlable=True) is ThrottleVerdict.PASS
 
 
 @pytest.mark.parametrize(
     ("waited_ms", "throttlable", "verdict"),
     [
-        (50, True, Verdict.PASS),
-        (51, True, Verdict.REFUSE),
-        (51, False, Verdict.PASS),
+        (50, True, ThrottleVerdict.PASS),
+        (51, True, ThrottleVerdict.REFUSE),
+        (51, False, ThrottleVerdict.PASS),
     ],
 )
 def test_a_request_that_waited_too_long_is_refused(
-    waited_ms: int, throttlable: bool, verdict: Verdict
+    waited_ms: int, throttlable: bool, verdict: ThrottleVerdict
 ) -> None:
     on = throttle(throttled_op_wait_time=50)
     assert on.on
@@ -231,8 +231,8 @@ def test_a_request_that_waited_too_long_is_refused(
 
 def test_a_request_is_refused_only_after_it_was_let_through() -> None:
     on = throttle(throttled_op_wait_time=50, request_throttle_max_requests=1)
-    assert on.verdict(1, 51, stale=False, throttlable=True) is Verdict.STALL
-    assert on.verdict(0, 51, stale=False, throttlable=True) is Verdict.REFUSE
+    assert on.verdict(1, 51, stale=False, throttlable=True) is ThrottleVerdict.STALL
+    assert on.verdict(0, 51, stale=False, throttlable=True) is ThrottleVerdict.REFUSE
 
 
 @pytest.mark.parametrize(

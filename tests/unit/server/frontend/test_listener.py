@@ -11,7 +11,7 @@ from one_process import InOneProcess, Transport
 from tests.harness import wire
 from tests.harness.certificates import Authority
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.listener import STOP_LIMIT_S, Listener
+from zkd.server.frontend.connections.listener import STOP_LIMIT_S
 from zkd.server.frontend.connections.tls import TlsPort
 
 Begin = Callable[..., InOneProcess]
@@ -20,7 +20,7 @@ Begin = Callable[..., InOneProcess]
 def test_what_is_in_flight_is_answered_before_the_end(front: InOneProcess) -> None:
     client = front.client()
     client.request(wire.SYNC, wire.text("/"))
-    Listener(front.shared, None).end()
+    front.frontend.listener.shut_down()
     front.iterate()
     assert client.state == states.OPEN
     front.peer.work()
@@ -33,7 +33,7 @@ def test_the_end_does_not_wait_for_long(front: InOneProcess) -> None:
     client = front.client()
     client.request(wire.SYNC, wire.text("/"))
     began = front.loop.time()
-    Listener(front.shared, None).end()
+    front.frontend.listener.shut_down()
     front.loop.run_forever()
     assert client.state == states.CLOSED
     assert front.loop.time() - began >= STOP_LIMIT_S
@@ -47,23 +47,23 @@ def _port(begin: Begin, tmp_path: Path) -> TlsPort:
         "ssl.trustStore.location": str(authority.trusted),
         "client.portUnification": "true",
     }
-    return TlsPort(begin(**settings).shared)
+    return begin(**settings).frontend.tls
 
 
 def test_a_plain_client_at_the_port_for_both_goes_on_without_tls(port: TlsPort) -> None:
     transport = Transport("127.0.0.1")
     transport.protocol = port.either()
     transport.protocol.connection_made(transport)
-    assert port.entering == 1
+    assert port.handshakes == 1
     transport.protocol.data_received(b"ruok")
-    assert (transport.written, port.entering) == (b"imok", 0)
+    assert (transport.written, port.handshakes) == (b"imok", 0)
 
 
 def test_who_leaves_during_the_handshake_counts_no_more(port: TlsPort) -> None:
     transport = Transport("127.0.0.1")
     protocol = port.secure()
     protocol.connection_made(transport)
-    admission = port.shared.admission
-    assert (port.entering, admission.secure_counter.total) == (1, 1)
+    admission = port.admission
+    assert (port.handshakes, admission.secure_counter.total) == (1, 1)
     protocol.connection_lost(None)
-    assert (port.entering, admission.secure_counter.total) == (0, 0)
+    assert (port.handshakes, admission.secure_counter.total) == (0, 0)

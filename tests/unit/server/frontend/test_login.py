@@ -10,7 +10,8 @@ from zkd.base.bus import messages as bus
 from zkd.base.errors import OperatorError
 from zkd.config import load
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.logins import login_book, login_required
+from zkd.server.frontend.logins import login_book
+from zkd.server.frontend.logins.authenticator import required_schemes
 
 
 def test_a_login_adds_an_identity_here_and_at_the_peer(front: InOneProcess) -> None:
@@ -38,7 +39,7 @@ def test_a_login_that_fails_ends_the_connection(
     client.request(wire.AUTH, wire.auth(scheme, data))
     assert client.replies() == [(1, 0, -115, b"")]
     assert client.state == states.CLOSED
-    assert front.shared.metrics.auth_failed.value == 1
+    assert front.frontend.metrics.auth_failed.value == 1
 
 
 def test_a_client_cannot_have_identities_without_end(front: InOneProcess) -> None:
@@ -50,9 +51,9 @@ def test_a_client_cannot_have_identities_without_end(front: InOneProcess) -> Non
 
 
 def test_a_scheme_that_nobody_has_cannot_be_required(front: InOneProcess) -> None:
-    auth = front.shared.auth
-    assert login_required.schemes(front.shared.config, auth) == frozenset()
+    auth = front.frontend.auth
+    assert required_schemes(front.frontend.config, auth) == frozenset()
     settings = {"enforce.auth.enabled": "true", "enforce.auth.schemes": "kerberos"}
     config = load(None, {"dataDir": "/tmp", **settings})
     with pytest.raises(OperatorError, match="kerberos"):
-        login_required.schemes(config, auth)
+        required_schemes(config, auth)

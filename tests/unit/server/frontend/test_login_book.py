@@ -9,26 +9,26 @@ import pytest
 
 from tests.harness import wire
 from zkd.plugins.api import Login
-from zkd.server.frontend.flow.backlog import without_pings
-from zkd.server.frontend.logins.login_book import Book, Entry, monotonic_end, recheck_at
+from zkd.server.frontend.connections.frames import without_pings
+from zkd.server.frontend.logins.login_book import LoginBook, LoginEntry, monotonic_end, recheck_at
 
 IP = ("ip", "10.0.0.1")
 
 
-def entry(names: str, end: float | None = None, step: float = 0.0) -> Entry:
+def entry(names: str, end: float | None = None, step: float = 0.0) -> LoginEntry:
     """A login of the scheme `t`. `step` is the offset between the two clocks."""
     identities = tuple(("t", name) for name in names.split())
     user = None if names.startswith("@") else identities[0]
-    return Entry("t", user, Login(identities, end), math.inf if end is None else end + step)
+    return LoginEntry("t", user, Login(identities, end), math.inf if end is None else end + step)
 
 
-def names(book: Book) -> str:
+def names(book: LoginBook) -> str:
     return " ".join(name for scheme, name in book.identities() if scheme == "t")
 
 
 @pytest.mark.parametrize("order", list(permutations([("ann @a", 1), ("ann @b", 2), ("ann @c", 3)])))
 def test_the_longest_login_of_a_user_stays_in_any_order(order: list[tuple[str, int]]) -> None:
-    book = Book((IP,))
+    book = LoginBook((IP,))
     for login in order:
         book.add(entry(*login))
     assert book.identities() == (IP, ("t", "ann"), ("t", "@c"))
@@ -37,14 +37,14 @@ def test_the_longest_login_of_a_user_stays_in_any_order(order: list[tuple[str, i
 
 @pytest.mark.parametrize("end", [None, 5])
 def test_of_logins_with_the_same_end_the_newer_one_stays(end: float | None) -> None:
-    book = Book(())
+    book = LoginBook(())
     first = book.add(entry("ann @a", end))
     assert book.add(entry("ann @b", end, step=-0.001)) is first
     assert names(book) == "ann @b"
 
 
 def test_a_connection_ends_with_the_first_of_its_logins() -> None:
-    book = Book(())
+    book = LoginBook(())
     book.add(entry("ann @all"))
     assert book.first_to_end() is None
     book.add(entry("bob @all", 9))
@@ -54,14 +54,14 @@ def test_a_connection_ends_with_the_first_of_its_logins() -> None:
 
 
 def test_a_login_with_only_groups_replaces_only_its_like() -> None:
-    book = Book(())
+    book = LoginBook(())
     for login in (("@a @b", 1), ("@a @c", 2), ("@b @a", 3)):
         book.add(entry(*login))
     assert [one.ends for one in book.entries] == [3, 2]
 
 
 def test_a_lost_group_stays_if_it_is_also_a_lasting_identity() -> None:
-    book = Book((("t", "@a"),))
+    book = LoginBook((("t", "@a"),))
     book.add(entry("ann @a @b"))
     book.add(entry("ann"))
     assert names(book) == "@a ann"

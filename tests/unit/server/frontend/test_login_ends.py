@@ -22,10 +22,10 @@ def test_nothing_is_answered_or_written_after_the_end(front: InOneProcess) -> No
 
 def test_a_write_that_has_waited_is_not_sent_after_the_end(front: InOneProcess) -> None:
     client = front.client()
-    front.shared.to_peer.resumes = True
+    front.frontend.writes.outlasts_roles = True
     client.request(wire.CREATE, wire.create("/a", b"", wire.OPEN, 0))
     assert len(front.peer.requests()) == 1
     client.connection.login_ends = time.monotonic()
-    front.shared.to_peer.send_again(client.connection)
+    front.frontend.writes.send_again(client.connection)
     front.iterate()
     assert front.peer.requests() == []

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from zkd.plugins.api import Unavailable
-from zkd.server.frontend.logins.login_queue import Call, CallQueue
+from zkd.server.frontend.logins.login_queue import CallQueue, ProviderCall
 
 
 @pytest.mark.parametrize(("clients_wait", "order"), [(True, [0, 999, 1]), (False, [0, 1, 999])])
@@ -21,7 +21,7 @@ def test_dropped_calls_never_run(clients_wait: bool, order: list[int]) -> None:
             loop = asyncio.get_running_loop()
             queue = CallQueue(loop, threads, 1, pytest.fail, clients_wait=clients_wait)
             calls = [
-                Call(lambda n=n: release.wait() and ran.append(n), results.put_nowait, 60)
+                ProviderCall(lambda n=n: release.wait() and ran.append(n), results.put_nowait, 60)
                 for n in range(1000)
             ]
             for call in calls:
@@ -45,11 +45,11 @@ def test_running_and_waiting_calls_time_out_and_a_late_result_is_ignored() -> No
             loop = asyncio.get_running_loop()
             queue = CallQueue(loop, threads, 1, lambda: late.append(1), clients_wait=True)
             for _ in range(3):
-                queue.add(Call(release.wait, results.put_nowait, 0.01))
+                queue.add(ProviderCall(release.wait, results.put_nowait, 0.01))
             found = [type(await results.get()) for _ in range(3)]
             release.set()
             assert (found, late, len(queue.waiting)) == ([Unavailable] * 3, [1], 0)
-            queue.add(Call(lambda: "next", results.put_nowait, 60))
+            queue.add(ProviderCall(lambda: "next", results.put_nowait, 60))
             assert await results.get() == "next"
 
     asyncio.run(run())

@@ -9,21 +9,21 @@ from one_process import PASSWORD, SESSION, InOneProcess
 from tests.harness import wire
 from zkd.base.system.cgroup import Memory
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.flow.memory_guard import MemoryGuard
+from zkd.server.frontend.flow.admission import MemoryGuard
 
 MIB = 1 << 20
 
 
 def guarded(front: InOneProcess) -> Callable[[int], None]:
     """A function that makes the guard see so many of 100 MB in use."""
-    shared, seen = front.shared, []
+    frontend, seen = front.frontend, []
     guard = MemoryGuard(
-        shared.config, shared.log, shared.replica, shared.admission, lambda: seen[-1]
+        frontend.config, frontend.log, frontend.replica, frontend.admission, lambda: seen[-1]
     )
 
     def use(megabytes: int) -> None:
         seen.append(Memory(100 * MIB, megabytes * MIB))
-        guard.look(len(seen))
+        guard.check(len(seen))
 
     return use
 
@@ -37,7 +37,7 @@ def gets_a_session(front: InOneProcess, *session: object) -> bool:
 
 def test_the_cache_grows_only_into_free_memory(begin: Callable[..., InOneProcess]) -> None:
     front = begin(**{"cache.bytes": "32MB"})
-    use, cache = guarded(front), front.shared.replica.cache
+    use, cache = guarded(front), front.frontend.replica.cache
     whole, limits = cache.limit, []
     for megabytes in (10, 60, 85, 10):
         use(megabytes)
@@ -46,7 +46,7 @@ def test_the_cache_grows_only_into_free_memory(begin: Callable[..., InOneProcess
 
 
 def test_the_cache_is_emptied_and_reads_stay_right(front: InOneProcess) -> None:
-    use, cache, client = guarded(front), front.shared.replica.cache, front.client()
+    use, cache, client = guarded(front), front.frontend.replica.cache, front.client()
     request = wire.watched("/zookeeper")
     answer = client.ask(wire.GET_DATA, request)
     use(89)

@@ -18,8 +18,7 @@ from one_process import InOneProcess, Transport
 from tests.harness import wire
 from tests.harness.certificates import Authority
 from zkd.plugins.api import Origin
-from zkd.server.frontend.connections.connection import Connection
-from zkd.server.frontend.connections.tls import TlsPort
+from zkd.server.frontend.connections.client import ClientConnection
 
 
 @pytest.fixture(autouse=True)
@@ -30,7 +29,10 @@ def _no_collector() -> Iterator[None]:
 
 
 def connections(front: InOneProcess) -> int:
-    return sum(type(one) is Connection and one.shared is front.shared for one in gc.get_objects())
+    context = front.frontend.context
+    return sum(
+        type(kept) is ClientConnection and kept._context is context for kept in gc.get_objects()
+    )
 
 
 def origins() -> int:
@@ -67,7 +69,7 @@ def test_tls_leaves_nothing(begin: Callable[..., InOneProcess], tmp_path: Path, 
     }
     front = begin(**settings)
     socket = Transport("192.0.2.1")
-    socket.protocol = TlsPort(front.shared).secure()
+    socket.protocol = front.frontend.tls.secure()
     socket.protocol.connection_made(socket)
     received, sent = ssl.MemoryBIO(), ssl.MemoryBIO()
     context = ssl.create_default_context(cafile=ca.trusted)

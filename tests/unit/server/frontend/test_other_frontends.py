@@ -13,7 +13,6 @@ from tests.harness import wire
 from zkd.base.bus import messages as bus
 from zkd.base.bus.bus import Bus
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.other_frontends import OtherFrontEnds
 
 Begin = Callable[..., InOneProcess]
 
@@ -21,14 +20,14 @@ Begin = Callable[..., InOneProcess]
 @pytest.fixture(name="front")
 def _front(begin: Begin) -> InOneProcess:
     front = begin(frontends="2")
-    assert front.shared.has_others
+    assert front.frontend.config.frontends > 1
     return front
 
 
 def test_a_read_waits_for_what_another_front_end_has_applied(front: InOneProcess) -> None:
     writer, reader = front.client(), front.client()
     writer.request(wire.CREATE, wire.create("/a", b"", wire.OPEN, 0))
-    front.shared.board[1] = front.peer.zxid + 1  # as if another one had done it
+    front.frontend.child.board.view[1] = front.peer.zxid + 1  # as if another one had done it
     reader.request(wire.EXISTS, wire.watched("/a"))
     assert reader.state == states.HELD
     front.peer.work()
@@ -41,7 +40,7 @@ def test_a_client_that_was_at_another_front_end_waits_for_its_last_zxid(
 ) -> None:
     writer, client = front.client(), front.connect()
     writer.request(wire.CREATE, wire.create("/a", b"", wire.OPEN, 0))
-    front.shared.board[1] = 1
+    front.frontend.child.board.view[1] = 1
     client.send(wire.frame(wire.connect_request(zxid=1)))
     assert client.state == states.STARTING
     front.peer.work()
@@ -51,20 +50,13 @@ def test_a_client_that_was_at_another_front_end_waits_for_its_last_zxid(
 
 
 def test_who_waits_is_called_once_when_enough_is_applied(front: InOneProcess) -> None:
-    shared = front.shared
+    frontend = front.frontend
     called: list[int] = []
-    others = OtherFrontEnds(
-        front.frontend.bus,
-        shared.board,
-        shared.admission,
-        shared.replica,
-        shared.from_peer,
-        lambda: None,
-    )
+    others = frontend.other_frontends
     for zxid in (1, 2):
         others.wait_for(zxid, functools.partial(called.append, zxid))
     for applied in (0, 1, 1, 5):
-        shared.replica.set_applied(applied)
+        frontend.applied.zxid = applied
         others.wake()
         called.append(0)
     assert called == [0, 1, 0, 0, 2, 0]
@@ -72,9 +64,9 @@ def test_who_waits_is_called_once_when_enough_is_applied(front: InOneProcess) ->
 
 def test_a_new_front_end_gets_the_counts_of_this_one(front: InOneProcess, tmp_path: Path) -> None:
     front.client()
-    others = front.shared.other_frontends
+    others = front.frontend.other_frontends
     second = Bus("frontend 2", 3, tmp_path)
-    others.meet("frontend 2", 3)
+    others.connect("frontend 2", 3)
     others.send_counts()
     others.send_counts()
     front.connect("10.0.0.1")

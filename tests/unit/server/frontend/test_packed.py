@@ -8,13 +8,13 @@ import struct
 import pytest
 
 from zkd.server.frontend.connections.replies import data_reply
-from zkd.server.frontend.reading.cache import EXISTS, GET_DATA, REPLY_COST, Cache, about
+from zkd.server.frontend.reading.cache import EXISTS, GET_DATA, REPLY_COST, Cache, path_record
 from zkd.server.frontend.reading.packed import PATH_MAX, REPLY_MAX, PackedReplies
 from zkd.tree import stat as stats
 
 
 def request(path: str) -> bytes:
-    return GET_DATA + about(path)
+    return GET_DATA + path_record(path)
 
 
 def created(number: int, data: bytes = b"value") -> bytes:
@@ -52,12 +52,12 @@ def test_a_reply_comes_back_byte_by_byte(reply: bytes) -> None:
 def test_other_requests_and_long_replies_are_not_taken() -> None:
     packed = PackedReplies(10_000)
     assert not packed.add(request("/a"), created(1, bytes(REPLY_MAX)))
-    assert not packed.add(EXISTS + about("/a"), created(1)[-68:])
+    assert not packed.add(EXISTS + path_record("/a"), created(1)[-68:])
     assert not packed.add(request("/" + "a" * PATH_MAX), created(1))
     assert packed.add(request("/a"), created(1))
     watching = request("/a")[:-1] + b"\1"
     wrong_length = GET_DATA + b"\0\0\0\1/a\0"
-    for other in (watching, wrong_length, EXISTS + about("/a"), b"", request("/a") + b"\0"):
+    for other in (watching, wrong_length, EXISTS + path_record("/a"), b"", request("/a") + b"\0"):
         assert packed.get(other) is None
         assert packed.drop(other) is None
 

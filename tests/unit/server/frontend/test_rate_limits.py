@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from zkd.server.frontend.flow.rate_limits import INCOMPLETE, Buckets, _frames, group
+from zkd.server.frontend.flow.rate_limits import INCOMPLETE, Buckets, _frame_ends, bucket_key
 
 FRAMES = st.lists(st.binary(max_size=9), max_size=8)
 
@@ -53,7 +53,7 @@ def test_quiet_addresses_take_no_memory() -> None:
     ],
 )
 def test_whose_bucket_it_is(address: str, whose: str) -> None:
-    assert group(address, (ip_network("192.168.0.0/16"),)) == whose
+    assert bucket_key(address, (ip_network("192.168.0.0/16"),)) == whose
 
 
 @given(FRAMES, st.data())
@@ -66,7 +66,7 @@ def test_a_stream_in_pieces_has_the_same_frames(bodies: list[bytes], data: st.Da
         held += stream[at : at + size]
         at += size
         begin = min(at, len(stream)) - len(held)
-        found, rest = _frames(held, missing)
+        found, rest = _frame_ends(held, missing)
         ends += [begin + end for end in found]
         if rest == INCOMPLETE:
             missing = 0
@@ -82,6 +82,6 @@ def test_a_stream_in_pieces_has_the_same_frames(bodies: list[bytes], data: st.Da
 
 
 def test_what_has_no_length_goes_through() -> None:
-    found, rest = _frames(b"ruok", 0)
+    found, rest = _frame_ends(b"ruok", 0)
     assert found == []
     assert rest > 0

@@ -10,7 +10,7 @@ from one_process import InOneProcess
 
 from tests.harness import wire
 from zkd.server.frontend.connections import replies, states
-from zkd.server.frontend.reading import long_reads, reads
+from zkd.server.frontend.reading import reads
 
 Begin = Callable[..., InOneProcess]
 MINE: tuple[wire.Acl, ...] = ((31, "digest", "ann:nobody"),)
@@ -50,7 +50,7 @@ def test_a_read_is_answered(
 def test_the_same_read_is_answered_from_prepared_bytes_until_the_node_changes(
     front: InOneProcess,
 ) -> None:
-    client, counters = front.client(), front.shared.counters
+    client, counters = front.client(), front.frontend.reporters.counters
     first = client.ask(wire.GET_DATA, wire.watched("/a"))
     before = counters.fast_reads
     assert client.ask(wire.GET_DATA, wire.watched("/a")) == first
@@ -88,7 +88,7 @@ def test_the_tree_is_not_asked_for_the_children_of_a_leaf(front: InOneProcess) -
             self.listed += 1
             return self.reader.children(*place)
 
-    view: Any = front.shared.replica.view
+    view: Any = front.frontend.replica.view
     view.reader = reader = Reader(view.reader)
     client, leaf = front.client(), wire.watched("/a/b")
     assert client.ask(wire.GET_CHILDREN, leaf) == (0, wire.texts([]))
@@ -101,7 +101,7 @@ def test_the_tree_is_not_asked_for_the_children_of_a_leaf(front: InOneProcess) -
 @pytest.mark.parametrize("op", [wire.GET_CHILDREN, wire.GET_CHILDREN2])
 def test_the_listings_of_leaves_take_no_memory(front: InOneProcess, op: int) -> None:
     """Who walks through a large tree lists each znode once, and most have no children."""
-    client, view = front.client(), front.shared.replica.view
+    client, view = front.client(), front.frontend.replica.view
     client.ask(wire.GET_DATA, wire.watched("/a/b"))
     before = view.cache_bytes
     assert client.ask(op, wire.watched("/a/b"))[1].startswith(wire.texts([]))
@@ -140,12 +140,11 @@ def test_a_long_listing_is_one_moment_of_the_tree(front: InOneProcess) -> None:
     for at in range(0, len(parts), 500):
         assert client.ask(wire.MULTI, wire.multi(parts[at : at + 500]))[0] == 0
     reader = front.client()
-    reader.connection.data_received(
+    reader.protocol.data_received(
         wire.frame(wire.request(1, wire.GET_CHILDREN, wire.watched("/a", 1)))
     )
     assert reader.state == states.HELD
-    work: Any = reader.connection.pending[0][states.WORK]
-    assert isinstance(work, long_reads.LongRead)
+    assert isinstance(reader.connection.pending[0], states.Running)
     client.request(wire.DELETE, wire.versioned("/a/b", -1))
     front.peer.work()
     front.until(lambda: reader.state == states.OPEN)

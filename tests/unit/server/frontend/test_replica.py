@@ -6,7 +6,6 @@ from one_process import InOneProcess
 
 from tests.harness import wire
 from zkd.server.frontend.connections import replies
-from zkd.server.frontend.connections.client import Client
 from zkd.tree import watches
 
 MINE: tuple[wire.Acl, ...] = ((31, "digest", "ann:nobody"),)
@@ -14,7 +13,7 @@ MINE: tuple[wire.Acl, ...] = ((31, "digest", "ann:nobody"),)
 
 def test_events_go_to_those_who_may_read_the_node(front: InOneProcess) -> None:
     writer, watcher = front.client(), front.client().connection
-    replica = front.shared.replica
+    replica = front.frontend.replica
     for path, acl in (("/open", wire.OPEN), ("/secret", MINE)):
         replica.add_watch(watcher, path, watches.DATA)
         writer.ask(wire.CREATE, wire.create(path, b"", acl, 0))
@@ -23,7 +22,7 @@ def test_events_go_to_those_who_may_read_the_node(front: InOneProcess) -> None:
 
 
 def test_prepared_replies_are_forgotten_with_their_node(front: InOneProcess) -> None:
-    replica = front.shared.replica
+    replica = front.frontend.replica
     frames = [wire.int_(op) + wire.watched("/a") for op in (wire.GET_DATA, wire.EXISTS)]
     for frame in frames:
         replica.prepare(frame, b"body")
@@ -33,7 +32,7 @@ def test_prepared_replies_are_forgotten_with_their_node(front: InOneProcess) -> 
 
 
 def test_who_may_do_what(front: InOneProcess) -> None:
-    replica, client = front.shared.replica, Client()
+    replica, client = front.frontend.replica, front.unconnected()
     client.identities = (("ip", "10.0.0.1"),)
     acl = wire.acls([(1, "ip", "10.0.0.0/8")])
     assert replica.may(client, acl, 1, "/a")

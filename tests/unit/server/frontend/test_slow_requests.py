@@ -5,7 +5,7 @@ from __future__ import annotations
 from unittest.mock import Mock
 
 from zkd.base.jute.protocol import Op
-from zkd.server.frontend.reporting.slow_requests import SlowRequests, parts
+from zkd.server.frontend.reporting.slow_requests import SlowRequestLog, parts
 from zkd.telemetry.metrics.moments import KEPT, Marks
 
 
@@ -34,7 +34,7 @@ def test_moments_in_another_order_make_no_negative_part() -> None:
 
 def test_an_operation_without_a_label_is_not_logged_as_a_number() -> None:
     log = Mock()
-    SlowRequests(log, Mock(), Mock(), Mock()).add(Mock(session=1), Op.REWRITE, "/a", 500)
+    SlowRequestLog(log, Mock(), Mock(), Mock()).add(Mock(session=1), Op.REWRITE, "/a", 500)
     assert log.warning.call_args.kwargs["op"] == "NA"
 
 

@@ -11,7 +11,7 @@ from one_process import PASSWORD, SESSION, Client, InOneProcess
 from tests.harness import wire
 from zkd.base.jute.protocol import Err
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.flow.backlog import Backlog
+from zkd.server.frontend.connections.frames import Backlog
 from zkd.server.frontend.flow.tenant_meter import Report, TenantMeter, share
 from zkd.tree.tenants import Tenant
 
@@ -24,8 +24,8 @@ def keys(**settings: str) -> dict[str, str]:
 
 
 def reload(front: InOneProcess, **settings: str) -> None:
-    front.shared.config.take({"tenant_settings": {f"shop.{k}": v for k, v in settings.items()}})
-    front.shared.child.on_reload()
+    front.frontend.config.take({"tenant_settings": {f"shop.{k}": v for k, v in settings.items()}})
+    front.frontend.child.on_reload()
 
 
 def reads(count: int, path: str = "/shop") -> bytes:
@@ -39,7 +39,7 @@ def xids(client: Client) -> list[int]:
 
 def returned(front: InOneProcess) -> Client:
     """A client that has reconnected to its session."""
-    client, session = front.connect(), SESSION + 1000 + len(front.shared.clients.connections)
+    client, session = front.connect(), SESSION + 1000 + len(front.frontend.clients.connections)
     client.send(wire.frame(wire.connect_request(session=session, password=PASSWORD)))
     front.peer.work()
     assert client.state == states.OPEN
@@ -48,7 +48,7 @@ def returned(front: InOneProcess) -> Client:
 
 
 def metric(front: InOneProcess, name: str) -> float:
-    return front.shared.metrics.registry.dump()[f"zkd_tenant_{name}"]["shop"]
+    return front.frontend.metrics.registry.dump()[f"zkd_tenant_{name}"]["shop"]
 
 
 @pytest.mark.parametrize(
@@ -133,9 +133,9 @@ def test_a_long_backlog_stops_reading_until_the_tenant_is_removed(begin: Begin) 
     client = front.client()
     client.send(reads(1200, "/shop/" + "x" * 1000))
     assert not client.transport.reading
-    front.shared.clients.touched.clear()
-    front.shared.tenants.tick(0.0)
-    assert client.connection in front.shared.clients.touched
+    front.frontend.clients.touched.clear()
+    front.frontend.tenants.tick(0.0)
+    assert client.connection in front.frontend.clients.touched
     reload(front)
     front.until(lambda: client.connection.backlog is None)
     assert client.transport.reading
@@ -174,14 +174,14 @@ def test_watches_are_counted_as_they_come_fire_and_move(begin: Begin) -> None:
     assert metric(front, "watches") == 4
     front.client().ask(wire.CREATE, wire.create("/other", b"", wire.OPEN, 0))
     assert (metric(front, "watches"), metric(front, "watches_refused_total")) == (3, 1)
-    client.connection.connection_lost(None)
+    client.protocol.connection_lost(None)
     assert metric(front, "watches") == 0
 
 
 def test_watches_of_other_front_ends_count_but_a_reconnect_loses_none(begin: Begin) -> None:
     front = begin(**keys(paths="/shop", watches="3"))
     client = returned(front)
-    front.shared.tenants.reported("frontend 2", {"shop": (0.0, False, 3)})
+    front.frontend.tenants.take_reports("frontend 2", {"shop": (0.0, False, 3)})
     assert client.ask(wire.EXISTS, wire.watched("/shop", 1))[0] == Err.QUOTA_EXCEEDED
     assert client.ask(wire.SET_WATCHES, wire.set_watches(0, [[], ["/shop"], []]))[0] == 0
     assert metric(front, "watches") == 1
@@ -230,7 +230,7 @@ def test_an_unproved_name_does_not_replace_the_tenant_of_a_path(begin: Begin) ->
     for path in ("/shop", "/other", "/other"):
         client.ask(wire.EXISTS, wire.watched(path, 1))
         client.ask(wire.MULTI, wire.multi([(wire.DELETE, wire.versioned(path, -1))]))
-    dump = front.shared.metrics.registry.dump()
+    dump = front.frontend.metrics.registry.dump()
     assert dump["zkd_tenant_requests_total"] == {"shop": 2, "batch": 4}
     assert dump["zkd_tenant_watches"] == {"shop": 1, "batch": 1}
 
@@ -247,4 +247,4 @@ def test_the_limits_of_the_server_lose_no_watch_silently_either(begin: Begin, ke
     assert client.state == states.OPEN
     restore(client, [], ["/b"], [])
     assert client.state == states.CLOSED
-    assert front.shared.replica.watches.refused == 2
+    assert front.frontend.replica.watches.refused == 2

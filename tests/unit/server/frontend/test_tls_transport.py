@@ -56,7 +56,7 @@ def test_what_is_written_to_a_client_that_broke_tls_ends_him_alone(
 ) -> None:
     """An event for him came from the loop: its error ended the front-end, with all its clients."""
     log = SimpleNamespace(warning=lambda event, **more: None)
-    port: Any = SimpleNamespace(shared=SimpleNamespace(log=log))
+    port: Any = SimpleNamespace(log=log)
     client = TlsTransport(port, secure=True)
     client.transport = below = Socket()
     client._tls, client._in, client._out = shaken_hands(Authority(tmp_path).issue("server"))

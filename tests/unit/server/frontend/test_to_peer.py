@@ -25,13 +25,13 @@ def test_requests_of_one_iteration_go_out_together(front: InOneProcess) -> None:
     client.send(b"".join(frames))
     (message,) = [one for one in front.peer.received() if type(one) is bus.RequestsMessage]
     assert [xid for _, xid, _, _ in message.items] == [1, 2, 3]
-    assert front.shared.to_peer.in_flight == 3
+    assert front.frontend.to_peer.in_flight == 3
 
 
 def test_the_peer_need_not_wait_until_all_is_read(front: InOneProcess) -> None:
     connection = front.client().connection
     for xid in range(SEND_AT + 1):
-        front.shared.to_peer.send_write(connection, xid, wire.SYNC, SYNC)
+        front.frontend.writes.submit(connection, xid, wire.SYNC, SYNC)
     assert len(front.peer.requests()) == SEND_AT
     front.iterate()
     assert len(front.peer.requests()) == 1
@@ -45,18 +45,18 @@ def test_a_client_is_not_read_from_while_too_much_is_in_flight(begin: Begin) -> 
     assert not client.transport.is_reading()
     front.peer.work()
     assert client.transport.is_reading()
-    assert front.shared.to_peer.in_flight == 0
+    assert front.frontend.to_peer.in_flight == 0
 
 
 def test_while_writes_are_held_each_client_may_send_one(front: InOneProcess) -> None:
-    front.shared.grant.writes = bus.HOLD
+    front.frontend.grant.writes = bus.HOLD
     client = front.client()
     for name in "ab":
         client.request(wire.CREATE, create(name))
     first = front.peer.requests()
     assert [xid for _, xid, _, _ in first] == [1]
     assert not client.transport.is_reading()
-    front.shared.grant.writes = bus.ACCEPT
+    front.frontend.grant.writes = bus.ACCEPT
     front.peer.work(first)
     front.iterate()
     front.peer.work()
@@ -113,11 +113,11 @@ def test_the_peer_gets_the_next_large_multi_when_it_has_handed_out_the_last(
     assert [reply[0] for reply in client.replies()] == [1, 2, 3, 4, 5]
     assert client.transport.is_reading()
     client.connection.close("the end of the test")
-    assert not front.shared.to_peer.importing
+    assert not front.frontend.writes.multis.validated
 
 
 def test_large_multis_wait_for_the_disk_before_other_writes_do(front: InOneProcess) -> None:
-    front.shared.grant.writes = bus.HOLD_MULTIS
+    front.frontend.grant.writes = bus.HOLD_MULTIS
     importing, other = front.client(), front.client()
     importing.request(wire.MULTI, bulk(0, 10_000))
     for name in "abc":
@@ -127,9 +127,9 @@ def test_large_multis_wait_for_the_disk_before_other_writes_do(front: InOneProce
     ]
     assert not importing.transport.is_reading()
     assert other.transport.is_reading()
-    front.shared.grant.writes = bus.ACCEPT
+    front.frontend.grant.writes = bus.ACCEPT
     front.iterate()
-    front.shared.to_peer.let_go()
+    front.frontend.writes.release()
     front.iterate()
     front.peer.work()
     assert [reply[0] for reply in importing.replies()] == [1]
@@ -156,7 +156,7 @@ def test_a_read_behind_a_kept_multi_is_answered_in_its_order(front: InOneProcess
 
 def test_a_peer_that_accepts_no_writes_costs_the_connection(front: InOneProcess) -> None:
     client = front.client()
-    front.shared.grant.writes = bus.REFUSE
+    front.frontend.grant.writes = bus.REFUSE
     client.request(wire.CREATE, create("a"))
     assert client.state == states.CLOSED
 
@@ -168,7 +168,7 @@ def test_large_requests_share_a_budget_and_give_it_back(begin: Begin) -> None:
     other.request(wire.CREATE, create("b", 700))
     assert (client.state, other.state) == (states.OPEN, states.CLOSED)
     front.peer.work()
-    assert front.shared.to_peer.large.in_flight == 0
+    assert front.frontend.writes.large.in_flight == 0
 
 
 def test_throttled_requests_keep_their_order(begin: Begin) -> None:
@@ -177,7 +177,7 @@ def test_throttled_requests_keep_their_order(begin: Begin) -> None:
     first.request(wire.SYNC, SYNC)
     second.request(wire.SYNC, SYNC)
     first.request(wire.SYNC, SYNC)
-    assert front.shared.to_peer.outstanding() == 3
+    assert front.frontend.to_peer.outstanding() == 3
     answered = []
     for _ in range(3):
         (request,) = front.peer.requests()
@@ -186,4 +186,4 @@ def test_throttled_requests_keep_their_order(begin: Begin) -> None:
         front.iterate()
     one, two = first.connection.number, second.connection.number
     assert answered == [(one, 1), (two, 1), (one, 2)]
-    assert front.shared.to_peer.outstanding() == 0
+    assert front.frontend.to_peer.outstanding() == 0

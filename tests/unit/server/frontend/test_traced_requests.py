@@ -35,8 +35,8 @@ def _tracing(begin: Begin, admin: Bus) -> Iterator[Begin]:
         def start(rate: int, slow_ms: int = -1) -> InOneProcess:
             settings = {"trace.rate": str(rate), "slow.request.ms": str(slow_ms)}
             front = begin(**settings, **{"history.retain": "off"})
-            front.shared.callers.admin = outbox
-            front.shared.traces.tick(time.monotonic() + 60)
+            front.frontend.reporters.callers.admin = outbox
+            front.frontend.reporters.traces.tick(time.monotonic() + 60)
             return front
 
         yield start
@@ -86,15 +86,15 @@ def test_no_more_are_traced_than_the_rate_allows(tracing: Begin, admin: Bus) -> 
 
 
 def test_a_rate_below_one_adds_up_and_0_ends_tracing(begin: Begin) -> None:
-    shared = begin(**{"trace.rate": "0.25"}).shared
+    frontend = begin(**{"trace.rate": "0.25"}).frontend
     now, allowed = time.monotonic(), []
     for seconds in (1, 2, 5, 100):
-        shared.traces.tick(now + seconds)
-        allowed.append(shared.counters.traces)
+        frontend.reporters.traces.tick(now + seconds)
+        allowed.append(frontend.reporters.counters.traces)
     assert allowed == [0, 0, 1, 1]
-    shared.config.take({"trace_rate": 0.0})
-    shared.traces.tick(now + 101)
-    assert (shared.counters.traces, shared.counters.tracing) == (0, False)
+    frontend.config.take({"trace_rate": 0.0})
+    frontend.reporters.traces.tick(now + 101)
+    assert (frontend.reporters.counters.traces, frontend.reporters.counters.tracing) == (0, False)
 
 
 def test_slow_writes_are_traced_beyond_the_rate_up_to_a_limit(tracing: Begin, admin: Bus) -> None:
@@ -104,7 +104,7 @@ def test_slow_writes_are_traced_beyond_the_rate_up_to_a_limit(tracing: Begin, ad
     client.send(b"".join(wire.frame(wire.request(n, wire.CREATE, b)) for n, b in enumerate(bodies)))
     front.peer.work()
     found = samples(front, admin, SLOW_MAX)
-    dropped = front.shared.metrics.registry.dump()["zkd_traces_dropped_total"]
+    dropped = front.frontend.metrics.registry.dump()["zkd_traces_dropped_total"]
     assert len(found) + dropped.get("busy", 0) == len(bodies)
     assert (found[9].path, found[9].is_slow) == ("/9", True)
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.harness import wire
 from zkd.base.jute.protocol import Op
-from zkd.server.frontend.reading.cache import EXISTS, GET_DATA, REPLY_COST, Cache, about
+from zkd.server.frontend.reading.cache import EXISTS, GET_DATA, REPLY_COST, Cache, path_record
 from zkd.server.frontend.reading.tree_view import TreeView
 from zkd.tree import effects as fx
 from zkd.tree.settings import TreeSettings
@@ -125,11 +125,11 @@ def test_the_view_is_the_tree_at_t_plus_what_came_since(seed: int) -> None:
             node = view.get(path)
             assert node is not None
             node.prepared |= 1 << Op.EXISTS
-            cache.keep(EXISTS + about(path), b"prepared")
+            cache.keep(EXISTS + path_record(path), b"prepared")
         effects = change(rng, nodes, zxid)
         for effect in effects:
             view.install(zxid, effect)
-            assert cache.get(EXISTS + about(effect[1])) is None
+            assert cache.get(EXISTS + path_record(effect[1])) is None
         view.applied = zxid
         history.append(dict(nodes))
         if rng.random() < 0.02:  # storage flushes; it may be ahead of nothing, or behind
@@ -270,12 +270,12 @@ def test_a_node_that_left_the_cache_may_still_have_prepared_replies() -> None:
     cache = Cache(1 << 20)
     view = view_of(disk, cache)
     for read_again in (True, False):
-        cache.keep(EXISTS + about("/a"), b"prepared")
+        cache.keep(EXISTS + path_record("/a"), b"prepared")
         cache.drop("/a")
         if read_again:
             assert view.get("/a") is not None
         view.install(2, (fx.CHANGED, "/a", stat(2), b"new"))
-        assert cache.get(EXISTS + about("/a")) is None
+        assert cache.get(EXISTS + path_record("/a")) is None
         view.restart(disk.reader())
 
 
@@ -287,7 +287,7 @@ def test_data_that_anyone_may_read_are_in_the_cache_once() -> None:
         assert view.find(path) == wire.buffer(row[0]) + row[1]
         check(view, rows, path)
     assert (view.misses, view.hits) == (100, 100)
-    assert cache.young.keys() == {GET_DATA + about(path) for path in rows}
+    assert cache.young.keys() == {GET_DATA + path_record(path) for path in rows}
     assert 100_000 < view.cache_bytes < 130_000
 
 
@@ -302,7 +302,7 @@ def test_a_leaf_that_was_pinned_becomes_a_prepared_reply_when_it_is_read() -> No
     assert cache.young.keys() == {"/a"}
     for _ in range(2):
         check(view, disk.nodes, "/a")
-        assert cache.young.keys() == {GET_DATA + about("/a")}
+        assert cache.young.keys() == {GET_DATA + path_record("/a")}
     assert view.misses == 0
 
 
@@ -332,7 +332,9 @@ def test_a_full_cache_packs_leaves_that_were_pinned() -> None:
         view.applied = disk.zxid = zxid
         assert view.advance()
         assert not view.unpin()
-    kept = [path for path in disk.nodes if cache.get(path) or cache.get(GET_DATA + about(path))]
+    kept = [
+        path for path in disk.nodes if cache.get(path) or cache.get(GET_DATA + path_record(path))
+    ]
     assert len(kept) > 200
     for path in kept:
         check(view, disk.nodes, path)

@@ -16,7 +16,7 @@ def behind(front: InOneProcess, size: int) -> Client:
     """A client whose transport is full."""
     client = front.client()
     client.transport.unread = size
-    client.connection.pause_writing()
+    client.protocol.pause_writing()
     return client
 
 
@@ -35,21 +35,21 @@ def test_what_waits_behind_a_full_transport_is_sent_in_order(
     assert client.replies() == []
     if closed:
         client.connection.close("session ended")
-        client.connection.connection_lost(None)
+        client.protocol.connection_lost(None)
     else:
-        client.connection.resume_writing()
+        client.protocol.resume_writing()
     assert [reply[0] for reply in client.replies()] == [1, 2, 3]
-    assert front.shared.unread.total == 0
+    assert front.frontend.context.unread.total == 0
 
 
 def test_the_largest_stalled_connections_are_closed_until_the_rest_fits(
     front: InOneProcess,
 ) -> None:
     clients = [behind(front, size * MB) for size in (10, 30, 20, 50)]
-    front.shared.unread.tick(unread.STALLED_S / 2)
+    front.frontend.context.unread.tick(unread.STALLED_S / 2)
     assert not any(one.transport.closing for one in clients)
     clients[-1].transport.unread -= 1
-    front.shared.unread.tick(unread.STALLED_S / 2)
+    front.frontend.context.unread.tick(unread.STALLED_S / 2)
     assert [one.transport.aborted for one in clients] == [False, True, True, False]
 
 
@@ -69,9 +69,9 @@ def test_a_closed_connection_does_not_wait_for_its_client_forever(front: InOnePr
     closed, still_open = front.client(), behind(front, MB)
     closed.transport.unread = 100
     closed.connection.close("session ended")
-    front.shared.unread.tick(unread.LINGER_S - 1)
+    front.frontend.context.unread.tick(unread.LINGER_S - 1)
     assert not closed.transport.aborted
-    front.shared.unread.tick(1)
+    front.frontend.context.unread.tick(1)
     assert closed.transport.aborted
     assert not still_open.transport.closing
 
@@ -86,7 +86,7 @@ def test_a_client_that_reads_from_the_kernels_buffer_is_not_stalled(front: InOne
             ours.send(b"x")
         for _ in range(3):
             theirs.recv(1)
-            front.shared.unread.tick(unread.STALLED_S / 2)
+            front.frontend.context.unread.tick(unread.STALLED_S / 2)
         assert not client.transport.closing
-        front.shared.unread.tick(unread.STALLED_S)
+        front.frontend.context.unread.tick(unread.STALLED_S)
         assert client.transport.aborted

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from zkd.server.frontend.connections.word_answers import Taker, WordAnswers
+from zkd.server.frontend.connections.words import Receiver, WordAnswers
 
 
 def test_who_asks_while_the_same_is_answered_gets_the_next_answer_with_all_others() -> None:
     answers = WordAnswers()
-    making: list[Taker] = []
+    making: list[Receiver] = []
     got: list[tuple[int, bytes]] = []
     for client in range(5):
         answers.ask("mntr", making.append, lambda text, client=client: got.append((client, text)))
@@ -24,7 +24,7 @@ def test_who_asks_while_the_same_is_answered_gets_the_next_answer_with_all_other
 
 def test_other_words_do_not_wait() -> None:
     answers = WordAnswers()
-    making: list[Taker] = []
+    making: list[Receiver] = []
     answers.ask("mntr", making.append, print)
     answers.ask("srvr", making.append, print)
     assert len(making) == 2

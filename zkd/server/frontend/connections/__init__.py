@@ -1,1 +1,1 @@
-"""Client connections, from the listening port through the handshake to ordered replies."""
+"""Client connections, from the listening port through the handshake to ordered requests."""

@@ -1,225 +1,471 @@
-"""The client interface of a front-end: a client's identity, outgoing messages and counters.
+"""One client's connection, and the index of all connections of a front-end.
 
-`Connection` (connection.py) is the only subclass and implements the abstract methods.
+A `ClientConnection` holds the state of a connection. It sends replies, pauses its socket, and
+closes. It decides nothing about requests: the `Pipeline` (pipeline.py) handles those, for all
+connections. Every part of the front-end forgets a connection when it closes, so the connection is
+freed without the garbage collector (`collect_cycles`).
 """
 
 from __future__ import annotations
 
-import asyncio
+import random
 import time
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable
+from itertools import islice
+from typing import Any, Final
 
-from zkd.plugins.api import Origin
-from zkd.server.frontend.connections import states
-from zkd.server.frontend.flow.backlog import Backlog
+from zkd.base.units import hexadecimal
+from zkd.plugins.api import AuthExchange, Identity, Origin
+from zkd.server.frontend.connections import replies, states
+from zkd.server.frontend.connections.frames import Backlog
+from zkd.server.frontend.connections.states import Forwarded, PendingRequest
+from zkd.server.frontend.flow.unread import Unread
+from zkd.server.frontend.grant import AppliedZxid, Grant
+from zkd.server.frontend.reporting.counters import Counters
+from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.telemetry.logs import Log
 
-if TYPE_CHECKING:
-    from zkd.plugins.api import AuthExchange, Identity
-
+monotonic: Final = time.monotonic
 NO_OP: Final = 1 << 20
-"""The last operation before there was one."""
+"""The value of `last_op` before the first operation, and after a refused write."""
+SESSIONS_SAMPLED: Final = 1000
+"""The maximum number of sessions whose pending requests are counted at a tick."""
 
 
-class Client(asyncio.Protocol):
-    """One client and its connection. Latencies are in ms."""
+class ClientContext:
+    """The objects of a front-end that each of its connections needs to send and to close."""
+
+    def __init__(
+        self,
+        log: Log,
+        metrics: FrontEndMetrics,
+        counters: Counters,
+        applied: AppliedZxid,
+        grant: Grant,
+        *,
+        withholds: Callable[[ClientConnection, float], bool],
+        closed: Callable[[ClientConnection, str], None],
+    ) -> None:
+        """`withholds` is `Renewals.withholds`. `closed` removes a connection from all parts of the
+        front-end, while the connection's pending requests can still be read."""
+        self.log = log
+        self.metrics = metrics
+        self.counters = counters
+        self.applied = applied
+        self.grant = grant
+        self.withholds = withholds
+        self.closed = closed
+        self.unread = Unread()
+
+
+class ClientConnection:
+    """The connection of one client: `ServerCnxn` in Apache ZooKeeper. Times that end in `_at` are
+    seconds of the monotonic clock, and latencies are milliseconds."""
 
     __slots__ = (
-        "address", "admitted", "answered", "backlog", "buffer", "established", "has_read_only",
-        "heard", "hello", "identities", "last_latency", "last_op", "last_xid", "last_zxid",
-        "latency_max", "latency_min", "latency_sum", "leased", "line_held", "login", "login_ends",
-        "muted", "number", "out", "password", "pending", "read_only", "received", "reported",
-        "returned", "secure", "sent", "session", "standing", "state", "timed", "timeout_ms",
-        "transport", "waited_ms", "watching",
+        "_context", "_pause_reasons", "address", "admitted", "answered_at", "asked_session",
+        "asked_timeout_ms", "backlog", "buffer", "buffered_bytes", "drains", "established",
+        "has_read_only", "heard_at", "identities", "last_latency", "last_op", "last_xid",
+        "last_zxid", "latency_max", "latency_min", "latency_sum", "leased", "login", "login_ends",
+        "missing_bytes", "muted", "number", "out", "password", "pending", "read_only", "received",
+        "reported", "resume_at", "secure", "seen_zxid", "sent", "session", "session_state",
+        "started", "state", "timed", "timeout_ms", "transport", "trusted", "waited_ms", "watching",
+        "withheld", "write_paused", "yielded",
     )  # fmt: skip
-    trusted = False
-    """It is the server's own admin process (admin_clients.py)."""
 
-    def __init__(self) -> None:
+    def __init__(self, context: ClientContext) -> None:
+        self._context = context
         self.transport: Any = None
         self.address: tuple[str, int] = ("", 0)
         self.number = 0
-        """Identifies the connection to the peer."""
+        """Identifies the connection in messages to and from the peer."""
         self.state = states.NEW
-        self.standing = states.LIVE
-        self.leased = False
-        """Its session is the ensemble's, and has had a lease on this connection."""
-        self.hello = (0, 0, 0)
-        """From its ConnectRequest: the last zxid that it has seen, timeout in ms, session."""
+        self.established = time.time()
+        self.admitted = False
+        """Whether the connection is counted among the connections of its address."""
+        self.secure = False
+        """Whether the client came to the secure client port."""
+        self.trusted = False
+        """Whether the client is the server's admin process or `zkd restore` (acceptor.py)."""
+
+        # The ConnectRequest, and the session.
+        self.started = False
+        """Whether a valid ConnectRequest has been admitted."""
+        self.seen_zxid = 0
+        self.asked_timeout_ms = 0
+        self.asked_session = 0
+        """The session to which the client reconnects; 0 if it has asked for a new session."""
+        self.has_read_only = False
+        """Whether the ConnectRequest has the field readOnly."""
+        self.read_only = False
+        """Whether the client accepts a server in read-only mode."""
         self.session = 0
-        self.returned = False
-        """Its session has had another connection before."""
+        self.session_state = states.LIVE
         self.timeout_ms = 0
         self.password = b""
-        self.has_read_only = False
-        """Its ConnectRequest says whether it would be served by a read-only server."""
-        self.read_only = False
-        """It would."""
+        self.leased = False
+        """Whether the session is global, and has had a lease on this connection."""
+        self.watching = False
+        """Whether the connection has ever set a watch."""
+
+        # Logins.
         self.identities: tuple[Identity, ...] = ()
         self.reported: object = None
-        """The very tuple `identities` with which the history knows its writes (callers.py); None
-        if it has never been reported."""
+        """The very tuple `identities` under which the history knows the connection's writes
+        (callers.py); None if the connection has never been reported."""
         self.login: AuthExchange | None = None
-        """A login by SASL that has begun."""
+        """The SASL exchange that is in progress, if any."""
         self.login_ends = 0.0
-        """When the first of its logins ends (monotonic); 0 if none has an end."""
+        """The monotonic time at which the first login ends; 0 if no login has an end."""
+
+        # Input.
+        self.heard_at = 0.0
         self.buffer: list[bytes] = []
-        """What has come and is not handled yet."""
+        """The bytes that have arrived and are not handled yet."""
+        self.buffered_bytes = 0
+        """The bytes that have collected in `buffer` while the connection is STARTING or HELD."""
+        self.missing_bytes = 0
+        """The bytes that are missing of the frame that begins in `buffer`."""
         self.backlog: Backlog | None = None
-        """Requests that wait for a tenant's rate. They came before what is in `buffer`."""
+        """The requests that wait for a tenant's rate. They precede the bytes in `buffer`."""
+        self.pending: list[PendingRequest] = []
+        """The requests without a reply, the oldest first. It is a list because most clients are
+        idle, and an empty deque takes 600 bytes."""
+        self.drains = False
+        """Whether the connection is HELD until at most `resume_at` requests are pending."""
+        self.resume_at = 0
+        self.yielded = False
+        """Whether reads wait for `Pipeline.continue_reads`: the client has to read its replies, or
+        other clients have their turn."""
+        self._pause_reasons = 0
+
+        # Output.
+        self.answered_at = 0.0
         self.out: list[bytes] = []
-        """Replies and events for the next `flush`."""
+        """The replies and events for the next `flush`."""
         self.muted = False
-        """`flush` sends nothing: the connection is closed, or a long read's reply has to go first
-        (long_reads.py)."""
-        self.pending: list[tuple[Any, ...]] = []
-        """Requests without an answer, the oldest first; states.py names the places of each. A list,
-        because most clients are idle, and an empty deque takes 600 bytes."""
-        self.line_held = False
-        """HELD until `pending` is empty: its last request takes long."""
-        self.heard = 0.0
-        """When something came from the client last (monotonic)."""
-        self.answered = 0.0
-        """When something was last sent to it."""
-        self.admitted = False
-        """It counts among the connections of its address."""
-        self.secure = False
-        """Came to the port for TLS."""
-        self.watching = False
-        """It has, or had, watches."""
-        self.established = time.time()
+        """Whether `flush` sends nothing: the connection is closed, or the reply to a long read must
+        be sent first."""
+        self.write_paused = False
+        """Whether the transport's write buffer is full."""
+        self.withheld = False
+        """Whether replies wait for a confirmation of the session (renewals.py)."""
         self.waited_ms = 0.0
-        """How long the reads that are answered now have waited behind a write."""
+        """The latency of the reads that are being answered: their wait for an earlier write."""
         self.reset_statistics()
 
     @property
     def origin(self) -> Origin:
-        """Where it comes from, for auth plugins."""
+        """The client's address and certificate, for auth plugins."""
+        if self.trusted:
+            return Origin("127.0.0.1", 0, tls=False)
         info = self.transport.get_extra_info
         tls = info("ssl_object") is not None
         return Origin(self.address[0], self.address[1], tls, info("certificate") if tls else None)
 
     @property
-    def peer(self) -> str:
-        """The client's address as text."""
-        host, port = self.address
-        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    def host_port(self) -> str:
+        return format_address(self.address)
 
     def login_is_over(self) -> bool:
-        """Whether one of its logins has ended. From then on nothing is sent to the client, and no
-        write of it to the peer. A timer closes the connection (login_life.py)."""
-        return self.login_ends > 0.0 and time.monotonic() >= self.login_ends
+        """Return whether a login has ended. From then on nothing is sent to the client, and none of
+        its writes is sent to the peer. A timer closes the connection (client_logins.py)."""
+        return self.login_ends > 0.0 and monotonic() >= self.login_ends
 
-    # -- what a connection does -----------------------------------------------------------------
+    # -- requests ------------------------------------------------------------------------------
 
-    def attached(
-        self, session: int, timeout_ms: int, password: bytes, created_with_ms: int = 0
-    ) -> None:
-        """Answer the ConnectRequest. `created_with_ms`: the session's timeout in the tree of an
-        ensemble; 0 if it needs no lease."""
-        raise NotImplementedError
+    def add_forwarded(self, xid: int, op: int, body: bytes | None = None, charged: int = 0) -> None:
+        """Reserve the next place in the order of replies for a request that the peer answers."""
+        self.pending.append(Forwarded(xid, op, self.heard_at, body, charged))
 
-    def release_replies(self) -> None:
-        """Send the replies that have waited for a confirmation of the session."""
-        raise NotImplementedError
+    def pop_forwarded(self) -> Forwarded:
+        """Remove the oldest pending request, which the peer has just answered."""
+        request = self.pending.pop(0)
+        assert isinstance(request, Forwarded)
+        return request
 
-    def reply(self, xid: int, err: int, body: bytes = b"") -> None:
-        """Queue a reply at the present zxid; it leaves with the next `flush`."""
-        raise NotImplementedError
-
-    def flush(self) -> None:
-        """Hand what is queued to the transport with one call."""
-        raise NotImplementedError
-
-    def close(self, reason: str) -> None:
-        """End the connection; what was flushed still goes out."""
-        raise NotImplementedError
-
-    def refuse(self, event: str, **more: Any) -> None:
-        """Close because of what the client did, and say so in the log."""
-        raise NotImplementedError
-
-    def fail(self, defect: BaseException) -> None:
-        """Close because of a mistake in zkd while it served this client. The session stays."""
-        raise NotImplementedError
-
-    def refuse_length(self, length: int, data: bytes, at: int) -> None:
-        """Close because of the length of the request that begins at `at`."""
-        raise NotImplementedError
+    def forwarded(self) -> list[Forwarded]:
+        """Return the pending requests that the peer has to answer, the oldest first."""
+        return [request for request in self.pending if isinstance(request, Forwarded)]
 
     def hold(self) -> None:
-        """Handle no further requests until `resume`."""
-        raise NotImplementedError
+        """Handle no further requests until `Pipeline.resume`."""
+        self.state = states.HELD
 
-    def resume(self) -> None:
-        """Handle what has arrived since `hold`."""
-        raise NotImplementedError
+    def hold_until_drained(self) -> None:
+        """Handle no further requests until at most `resume_at` requests are pending."""
+        self.drains = True
+        self.state = states.HELD
 
-    def serve_backlog(self, most: int) -> bool:
-        """Handle up to `most` requests of `backlog`. False if none is left, or if the client has
-        joined a tenant's line again."""
-        raise NotImplementedError
+    def pause_reading(self, reason: int) -> None:
+        """Stop reading the socket until `resume_reading` is called with the same reason."""
+        self._pause_reasons |= reason
+        self.transport.pause_reading()
 
-    def read_again(self) -> None:
-        """Read from the socket again, unless too many bytes wait to be handled."""
-        raise NotImplementedError
+    def resume_reading(self, reason: int) -> None:
+        """Withdraw a reason of `pause_reading`. The socket is read again when no reason is left."""
+        if self._pause_reasons & reason:
+            self._pause_reasons &= ~reason
+            if not self._pause_reasons:
+                self.transport.resume_reading()
 
-    def run_waiting_reads(self) -> None:
-        """Answer the reads that wait for no write any longer."""
-        raise NotImplementedError
+    def is_paused(self, reason: int) -> bool:
+        return self._pause_reasons & reason != 0
 
-    def busy(self, xid: int, op: int, work: Any) -> None:
-        """The request at hand takes longer; what comes behind waits until `done`."""
-        raise NotImplementedError
+    # -- replies -------------------------------------------------------------------------------
 
-    def done(self) -> None:
-        """The busy request has been answered."""
-        raise NotImplementedError
+    def reply(self, xid: int, err: int, body: bytes = b"") -> None:
+        """Queue a reply with the last applied zxid. The caller must call `flush`."""
+        context = self._context
+        zxid = context.applied.zxid
+        self.sent += 1
+        self.record_reply(xid, zxid, self.waited_ms)
+        context.counters.reply_sizes.append(16 + len(body))
+        self.out += (replies.header(len(body), xid, zxid, err), body)
 
-    # -- statistics: `cons` and `stat` show them ------------------------------------------------
+    def flush(self) -> None:
+        """Write the queued replies and events to the transport in one call."""
+        if not self.out or self.muted or (self.login_ends and self.login_is_over()):
+            return
+        context = self._context
+        context.applied.publish()
+        data = b"".join(self.out)
+        self.out.clear()
+        context.counters.bytes_sent += len(data)
+        now = monotonic()
+        if now > context.grant.replies_due and context.withholds(self, now):
+            self.withheld = True
+            self._block()
+        if not self.withheld:
+            self.answered_at = now
+        if self.is_blocked():
+            context.unread.append(self, data)
+        else:
+            self.transport.write(data)
+
+    def is_blocked(self) -> bool:
+        """Return whether `flush` stores the replies in `Unread` instead of writing them."""
+        return self.write_paused or self.withheld
+
+    def pause_writing(self) -> None:
+        """Store further replies, because the transport's write buffer is full."""
+        self.write_paused = True
+        self._block()
+
+    def _block(self) -> None:
+        """Hold further requests. The socket is still read, so that pings keep the session alive."""
+        self.yielded = True
+        self._context.unread.add(self)
+        if self.state == states.OPEN:
+            self.hold_until_drained()
+
+    def send_stored(self) -> None:
+        """Write the replies that were stored while the connection was blocked, unless it is still
+        blocked."""
+        if self.state != states.CLOSED and not self.is_blocked():
+            self._context.unread.write_stored(self)
+
+    # -- the end -------------------------------------------------------------------------------
+
+    def refuse(self, reason: str, **fields: Any) -> None:
+        """Close the connection because of the client's behavior; log and count the reason."""
+        session = hexadecimal(self.session)
+        self._context.log.warning(
+            "client.refused", reason=reason, client=self.host_port, session=session, **fields
+        )
+        self._context.metrics.refused.add(reason)
+        self.close(reason)
+
+    def fail(self, defect: BaseException) -> None:
+        """Close the connection because of a mistake in zkd. The session continues."""
+        self._context.log.exception("client.failed", defect, client=self.host_port)
+        self.flush()
+        self.close("internal error")
+
+    def close(self, reason: str) -> None:
+        """Close the connection. Flushed replies are still sent, unless they are withheld."""
+        if self.state == states.CLOSED:
+            return
+        unread = self._context.unread
+        if self.withheld:
+            unread.remove(self)
+        unread.write_stored(self)
+        self.transport.close()
+        if self.transport.get_write_buffer_size():
+            unread.add(self)
+        self._end(reason)
+
+    def connection_lost(self, reason: str) -> None:
+        """Clean up after the transport has closed."""
+        self._context.unread.remove(self)
+        if self.state != states.CLOSED:
+            self._end(reason)
+
+    def _end(self, reason: str) -> None:
+        self.state = states.CLOSED
+        self.muted = True
+        self.out.clear()
+        self.buffer.clear()
+        self.backlog = None
+        self._context.closed(self, reason)
+        self.pending.clear()
+
+    # -- statistics, for `cons` and `stat` -----------------------------------------------------
 
     def reset_statistics(self) -> None:
-        """Forget what `cons` shows (crst)."""
         self.last_op = NO_OP
         self.last_xid = -1
         self.last_zxid = -1
         self.last_latency = 0.0
         self.timed = 0
+        """The number of replies in `latency_sum`."""
         self.received = 0
         self.sent = 0
         self.latency_min = -1.0
         self.latency_max = 0.0
         self.latency_sum = 0.0
 
-    def took(self, count: int, prepared: int) -> None:
-        """`count` requests have come, and `prepared` replies from prepared bytes were queued."""
-        self.received += count
-        self.sent += prepared
-        self.timed += prepared
+    def count_received(self, packets: int, size: int) -> None:
+        """Count received packets of `size` bytes together, for the connection and the front-end."""
+        counters = self._context.counters
+        self.received += packets
+        counters.packets_received += packets
+        counters.bytes_received += size
 
-    def note_prepared(self, op: int, xid: int, zxid: int) -> None:
-        """Statistics of the last one of some prepared replies, which take no time."""
+    def count_prepared(self, count: int) -> None:
+        """Count replies that came from the cache. Their latency is taken to be 0."""
+        self.sent += count
+        self.timed += count
+        self._context.counters.fast_reads += count
+
+    def record_prepared(self, op: int, xid: int, zxid: int) -> None:
+        """Record the last of several replies that came from the cache."""
         self.last_op = op
         if xid >= 0:
             self.last_xid = xid
         self.last_zxid = zxid
         self.last_latency = self.latency_min = 0.0
 
-    def note(self, xid: int, zxid: int, latency_ms: float) -> None:
-        """Statistics of one reply. (`ServerCnxn.updateStatsForResponse`)"""
+    def record_reply(self, xid: int, zxid: int, latency_ms: float) -> None:
+        """Record one reply and its latency, as `ServerCnxn.updateStatsForResponse` does."""
         if xid >= 0:  # pings and the like do not hide the last real request
             self.last_xid = xid
         self.last_zxid = zxid
-        self.last_latency = latency_ms
         self.timed += 1
-        self.latency_sum += latency_ms
-        if latency_ms > self.latency_max:
-            self.latency_max = latency_ms
+        self.record_latency(latency_ms)
         if latency_ms < self.latency_min or self.latency_min < 0:
             self.latency_min = latency_ms
 
-    def took_longer(self, latency_ms: float) -> None:
-        """The last reply was noted without its latency, which has been measured since."""
+    def record_latency(self, latency_ms: float) -> None:
+        """Record the latency of the last reply. For a read it is measured after the reply."""
         self.last_latency = latency_ms
         self.latency_sum += latency_ms
         if latency_ms > self.latency_max:
             self.latency_max = latency_ms
+
+
+def format_address(address: tuple[str, int]) -> str:
+    """Format a client's address as HOST:PORT, with an IPv6 host in brackets."""
+    host, port = address
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+class Clients:
+    """The connections of one front-end."""
+
+    def __init__(self) -> None:
+        self.connections: dict[int, ClientConnection] = {}
+        """All connections, by their numbers."""
+        self.sessions: dict[int, ClientConnection] = {}
+        """The connections that have a session, by session ID."""
+        self.sessionless: set[ClientConnection] = set()
+        self.touched: set[ClientConnection] = set()
+        """The connections whose sessions the next TOUCH reports to the peer as alive."""
+        self.unflushed: set[ClientConnection] = set()
+        """The connections to flush after the present batch of transactions is applied."""
+        self._sent_before = 0
+        """The packets sent on closed connections, less all packets before the last `srst`."""
+        self._last_number = 0
+
+    def next_number(self) -> int:
+        self._last_number += 1
+        return self._last_number
+
+    def add(self, client: ClientConnection) -> None:
+        """Add a connection that has no session yet."""
+        self.connections[client.number] = client
+        self.sessionless.add(client)
+
+    def renumber(self, client: ClientConnection) -> None:
+        """Give a connection another number, so that no answer to its earlier requests finds it."""
+        del self.connections[client.number]
+        client.number = self.next_number()
+        self.connections[client.number] = client
+
+    def attach(self, client: ClientConnection) -> None:
+        """Index a connection by the session that it has just received."""
+        self.sessionless.discard(client)
+        self.sessions[client.session] = client
+        self.touched.add(client)
+
+    def touch(self, client: ClientConnection, now: float) -> None:
+        """Note that a client is alive, so that its session does not expire."""
+        client.heard_at = now
+        self.touched.add(client)
+
+    def remove(self, client: ClientConnection) -> None:
+        self.connections.pop(client.number, None)
+        self.sessionless.discard(client)
+        self.touched.discard(client)
+        self.unflushed.discard(client)
+        if client.admitted:
+            self._sent_before += client.sent
+        if self.sessions.get(client.session) is client:
+            del self.sessions[client.session]
+
+    def packets_sent(self) -> int:
+        """Return the replies and events since the last `srst`, on open and closed connections."""
+        return self._sent_before + sum(client.sent for client in self.connections.values())
+
+    def queue_lengths(self) -> list[int]:
+        """Return the numbers of pending requests of those sampled sessions that have any."""
+        sampled = islice(self.sessions.values(), SESSIONS_SAMPLED)
+        return [len(client.pending) for client in sampled if client.pending]
+
+    def reset_packets_sent(self) -> None:
+        self._sent_before -= self.packets_sent()
+
+    def reset_statistics(self) -> None:
+        """Reset the statistics of each connection (`crst`). `packets_sent` does not change."""
+        for client in self.connections.values():
+            self._sent_before += client.sent
+            client.reset_statistics()
+
+    def end_session(self, session: int) -> None:
+        """Close the connection of a session that has ended, unless the session will be revived."""
+        client = self.sessions.get(session)
+        if client is None or client.session_state == states.CUT_OFF:
+            return
+        if client.state != states.CLOSED:
+            client.flush()
+            client.close("session ended")
+
+    def shed(self, percent: float) -> int:
+        """Close a random share of the connections that have a session. Return their number."""
+        connected = [client for client in self.sessions.values() if client.state != states.CLOSED]
+        chosen = random.sample(connected, round(len(connected) * percent / 100))
+        for client in chosen:
+            client.close("shed")
+        return len(chosen)
+
+    def close_watching(self) -> None:
+        """Close the connections that have set watches, because events may have been missed."""
+        for client in list(self.sessions.values()):
+            if client.watching:
+                client.close("events were missed")
+
+    def close_unanswered(self, reason: str) -> None:
+        """Close the connections that wait for an answer of the peer."""
+        for client in list(self.connections.values()):
+            if client.forwarded():
+                client.close(reason)

@@ -1,209 +1,303 @@
-"""The first bytes of a client: a four-letter command, or the ConnectRequest for its session.
+"""The first bytes of a client: the ConnectRequest for its session, or a four-letter word.
+
+On a member, a handshake waits for a leader instead of being refused: a refused client may pause for
+seconds, and an election usually takes a fraction of one. A handshake that the last role has not
+answered begins again in the next role. If no leader answers in time, an observer that serves old
+data lets a session that it knows read.
 
 Source: `ZooKeeperServer.java` processConnectRequest; docs/development/client-protocol.md 4.1.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import time
+from functools import partial
 from struct import Struct
-from struct import error as StructError
 from typing import Final
 
-from zkd.base.bus.messages import NEW_SESSION, READ_ONLY, REATTACH
-from zkd.base.bus.queries import Query, Reset, SetTraceMask, Statistics
-from zkd.config.tls.names import common_names
-from zkd.config.words import CHANGING_WORDS, NUMBER_WORDS, is_stranger, lacks_role
-from zkd.server.frontend.connections.client import Client
-from zkd.server.frontend.connections.states import CLOSED, SENT, STARTING, WORD
-from zkd.server.frontend.reporting import answering
-from zkd.server.frontend.shared import Shared
-from zkd.telemetry.status import four_letter_words
-from zkd.telemetry.status.four_letter_words import Gathered
+from zkd.base.bus.messages import NEW_SESSION, READ_ONLY, REATTACH, RecalledMessage, RecallMessage
+from zkd.base.jute.protocol import Op
+from zkd.config import Config
+from zkd.server.frontend.connections import replies, states
+from zkd.server.frontend.connections.client import ClientConnection, Clients
+from zkd.server.frontend.connections.pipeline import Pipeline
+from zkd.server.frontend.connections.words import WORDS, Words
+from zkd.server.frontend.flow.admission import Admission
+from zkd.server.frontend.grant import AppliedZxid, Grant
+from zkd.server.frontend.other_frontends import OtherFrontEnds
+from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.writing.from_peer import NO_LIMIT, FromPeer
+from zkd.server.frontend.writing.renewals import Renewals
+from zkd.server.frontend.writing.resumption import Resumption
+from zkd.server.frontend.writing.to_peer import ToPeer
+from zkd.telemetry.logs import Log
+from zkd.zab.sessions.leases import PATIENCE_SHARE
 from zkd.zab.sessions.tracker import clamp_timeout
 
-_HELLO: Final = Struct(">iqiq")
-"""Protocol version, last zxid seen, timeout in ms, session."""
-WORDS: Final = frozenset(word.encode() for word in four_letter_words.WORDS)
+monotonic: Final = time.monotonic
+_HEAD: Final = Struct(">iqiqi")
+"""The beginning of a ConnectRequest: protocol version, last zxid seen, timeout in ms, session, and
+the length of the password."""
 HTTP: Final = (b"GET ", b"POST", b"HEAD", b"PUT ")
-LINES_MAX: Final = 100_000
-"""The answer to a four-letter command has no more lines."""
-PACKET_BYTES: Final = 8192
-"""Apache ZooKeeper sends an answer in packets of this size, and counts them."""
-_ONLY_OPERATORS: Final = " With roles.required, it needs a certificate that 4lw.operators lists."
 
 
-def begin(shared: Shared, client: Client, data: bytes) -> None:
-    """All that has come so far."""
-    client.buffer = [data]
-    if len(data) < 4:
-        return
-    word = data[:4]
-    if word in WORDS:
-        client.state = WORD
-        _answer_word(shared, client, word.decode(), data[4:12])
-        return
-    length = int.from_bytes(word, "big", signed=True)
-    if length < 0 or length > shared.frame_max:
-        reason = "http.request" if word in HTTP else "frame.length"
-        if word[:2] == b"\x16\x03":
-            reason = "tls.on_plain_port"
-        client.refuse(reason, length=length)
-        return
-    if not shared.serving and not shared.resumption.waits:
-        shared.metrics.not_serving.value += 1
-        client.close("not serving")
-        return
-    if len(data) >= 4 + length:
-        client.buffer = [data[4 + length :]] if len(data) > 4 + length else []
-        _connect(shared, client, data[4 : 4 + length])
+class Handshakes:
+    """Takes each connection from its first byte to its session."""
 
+    def __init__(
+        self,
+        config: Config,
+        launch: int,
+        log: Log,
+        clients: Clients,
+        grant: Grant,
+        applied: AppliedZxid,
+        admission: Admission,
+        to_peer: ToPeer,
+        from_peer: FromPeer,
+        renewals: Renewals,
+        resumption: Resumption,
+        other_frontends: OtherFrontEnds,
+        pipeline: Pipeline,
+        words: Words,
+        metrics: FrontEndMetrics,
+    ) -> None:
+        self._config = config
+        self._frame_max: int = config.jute_maxbuffer
+        self._launch = launch
+        self._log = log
+        self._clients = clients
+        self._grant = grant
+        self._applied = applied
+        self._admission = admission
+        self._to_peer = to_peer
+        self._from_peer = from_peer
+        self._renewals = renewals
+        self._resumption = resumption
+        self._other_frontends = other_frontends
+        self._pipeline = pipeline
+        self._words = words
+        self._metrics = metrics
+        self._waiting: dict[ClientConnection, float] = {}
+        """The handshakes that wait for a leader, and the time until which each waits."""
 
-def _connect(shared: Shared, client: Client, frame: bytes) -> None:
-    """Ask the peer for the session, or close the connection."""
-    client.received += 1
-    shared.counters.packets_received += 1
-    shared.counters.bytes_received += 4 + len(frame)
-    try:
-        _, last_zxid, timeout_ms, session = _HELLO.unpack_from(frame)
-        size = int.from_bytes(frame[24:28], "big", signed=True)
-        if len(frame) < 28 or size < -1 or 28 + size > len(frame):
-            raise StructError
-    except StructError:
-        client.refuse("hello.malformed", length=len(frame))
-        return
-    client.password = frame[28 : 28 + size] if size > 0 else b""
-    rest = frame[28 + max(size, 0) :]
-    client.has_read_only = len(rest) > 0
-    client.read_only = rest[:1] not in (b"", b"\0")
-    if not _admit(shared, client, session):
-        return
-    least, most = shared.config.min_session_timeout, shared.config.max_session_timeout
-    client.hello = (last_zxid, clamp_timeout(timeout_ms, least, most), session)
-    client.state = STARTING
-    client.returned = session != 0
-    client.pending.append((SENT, 0, REATTACH if session else NEW_SESSION, client.heard))
-    if shared.resumption.waits:
-        shared.newcomers.add(client)
-    else:
-        proceed(shared, client)
+    # -- the request ---------------------------------------------------------------------------
 
+    def receive(self, client: ClientConnection, data: bytes) -> None:
+        """Handle bytes of a connection in the state NEW."""
+        data = b"".join([*client.buffer, data])
+        client.buffer = [data]
+        if len(data) < 4:
+            return
+        word = data[:4]
+        length = int.from_bytes(word, "big", signed=True)
+        if word in WORDS:
+            client.state = states.WORD
+            self._words.answer(client, word.decode(), data[4:12])
+        elif length < 0 or length > self._frame_max:
+            reason = "http.request" if word in HTTP else "frame.length"
+            client.refuse("tls.on_plain_port" if word[:2] == b"\x16\x03" else reason, length=length)
+        elif not self._grant.serving and not self._resumption.waits:
+            self._close_not_serving(client)
+        elif len(data) >= 4 + length:
+            client.buffer = [data[4 + length :]] if len(data) > 4 + length else []
+            self._connect(client, data[4 : 4 + length])
 
-def proceed(shared: Shared, client: Client) -> None:
-    """Continue a handshake while the server has a role."""
-    last_zxid, number = client.hello[0], client.number
-    if shared.grant.writes == READ_ONLY and not client.read_only:
-        shared.log.info("client.not_read_only", client=client.peer)
-        client.close("not a read-only client")
-    elif last_zxid <= shared.replica.applied:
-        _start(shared, client, number)
-    elif last_zxid <= max(shared.from_peer.committed, shared.other_frontends.applied()):
-        shared.other_frontends.wait_for(last_zxid, lambda: _start(shared, client, number))
-    else:
-        ours = hex(shared.replica.applied)
-        shared.log.info("client.ahead", client=client.peer, seen=hex(last_zxid), ours=ours)
-        client.close("client has seen a later zxid")
+    def _connect(self, client: ClientConnection, frame: bytes) -> None:
+        """Parse a ConnectRequest and ask for its session, or close the connection."""
+        client.count_received(1, 4 + len(frame))
+        head = _HEAD.size
+        size = int.from_bytes(frame[head - 4 : head], "big", signed=True)
+        if len(frame) < head or size < -1 or head + size > len(frame):
+            client.refuse("hello.malformed", length=len(frame))
+            return
+        _, seen_zxid, timeout_ms, session, _ = _HEAD.unpack_from(frame)
+        end = head + max(size, 0)
+        client.password = frame[head:end]
+        client.has_read_only = len(frame) > end
+        client.read_only = client.has_read_only and frame[end] != 0
+        if not self._admit(client, session):
+            return
+        least, most = self._config.min_session_timeout, self._config.max_session_timeout
+        client.seen_zxid, client.asked_session = seen_zxid, session
+        client.asked_timeout_ms = clamp_timeout(timeout_ms, least, most)
+        client.state, client.started = states.STARTING, True
+        client.add_forwarded(0, REATTACH if session else NEW_SESSION)
+        if self._resumption.waits:
+            self._wait(client)
+        else:
+            self._proceed(client)
 
-
-def _admit(shared: Shared, client: Client, session: int) -> bool:
-    """May this connect request go on (throttles)? Closes the connection if not."""
-    admission, metrics = shared.admission, shared.metrics
-    if admission.is_memory_full and not session and not client.trusted:
-        client.refuse("memory.full")
+    def _admit(self, client: ClientConnection, session: int) -> bool:
+        """Apply the memory limit and the connection throttle. False: the connection is closed."""
+        admission, metrics = self._admission, self._metrics
+        if admission.is_memory_full and not session and not client.trusted:
+            client.refuse("memory.full")
+            return False
+        metrics.token_deficit.add(admission.throttle.deficit)
+        if client.trusted or admission.admits_session(session):
+            metrics.connect_requests.value += 1
+            return True
+        metrics.dropped.value += 1
+        client.refuse("connection.throttled")
         return False
-    metrics.token_deficit.add(admission.throttle.deficit)
-    if client.trusted or admission.admits(session):
-        metrics.connect_requests.value += 1
-        return True
-    metrics.dropped.value += 1
-    client.refuse("connection.throttled")
-    return False
 
+    def _proceed(self, client: ClientConnection) -> None:
+        """Continue a handshake in a role, once the last zxid that its client saw is applied."""
+        seen, applied = client.seen_zxid, self._applied
+        if self._grant.writes == READ_ONLY and not client.read_only:
+            self._log.info("client.not_read_only", client=client.host_port)
+            client.close("not a read-only client")
+        elif seen <= applied.zxid:
+            self._ask_peer(client, client.number)
+        elif seen <= max(self._from_peer.committed, applied.highest()):
+            self._other_frontends.wait_for(seen, partial(self._ask_peer, client, client.number))
+        else:
+            ours = hex(applied.zxid)
+            self._log.info("client.ahead", client=client.host_port, seen=hex(seen), ours=ours)
+            client.close("client has seen a later zxid")
 
-def _start(shared: Shared, client: Client, number: int) -> None:
-    """`number`: of the connection in the role in which the handshake has begun."""
-    if client.state == CLOSED or client.number != number:
-        return
-    _, timeout_ms, session = client.hello
-    if session == 0:
-        shared.to_peer.ask(client, 0, NEW_SESSION, (timeout_ms, client.identities))
-    elif shared.from_peer.alone or shared.grant.writes == READ_ONLY:
-        _reattach(shared, client)
-    else:
-        # Meanwhile the socket is read: a request that its client gave up long ago, while this
-        # server stood still, does not take the session from a later connection.
-        shared.renewals.wait(client, session, timeout_ms, lambda: _reattach(shared, client))
-        shared.newcomers.add(client)
-
-
-def _reattach(shared: Shared, client: Client) -> None:
-    _, timeout_ms, session = client.hello
-    shared.newcomers.remove(client)
-    shared.to_peer.ask(
-        client, 0, REATTACH, (session, client.password, timeout_ms, client.identities)
-    )
-
-
-# -- four-letter commands --------------------------------------------------------------------------
-
-
-def _answer_word(shared: Shared, client: Client, word: str, rest: bytes) -> None:
-    """Answer one four-letter command on its connection, then close it."""
-    client.received += 1
-    shared.request_metrics.word_received()
-    stranger = is_stranger(shared.config, has_certificate=bool(client.origin.certificate))
-    if not four_letter_words.allowed(word, shared.config, client.address[0], stranger=stranger):
-        _send(client, four_letter_words.refusal(word))
-        return
-    tls = client.transport.get_extra_info("ssl_object")
-    if lacks_role(shared.config, common_names((tls and tls.getpeercert()) or {})):
-        stranger = True
-        if word not in NUMBER_WORDS:
-            _send(client, four_letter_words.refusal(word, _ONLY_OPERATORS))
+    def _ask_peer(self, client: ClientConnection, number: int) -> None:
+        """Ask for the session, unless the connection has closed or has lost the number `number`."""
+        if client.state == states.CLOSED or client.number != number:
             return
-    if word in four_letter_words.WITHOUT_GATHERING:
-        nobody = Gathered([], None, None, [])
-        _send(client, four_letter_words.render(word, nobody, shared.config))
-        return
-    query: Query = Statistics(four_letter_words.parts(word))
-    mask = shared.metrics.trace_mask
-    if word == "crst":
-        query = Reset("connections")
-    elif word == "srst":
-        query = Reset("server")
-    elif word == "stmk":
-        if len(rest) < 8:
-            client.refuse("stmk.malformed")
+        session, timeout_ms = client.asked_session, client.asked_timeout_ms
+        if session == 0:
+            self._to_peer.ask(client, 0, NEW_SESSION, (timeout_ms, client.identities))
+        elif self._from_peer.alone or self._grant.writes == READ_ONLY:
+            self._reattach(client)
+        else:
+            # Meanwhile the socket is read: a request that its client gave up long ago, while this
+            # server stood still, does not take the session from a later connection.
+            self._renewals.wait(client, session, timeout_ms, partial(self._reattach, client))
+            self._wait(client)
+
+    def _reattach(self, client: ClientConnection) -> None:
+        self.remove(client)
+        claim = (client.asked_session, client.password, client.asked_timeout_ms, client.identities)
+        self._to_peer.ask(client, 0, REATTACH, claim)
+
+    # -- the response --------------------------------------------------------------------------
+
+    def attach(
+        self,
+        client: ClientConnection,
+        session: int,
+        timeout_ms: int,
+        password: bytes,
+        created_with_ms: int = 0,
+    ) -> None:
+        """Give a connection its session, and queue the ConnectResponse. `created_with_ms` is the
+        session's timeout in the tree of an ensemble, or 0 if the session needs no lease."""
+        arrived = client.pop_forwarded().arrived
+        client.sent += 1
+        client.record_reply(0, self._applied.zxid, (monotonic() - arrived) * 1000)
+        client.session, client.timeout_ms, client.password = session, timeout_ms, password
+        client.last_op = Op.CREATE_SESSION
+        self.respond(client, timeout_ms, session, password)
+        self._clients.attach(client)
+        if created_with_ms:
+            self._renewals.begin(client, arrived, created_with_ms)
+            if monotonic() > self._grant.leases_due:  # the answer may have come too late
+                self._renewals.close_overdue()
+        if client.state != states.CLOSED:
+            self._pipeline.resume(client)
+
+    def close_previous(self, client: ClientConnection, session: int) -> None:
+        """Close the connection from which a session moves to `client`, if it is connected here."""
+        previous = self._clients.sessions.get(session)
+        if previous is not None and previous is not client:
+            previous.close("session moved to another connection")
+
+    def refuse_session(self, client: ClientConnection) -> None:
+        """Answer a client whose session is unknown or whose password is wrong, and close."""
+        self.respond(client, 0, 0, bytes(16))
+        client.flush()
+        client.close("session refused")
+
+    def respond(
+        self, client: ClientConnection, timeout_ms: int, session: int, password: bytes
+    ) -> None:
+        """Queue a ConnectResponse."""
+        read_only = self._grant.writes == READ_ONLY
+        client.out.append(
+            replies.connect_response(timeout_ms, session, password, client.has_read_only, read_only)
+        )
+
+    # -- waiting for a leader ------------------------------------------------------------------
+
+    def _wait(self, client: ClientConnection) -> None:
+        """Let a handshake wait for the next role, or in a role for a confirmation."""
+        now = monotonic()
+        until = now + client.asked_timeout_ms * PATIENCE_SHARE / 1000
+        if self._resumption.waits:
+            until = min(until, self._resumption.wait_ends(client.asked_timeout_ms))
+        self._waiting[client] = until
+        if until <= now:
+            self._stop_waiting(client)
+
+    def remove(self, client: ClientConnection) -> None:
+        """Forget a handshake that has gone to the peer, or whose connection has closed."""
+        self._waiting.pop(client, None)
+
+    def role_over(self) -> None:
+        """Let the handshakes that the ended role has not answered wait for the next role."""
+        starting = [c for c in self._clients.sessionless if c.state == states.STARTING]
+        for client in starting:
+            self._renewals.remove(client)
+            self._clients.renumber(client)
+            self._wait(client)
+
+    def role_began(self) -> None:
+        """Continue the handshakes that have waited for a role."""
+        waiting, self._waiting = self._waiting, {}
+        for client in waiting:
+            self._proceed(client)
+
+    def end_overdue_waits(self, now: float) -> None:
+        for client in [c for c, until in self._waiting.items() if now >= until]:
+            self._stop_waiting(client)
+
+    def close_sessionless(self, now: float) -> None:
+        """Close the connections that have been without a session for too long."""
+        limit_s = self._config.sessionless_cnxn_timeout / 1000
+        for client in [c for c in self._clients.sessionless if now - c.heard_at > limit_s]:
+            self._metrics.sessionless.value += 1
+            client.close("the client did not establish a session in time")
+
+    def _stop_waiting(self, client: ClientConnection) -> None:
+        """Ask the peer whether the session may read old data, or give the handshake up."""
+        self._waiting[client] = NO_LIMIT
+        peer = self._to_peer.peer
+        if peer is not None and self._may_read_old_data(client):
+            session = client.asked_session
+            peer.send(RecallMessage(self._launch, client.number, session, client.password))
+        elif self._resumption.waits:  # in a role, the confirmation may only be slow
+            self._close_not_serving(client)
+
+    def take_recalled(self, message: RecalledMessage) -> None:
+        """Let a waiting client read old data, if the peer knows its session."""
+        client = self._clients.connections.get(message.conn)
+        if client is None or client not in self._waiting:
             return
-        mask = int.from_bytes(rest[:8], "big", signed=True)
-        query = SetTraceMask(mask)
+        if message.known and self._may_read_old_data(client):
+            self.remove(client)
+            self._renewals.remove(client)
+            self.close_previous(client, client.asked_session)
+            self._resumption.admit(client, local=message.local)
+            self.attach(client, client.asked_session, client.asked_timeout_ms, client.password)
+            client.flush()
+        elif self._resumption.waits:
+            self._close_not_serving(client)
 
-    def make(taker: Callable[[bytes], None]) -> None:
-        answering.gather(shared, query, lambda gathered: taker(text_of(gathered)))
+    def _may_read_old_data(self, client: ClientConnection) -> bool:
+        """Return whether the client has seen no later state, and has no lock that it could lose."""
+        if not client.asked_session or client.trusted or not self._resumption.serves_old_data():
+            return False
+        if client.seen_zxid > self._applied.zxid:
+            return False
+        return not self._resumption.owns_ephemerals(client.asked_session)
 
-    def text_of(gathered: Gathered) -> bytes:
-        try:
-            return four_letter_words.render(
-                word,
-                gathered,
-                shared.config,
-                trace_mask=mask,
-                lines_max=LINES_MAX,
-                stranger=stranger,
-            )
-        except (ArithmeticError, AttributeError, LookupError, TypeError, ValueError) as e:
-            shared.log.exception("word.failed", e, word=word)
-            return f"{word} failed: see the server's log\n".encode()
-
-    if word in CHANGING_WORDS:  # each is carried out by itself
-        make(lambda text: _send(client, text))
-    else:
-        question = f"{word} of a stranger" if stranger else word  # they share no answer
-        shared.word_answers.ask(question, make, lambda text: _send(client, text))
-
-
-def _send(client: Client, text: bytes) -> None:
-    if not client.transport.is_closing():
-        client.transport.write(text)
-        client.sent += -(-len(text) // PACKET_BYTES)
-        client.close("four-letter word answered")
+    def _close_not_serving(self, client: ClientConnection) -> None:
+        self._metrics.not_serving.value += 1
+        client.close("not serving")

@@ -1,101 +1,128 @@
-"""The listening ports of a front-end, from the first accepted client to shutdown."""
+"""The listening ports of a front-end, from the first accepted client to shutdown.
+
+The supervisor has bound the client ports. All front-ends accept from them, and the kernel spreads
+the connections.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Coroutine
 from functools import partial
 from time import monotonic
 from typing import Any, Final
 
 from zkd.base.bus.places import is_there, trusted_place
 from zkd.config.derived import listen_backlog
-from zkd.server.frontend.connections.admin_clients import AdminClient
-from zkd.server.frontend.connections.connection import Connection
-from zkd.server.frontend.shared import Shared, start_task
+from zkd.server.child import Child
+from zkd.server.frontend.connections.acceptor import ClientAcceptor
+from zkd.server.frontend.connections.client import Clients
+from zkd.server.frontend.writing.to_peer import ToPeer
 
-LOOK_EVERY_S: Final = 1.0
-"""How often the socket of the admin process is looked for."""
+CHECK_EVERY_S: Final = 1.0
+"""The interval at which the socket for trusted clients is checked, and made again if it is gone."""
 STOP_LIMIT_S: Final = 0.3
-"""How long a stopping front-end waits for the answers to requests that are in flight."""
+"""The maximum time that a stopping front-end waits for the answers to requests in flight."""
+
+
+class BackgroundTasks:
+    """Keeps tasks alive until they are done: the event loop refers to them only weakly."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.running: set[asyncio.Task[None]] = set()
+        self._loop = loop
+
+    def start(self, work: Coroutine[Any, Any, None]) -> None:
+        task = self._loop.create_task(work)
+        self.running.add(task)
+        task.add_done_callback(self.running.discard)
 
 
 class Listener:
-    """The ports of one front-end."""
+    """Accepts connections on the client ports, and on the socket for trusted clients."""
 
-    def __init__(self, shared: Shared, tls: Any) -> None:
-        """`tls`: the TlsPort, if there is one."""
-        self._shared = shared
+    def __init__(
+        self,
+        child: Child,
+        loop: asyncio.AbstractEventLoop,
+        tasks: BackgroundTasks,
+        clients: Clients,
+        to_peer: ToPeer,
+        acceptor: ClientAcceptor,
+        tls: Any,
+    ) -> None:
+        """`tls` is the TlsPort, or None if the server serves no TLS."""
+        self._child = child
+        self._loop = loop
+        self._tasks = tasks
+        self._clients = clients
+        self._to_peer = to_peer
+        self._acceptor = acceptor
         self._tls = tls
         self._begun = False
         self._servers: list[asyncio.AbstractServer] = []
-        self._inside: asyncio.AbstractServer | None = None
+        self._trusted: asyncio.AbstractServer | None = None
 
     def begin(self, *, ready: bool = True) -> None:
-        """Accept connections (once). `ready`: the supervisor hears that this process is."""
-        shared, child = self._shared, self._shared.child
-        if self._begun:
-            if ready:
-                child.ready()
-            return
-        self._begun = True
-        plain: Callable[[], asyncio.BaseProtocol] = lambda: Connection(shared)  # noqa: E731
-        if shared.config.client_port_unification:
-            plain = self._tls.either
+        """Begin to accept connections, unless that has been done. With `ready`, then report to the
+        supervisor that this process is ready."""
+        if not self._begun:
+            self._begun = True
+            self._tasks.start(self._listen(ready))
+        elif ready:
+            self._child.ready()
 
-        async def serve() -> None:
-            # The loop calls listen() again, by default with a backlog of 100.
-            create = partial(shared.loop.create_server, backlog=listen_backlog(shared.config))
-            for listener in child.listeners:
-                self._servers.append(await create(plain, sock=listener))
-            for listener in child.secure_listeners:
-                self._servers.append(await create(self._tls.secure, sock=listener))
-            await self._listen_inside()
-            if ready:
-                child.ready()
+    async def _listen(self, ready: bool) -> None:
+        child = self._child
+        plain = (
+            self._tls.either if child.config.client_port_unification else self._acceptor.protocol
+        )
+        # The loop calls listen() again, by default with a backlog of 100.
+        create = partial(self._loop.create_server, backlog=listen_backlog(child.config))
+        for listener in child.listeners:
+            self._servers.append(await create(plain, sock=listener))
+        for listener in child.secure_listeners:
+            self._servers.append(await create(self._tls.secure, sock=listener))
+        await self._listen_for_trusted()
+        if ready:
+            child.ready()
 
-        start_task(shared, serve())
-
-    async def _listen_inside(self) -> None:
-        """Accept the clients that restore. The socket is made again when it is gone."""
-        shared = self._shared
-        place = trusted_place(shared.child.runtime_dir, shared.child.name)
-        if self._inside is None or not is_there(place):
+    async def _listen_for_trusted(self) -> None:
+        """Make the socket for trusted clients if it is missing, and schedule the next check."""
+        place = trusted_place(self._child.runtime_dir, self._child.name)
+        if self._trusted is None or not is_there(place):
             with contextlib.suppress(OSError):  # no directory: the supervisor makes another
-                before, self._inside = self._inside, None
+                before, self._trusted = self._trusted, None
                 if before is not None:
                     before.close()
-                self._inside = await shared.loop.create_unix_server(
-                    lambda: AdminClient(shared), place
-                )
-        if not shared.child.stopping:
-            shared.loop.call_later(LOOK_EVERY_S, lambda: start_task(shared, self._listen_inside()))
+                protocol = partial(self._acceptor.protocol, trusted=True)
+                self._trusted = await self._loop.create_unix_server(protocol, place)
+        if not self._child.stopping:
+            self._loop.call_later(
+                CHECK_EVERY_S, lambda: self._tasks.start(self._listen_for_trusted())
+            )
 
     def close(self) -> None:
-        """Let no more clients in."""
+        """Stop accepting connections."""
         for server in self._servers:
             server.close()
         self._servers.clear()
-        if self._inside is not None:
-            self._inside.close()
+        if self._trusted is not None:
+            self._trusted.close()
 
-    def end(self) -> None:
-        """Let no more clients in, and stop the loop when the requests in flight have been answered,
-        or after a short time."""
+    def shut_down(self) -> None:
+        """Stop accepting connections. Close all connections and stop the loop when the requests in
+        flight are answered, or after a short time."""
         self.close()
-        patience_s = min(
-            self._shared.config.request_throttler_shutdown_timeout / 1000, STOP_LIMIT_S
-        )
-        self._end_soon(monotonic() + patience_s)
+        wait_s = min(self._child.config.request_throttler_shutdown_timeout / 1000, STOP_LIMIT_S)
+        self._stop_when_answered(monotonic() + wait_s)
 
-    def _end_soon(self, deadline: float) -> None:
-        shared = self._shared
-        waiting = shared.to_peer.outstanding() > 0
-        if waiting and monotonic() < deadline:
-            shared.loop.call_later(0.01, self._end_soon, deadline)
+    def _stop_when_answered(self, deadline: float) -> None:
+        if self._to_peer.outstanding() > 0 and monotonic() < deadline:
+            self._loop.call_later(0.01, self._stop_when_answered, deadline)
             return
-        for client in list(shared.clients.connections.values()):
+        for client in list(self._clients.connections.values()):
             client.flush()
             client.close("the server is shutting down")
-        shared.loop.call_later(0.02, shared.loop.stop)
+        self._loop.call_later(0.02, self._loop.stop)

@@ -26,11 +26,11 @@ LAST_OPERATIONS: Final[dict[int, str]] = OP_LABELS | {
     Op.CREATE2: "CREA", Op.CREATE_TTL: "CREA", Op.CREATE_CONTAINER: "CREA",
     Op.DELETE_CONTAINER: "DELE",
 }  # fmt: skip
-"""What `cons` calls the operations, as Apache ZooKeeper does (FinalRequestProcessor.java)."""
+"""The names of operations in `cons`, as in Apache ZooKeeper's FinalRequestProcessor.java."""
 
 
-def begin(out: BytesWriter, size: int, xid: int, zxid: int, err: int) -> None:
-    """Write length and ReplyHeader of a reply whose body has size bytes."""
+def write_header(out: BytesWriter, size: int, xid: int, zxid: int, err: int) -> None:
+    """Write the length and the ReplyHeader of a reply whose body has `size` bytes."""
     write_i32_be(out, 16 + size)
     write_i32_be(out, xid)
     write_i64_be(out, zxid)
@@ -38,28 +38,28 @@ def begin(out: BytesWriter, size: int, xid: int, zxid: int, err: int) -> None:
 
 
 def header(size: int, xid: int, zxid: int, err: int) -> bytes:
-    """The same by itself."""
+    """Return the length and the ReplyHeader of a reply whose body has `size` bytes."""
     out = BytesWriter()
-    begin(out, size, xid, zxid, err)
+    write_header(out, size, xid, zxid, err)
     return out.getvalue()
 
 
 def connect_response(
     timeout_ms: int, session: int, password: bytes, with_read_only: bool, read_only: bool = False
 ) -> bytes:
-    """A framed ConnectResponse; the readOnly byte only for those who sent one."""
+    """Return a framed ConnectResponse. It has the field readOnly only if `with_read_only`."""
     body = _CONNECT.pack(37 if with_read_only else 36, 0, timeout_ms, session, 16) + password
     return body + bytes((read_only,)) if with_read_only else body
 
 
 def string(text: str) -> bytes:
-    """A ustring."""
+    """Encode a jute ustring."""
     raw = utf8(text)
     return int_(len(raw)) + raw
 
 
 def strings(texts: list[str]) -> bytes:
-    """A vector of ustrings."""
+    """Encode a jute vector of ustrings."""
     out = BytesWriter()
     write_i32_be(out, len(texts))
     for text in texts:
@@ -70,23 +70,23 @@ def strings(texts: list[str]) -> bytes:
 
 
 def buffer(data: bytes | None) -> bytes:
-    """A buffer; None is null."""
+    """Encode a jute buffer; None becomes null."""
     return NULL if data is None else int_(len(data)) + data
 
 
 def data_reply(data: bytes | None, stat: bytes) -> bytes:
-    """The body of a reply to getData."""
+    """Return the body of a reply to getData."""
     return NULL + stat if data is None else b"".join((int_(len(data)), data, stat))
 
 
 def event(kind: int, path: str, zxid: int) -> bytes:
-    """A framed watch notification (xid -1)."""
+    """Return a framed watch notification, which has the xid -1."""
     raw = utf8(path)
     return _EVENT.pack(28 + len(raw), -1, zxid, 0, kind, SYNC_CONNECTED, len(raw)) + raw
 
 
 def of_write(op: int, xid: int, txn: tuple[Any, ...], settings: TreeSettings) -> bytes:
-    """The framed reply to a write whose transaction has been applied."""
+    """Return the framed reply to a write whose transaction has been applied."""
     zxid: int = txn[ZXID]
     err: int = txn[ERR]
     effects: list[tuple[Any, ...]] = txn[EFFECTS]
@@ -106,14 +106,14 @@ def of_write(op: int, xid: int, txn: tuple[Any, ...], settings: TreeSettings) ->
     else:
         body = b""
     out = BytesWriter()
-    begin(out, len(body), xid, zxid, 0)
+    write_header(out, len(body), xid, zxid, 0)
     out.write(body)
     return out.getvalue()
 
 
 def _multi(results: list[int], effects: list[tuple[Any, ...]], settings: TreeSettings) -> bytes:
-    """MultiResponse: a header and a result for each operation. Creates and changes of data have
-    their effects in the same order."""
+    """Return a MultiResponse: a header and a result for each operation. The effects of creates and
+    of setData are in the order of these operations."""
     out = BytesWriter()
     at = 0
     for result in results:

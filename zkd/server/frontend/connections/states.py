@@ -1,62 +1,88 @@
-"""States of a client's connection, and of the requests that wait for their answer."""
+"""The states of a client's connection, and the kinds of requests that wait for their replies.
+
+    NEW -> STARTING -> [UNPROVEN ->] OPEN <-> HELD -> CLOSING -> CLOSED
+    NEW -> WORD -> CLOSED
+
+Every state can lead to CLOSED. The states are numbered in this order, and the code compares them.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
-# A connection, in the order of its life.
 NEW: Final = 0
+"""The ConnectRequest has not arrived yet."""
 STARTING: Final = 1
-"""The peer is asked for the session."""
+"""The connection waits for its session."""
 UNPROVEN: Final = 2
-"""It has to log in first."""
+"""The client has a session, but must log in before it is served."""
 OPEN: Final = 3
+"""Requests are handled as they arrive."""
 HELD: Final = 4
-"""Further requests are kept unread for now."""
+"""Requests collect in the connection's buffer until `Pipeline.resume`."""
 CLOSING: Final = 5
-"""The client, or a user of the console, has asked for the end of its session."""
+"""The client, or a user of the console, has asked to close the session."""
 CLOSED: Final = 6
 WORD: Final = 7
-"""It has sent a four-letter command."""
+"""The client has sent a four-letter word instead of a ConnectRequest."""
 
-TRANSITIONS: Final[dict[int, frozenset[int]]] = {
-    NEW: frozenset({STARTING, WORD, CLOSED}),
-    STARTING: frozenset({UNPROVEN, OPEN, HELD, CLOSED}),
-    UNPROVEN: frozenset({HELD, CLOSING, CLOSED}),
-    OPEN: frozenset({HELD, CLOSING, CLOSED}),
-    HELD: frozenset({UNPROVEN, OPEN, CLOSING, CLOSED}),
-    CLOSING: frozenset({CLOSED}),
-    CLOSED: frozenset(),
-    WORD: frozenset({CLOSED}),
-}
-"""State of a connection -> the states that may come next."""
-
-# The standing of a connection's session on a member (resumption.py).
+# The states of a connection's session on a member of an ensemble (resumption.py).
 LIVE: Final = 0
+"""The member's present role serves the session."""
 WAITING: Final = 1
-"""Its writes are kept until the next role has taken the session."""
+"""The session's writes wait until the member's next role has taken the session."""
 CUT_OFF: Final = 2
-"""It has no lease: its reads are answered, and a write or a sync closes it."""
+"""The session has no lease. Reads are answered, and a write or a sync closes the connection."""
 
-# The places in the tuple of a request in `Client.pending`.
-STATE: Final = 0
-XID: Final = 1
-OP: Final = 2
-ARRIVED: Final = 3
-"""If SENT: when the request came, in seconds of the monotonic clock."""
-FRAME: Final = 3
-"""If DEFERRED: the request from the opcode on."""
-WORK: Final = 3
-"""If BUSY: the LongRead that answers it."""
-BODY: Final = 4
-"""If SENT, and the request is still needed: the request behind the opcode."""
-TAKEN: Final = 5
-"""With BODY, if the request may be large: bytes to give back to the budget of large requests."""
+# The reasons for which a socket is not read: bits for `ClientConnection.pause_reading`.
+BUFFER_FULL: Final = 1
+"""More than jute.maxbuffer bytes wait to be handled (pipeline.py)."""
+WRITES_WAIT: Final = 2
+"""Too many requests are in flight, or a write of the connection is queued (write_queue.py)."""
+TENANT_RATE: Final = 4
+"""The backlog of requests that wait for a tenant's rate is full (pipeline.py)."""
+ADDRESS_RATE: Final = 8
+"""Too many bytes wait for the rate of the client's address (rate_limits.py)."""
 
-# The state of a request there.
-SENT: Final = 0
-"""At the peer."""
-DEFERRED: Final = 1
-"""A read that waits for the answers to the requests before it."""
-BUSY: Final = 2
-"""Being worked on here."""
+
+class Forwarded:
+    """A write, a sync or a handshake: a request that the peer answers."""
+
+    __slots__ = ("arrived", "body", "charged", "op", "xid")
+
+    def __init__(self, xid: int, op: int, arrived: float, body: bytes | None, charged: int) -> None:
+        self.xid = xid
+        self.op = op
+        self.arrived = arrived
+        """The request's arrival, in seconds of the monotonic clock."""
+        self.body = body
+        """The request after its opcode; None unless it may be audited, sent again or measured."""
+        self.charged = charged
+        """The bytes to return to the `LargeRequestBudget` when the request ends."""
+
+
+class Deferred:
+    """A read that waits for the replies to the earlier requests of its connection."""
+
+    __slots__ = ("frame", "op", "xid")
+
+    def __init__(self, xid: int, op: int, frame: bytes) -> None:
+        self.xid = xid
+        self.op = op
+        self.frame = frame
+        """The request from its opcode on."""
+
+
+class Running:
+    """A long read that has begun and continues in steps (long_reads.py)."""
+
+    __slots__ = ("finish", "xid")
+
+    def __init__(self, xid: int, finish: Callable[[], None]) -> None:
+        self.xid = xid
+        self.finish = finish
+        """Performs all remaining steps at once, and removes this entry."""
+
+
+PendingRequest = Forwarded | Deferred | Running

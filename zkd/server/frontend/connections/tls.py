@@ -1,22 +1,26 @@
-"""TLS for clients, as a transport between each socket and its connection.
+"""TLS for clients, as a transport between each socket and its protocol.
 
-    socket -> TlsTransport (as protocol) -> Connection
-    Connection -> TlsTransport (as transport) -> socket
+    socket -> TlsTransport (as protocol) -> ClientProtocol
+    ClientConnection -> TlsTransport (as transport) -> socket
 
-The standard library does all of TLS in memory; this hands the bytes over. uvloop's own TLS costs
-twice as much for a request (docs/development/architecture.md).
+The standard library does all of TLS in memory, and this module moves the bytes. That costs less CPU
+per request than pyOpenSSL, and half as much as uvloop's own TLS.
 
-A handshake costs more than a hundred requests, so they queue: a few ms of them are done at a time
-while other clients wait. Until one is done its client has no connection here, but counts as one.
+A TLS handshake costs more than a hundred requests, so handshakes are queued and run for a few
+milliseconds at a time. During its handshake a client has no `ClientConnection`, but it counts for
+the limits on connections.
 Source: `NettyServerCnxnFactory` (DualModeSslHandler, CertificateVerifier).
 """
 
 from __future__ import annotations
 
 import asyncio
+import socket
 import ssl
+import threading
 import time
 from collections import deque
+from contextlib import suppress
 from typing import Any, Final
 
 from zkd.base.errors import OperatorError
@@ -25,17 +29,22 @@ from zkd.config import Config
 from zkd.config.tls.contexts import Stores
 from zkd.config.tls.names import stands_for
 from zkd.plugins.auth import AuthRegistry
-from zkd.server.frontend.connections.client_names import ClientNames
-from zkd.server.frontend.connections.connection import Connection
-from zkd.server.frontend.shared import Shared, start_task
+from zkd.server.frontend.connections.acceptor import ClientAcceptor
+from zkd.server.frontend.connections.client import format_address
+from zkd.server.frontend.connections.listener import BackgroundTasks
+from zkd.server.frontend.flow.admission import Admission
+from zkd.server.frontend.grant import Grant
+from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.telemetry.logs import Log
 
 AT_ONCE_S: Final = 0.004
-"""How long handshakes go on before other clients are served."""
+"""The maximum time for queued handshakes before other clients are served."""
 RECORD_BYTES: Final = 16384
+"""The maximum number of bytes in one TLS record."""
 READ_BYTES: Final = 65536
-"""More than a record of TLS can hold."""
+"""The size of one read from the TLS object: more than a record can hold."""
 HANDSHAKE: Final = 0x16
-"""The first byte of every TLS connection; no request and no four-letter command begins so."""
+"""The first byte of every TLS connection. No request or four-letter word begins with it."""
 
 
 def require_provider(config: Config, auth: AuthRegistry) -> None:
@@ -50,92 +59,138 @@ def require_provider(config: Config, auth: AuthRegistry) -> None:
         )
 
 
-class TlsPort:
-    """Lets the clients of one front-end in over TLS, and by the port for both."""
+class ClientNames:
+    """Reverse lookups of clients' addresses. Clients with the same address share a lookup.
 
-    def __init__(self, shared: Shared) -> None:
-        """Raises OperatorError if there is no TLS with this configuration."""
-        config = shared.config
-        self.shared = shared
+    Each address has its own thread. The event loop runs only two lookups at a time, so two
+    addresses that wait for DNS would delay a client whose name is in /etc/hosts."""
+
+    def __init__(self) -> None:
+        self._running: dict[str, asyncio.Future[str]] = {}
+
+    async def name_of(self, address: str) -> str:
+        """Return the name of an address, or "" if it has none."""
+        if address not in self._running:
+            loop = asyncio.get_running_loop()
+            thread = threading.Thread(target=self._ask, args=(loop, address), daemon=True)
+            try:
+                thread.start()
+            except RuntimeError:  # the limit of threads
+                return ""
+            self._running[address] = loop.create_future()
+        return await asyncio.shield(self._running[address])
+
+    def _ask(self, loop: asyncio.AbstractEventLoop, address: str) -> None:
+        name = ""
+        with suppress(OSError, UnicodeError):
+            name = socket.gethostbyaddr(address)[0]  # getnameinfo holds the GIL in Python 3.11.2
+        with suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(lambda: self._running.pop(address).set_result(name))
+
+
+class TlsPort:
+    """Accepts a front-end's clients on the secure port, and on a unified port."""
+
+    def __init__(
+        self,
+        config: Config,
+        loop: asyncio.AbstractEventLoop,
+        log: Log,
+        auth: AuthRegistry,
+        tasks: BackgroundTasks,
+        grant: Grant,
+        admission: Admission,
+        acceptor: ClientAcceptor,
+        metrics: FrontEndMetrics,
+    ) -> None:
+        """Raise OperatorError if TLS cannot be served with this configuration."""
+        self.config = config
+        self.loop = loop
+        self.log = log
+        self.admission = admission
+        self.acceptor = acceptor
         self.settings = config.client_tls
-        self.context = Stores(config.client_tls, "ssl.", shared.log).accepting
+        self.context = Stores(config.client_tls, "ssl.", log).accepting
         self.context()
-        require_provider(config, shared.auth)
-        self.entering = 0
-        """Handshakes that have begun and are not over."""
+        require_provider(config, auth)
+        self._tasks = tasks
+        self._grant = grant
+        self._metrics = metrics
+        self.handshakes = 0
+        """The number of TLS handshakes that have begun and not ended."""
         self._names = ClientNames()
         self._waiting: deque[TlsTransport] = deque()
-        registry = shared.metrics.registry
-        registry.gauge("outstanding_tls_handshake", lambda: self.entering)
+        registry = metrics.registry
+        registry.gauge("outstanding_tls_handshake", lambda: self.handshakes)
         self._exceeded = registry.counter("tls_handshake_exceeded")
         self._unsuccessful = registry.counter("unsuccessful_handshake")
 
     def secure(self) -> TlsTransport:
-        """For a connection to the port for TLS alone."""
+        """Return the protocol for a new socket on the secure port."""
         return TlsTransport(self, secure=True)
 
     def either(self) -> TlsTransport:
-        """For one to the port for both."""
+        """Return the protocol for a new socket on a unified port, which serves TLS and plain
+        text."""
         return TlsTransport(self, secure=False)
 
-    def refuses(self, address: str, transport: Any, *, secure: bool) -> str:
-        """Why a connection is not taken, empty if it is: then it counts."""
-        shared, config = self.shared, self.shared.config
+    def admit(self, address: str, transport: Any, *, secure: bool) -> str:
+        """Count a new connection and return "", or return the reason for refusing it."""
+        config = self.config
         limit = config.outstanding_handshake_limit
-        if limit > 0 and self.entering >= max(limit // config.frontends, 1):
+        if limit > 0 and self.handshakes >= max(limit // config.frontends, 1):
             self._exceeded.value += 1
             return "too many handshakes at a time"
-        if secure and not shared.serving and config.early_drop_secure_connection_handshakes:
-            shared.metrics.not_serving.value += 1
+        if secure and not self._grant.serving and config.early_drop_secure_connection_handshakes:
+            self._metrics.not_serving.value += 1
             return "the server is not serving"
         descriptor = transport.get_extra_info("socket").fileno()
-        reason = shared.admission.connect(address, descriptor, secure=secure)
+        reason = self.admission.connect(address, descriptor, secure=secure)
         if reason:
-            shared.metrics.rejected.value += 1
+            self._metrics.rejected.value += 1
         return reason
 
     def queue(self, client: TlsTransport) -> None:
-        """Have its handshake go on."""
+        """Schedule the next step of a client's TLS handshake."""
         if not self._waiting:
-            self.shared.loop.call_soon(self._work)
+            self.loop.call_soon(self._work)
         self._waiting.append(client)
 
     def _work(self) -> None:
         waiting = self._waiting
         end = time.monotonic() + AT_ONCE_S
         while waiting:
-            waiting.popleft().go_on()
+            waiting.popleft().continue_handshake()
             if waiting and time.monotonic() > end:
-                self.shared.loop.call_soon(self._work)
+                self.loop.call_soon(self._work)
                 return
 
     def look_up(self, client: TlsTransport) -> None:
-        """Ask for the name of a client's address."""
+        """Look up the name of a client's address, and pass it to the client's `check_name`."""
 
         async def ask() -> None:
-            client.is_called(await self._names.name_of(client.address[0]))
+            client.check_name(await self._names.name_of(client.address[0]))
 
-        start_task(self.shared, ask())
+        self._tasks.start(ask())
 
     def failed(self, protocol: object, error: BaseException) -> bool:
-        """Whether this error is one client's, who alone pays for it."""
+        """Abort the connection if `protocol` is a TLS client's. Return False if it is not."""
         if not isinstance(protocol, TlsTransport):
             return False
-        self.shared.log.error("client.failed", client=protocol.peer, error=repr(error))
+        self.log.error("client.failed", client=protocol.host_port, error=repr(error))
         protocol.abort()
         return True
 
-    def refused(self, client: TlsTransport, reason: str) -> None:
-        """A handshake has failed."""
-        shared = self.shared
+    def count_failure(self, client: TlsTransport, reason: str) -> None:
+        """Count and log a failed TLS handshake."""
         self._unsuccessful.value += 1
-        shared.metrics.auth_failed.value += 1
-        shared.metrics.refused.add("tls.handshake")
-        shared.log.warning("client.tls_refused", client=client.peer, reason=reason)
+        self._metrics.auth_failed.value += 1
+        self._metrics.refused.add("tls.handshake")
+        self.log.warning("client.tls_refused", client=client.host_port, reason=reason)
 
 
 class TlsTransport(asyncio.Protocol):
-    """One client's TLS. Until the handshake is over there is no connection."""
+    """The TLS layer of one client's socket."""
 
     __slots__ = (
         "_admitted",
@@ -153,7 +208,7 @@ class TlsTransport(asyncio.Protocol):
     )  # fmt: skip
 
     def __init__(self, port: Any, *, secure: bool) -> None:
-        """`port`: the TlsPort by which the client has come."""
+        """`port` is the TlsPort that has accepted the socket."""
         self._port = port
         self._admitted = False
         self._secure = secure
@@ -163,12 +218,12 @@ class TlsTransport(asyncio.Protocol):
         self._timer: Any = None
         self.address: tuple[str, int] = ("", 0)
         self.connection: Any = None
-        """Who gets what was deciphered; None during the handshake."""
+        """The protocol that gets the decrypted bytes; None during the handshake."""
         self.counted = False
-        """Among those whose handshake is not over."""
+        """Whether this socket is counted in `TlsPort.handshakes`."""
         self.transport: Any = None
         self._looked_up = False
-        """The handshake is done, its client's name is asked for."""
+        """Whether the handshake is done and the lookup of the client's name has begun."""
 
     # -- before there is a connection -----------------------------------------------------------
 
@@ -177,62 +232,62 @@ class TlsTransport(asyncio.Protocol):
         port = self._port
         host, number = (transport.get_extra_info("peername") or ("", 0))[:2]
         self.address = (host, number)
-        reason = port.refuses(self.address[0], transport, secure=self._secure)
+        reason = port.admit(self.address[0], transport, secure=self._secure)
         if reason:
-            port.shared.log.warning("client.refused", reason=reason, client=self.peer)
+            port.log.warning("client.refused", reason=reason, client=self.host_port)
             transport.abort()
             return
         self._admitted = True
-        port.entering += 1
+        port.handshakes += 1
         self.counted = True
         if self._secure:
-            self._begin()
+            self._begin_tls()
         else:
             limit_s = port.settings.handshake_detection_timeout / 1000
-            self._timer = port.shared.loop.call_later(limit_s, self._plain)
+            self._timer = port.loop.call_later(limit_s, self._continue_plain)
 
-    def _begin(self) -> None:
-        """What comes is TLS."""
+    def _begin_tls(self) -> None:
+        """Treat the socket's bytes as TLS from now on."""
         self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = self._port.context().wrap_bio(self._in, self._out, server_side=True)
-        self._wait()
+        self._start_timer()
 
-    def _wait(self) -> None:
-        limit_s = self._port.shared.config.sessionless_cnxn_timeout / 1000
-        self._timer = self._port.shared.loop.call_later(limit_s, self._out_of_time)
+    def _start_timer(self) -> None:
+        limit_s = self._port.config.sessionless_cnxn_timeout / 1000
+        self._timer = self._port.loop.call_later(limit_s, self._out_of_time)
 
     def _out_of_time(self) -> None:
-        if self._in.pending:  # it is we who have had no time
-            self._wait()
+        if self._in.pending:  # the server has been too busy to read the client's bytes
+            self._start_timer()
         else:
             self._fail("the TLS handshake timed out")
 
-    def _plain(self, data: bytes = b"") -> None:
-        """What comes is not TLS, or nothing comes: the client goes on without this transport."""
+    def _continue_plain(self, data: bytes = b"") -> None:
+        """Remove this layer, because the client has sent plain text, or nothing in time."""
         self._connect(self.transport)
         if data:
             self.transport.get_protocol().data_received(data)
 
     def _connect(self, transport: Any) -> None:
-        """From now on there is a connection, which may put another protocol before itself."""
-        self._entered()
-        connection = Connection(self._port.shared)
-        connection.admitted = True
-        connection.secure = self._secure
+        """Make the client's connection on `transport`: this layer, or the plain socket."""
+        self._end_handshake()
+        connection = self._port.acceptor.protocol()
+        connection.client.admitted = True
+        connection.client.secure = self._secure
         transport.set_protocol(connection)
         connection.connection_made(transport)
 
-    def _entered(self) -> None:
-        """Nothing is waited for any more."""
+    def _end_handshake(self) -> None:
+        """Stop the timer, and stop counting this socket among the handshakes."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
         if self.counted:
             self.counted = False
-            self._port.entering -= 1
+            self._port.handshakes -= 1
 
-    def go_on(self) -> None:
-        """The next step of the handshake."""
+    def continue_handshake(self) -> None:
+        """Perform the next step of the TLS handshake, and check the certificate at its end."""
         if self.connection is not None or not self.counted or self._looked_up:
             return
         try:
@@ -259,8 +314,9 @@ class TlsTransport(asyncio.Protocol):
         self._connect(self)
         self._read()
 
-    def is_called(self, name: str) -> None:
-        """The name that belongs to the client's address, empty if there is none."""
+    def check_name(self, name: str) -> None:
+        """Accept the client if its certificate is valid for `name`, which is the result of the
+        reverse lookup of its address ("" if it has no name)."""
         if self.counted and self._stands_for(name):
             self._enter()
         else:
@@ -272,8 +328,8 @@ class TlsTransport(asyncio.Protocol):
 
     def _fail(self, reason: str) -> None:
         if self.counted:
-            self._entered()
-            self._port.refused(self, reason)
+            self._end_handshake()
+            self._port.count_failure(self, reason)
             self.transport.close()
 
     # -- as the socket's protocol ---------------------------------------------------------------
@@ -282,9 +338,9 @@ class TlsTransport(asyncio.Protocol):
         if self.connection is None and self._tls is None:
             self._timer.cancel()
             if data[0] != HANDSHAKE:
-                self._plain(data)
+                self._continue_plain(data)
                 return
-            self._begin()
+            self._begin_tls()
         self._in.write(data)
         if self.connection is None:
             self._port.queue(self)
@@ -292,7 +348,7 @@ class TlsTransport(asyncio.Protocol):
             self._read()
 
     def _read(self) -> None:
-        """Hand on what can be deciphered by now."""
+        """Decrypt the bytes that have arrived, and pass them to the connection."""
         read, waiting = self._tls.read, self._in
         data = b""
         ended = False
@@ -308,7 +364,7 @@ class TlsTransport(asyncio.Protocol):
         except ssl.SSLError as e:
             ended = True
             if not isinstance(e, ssl.SSLZeroReturnError):
-                self._port.shared.log.warning("client.tls_broken", client=self.peer, reason=str(e))
+                self._port.log.warning("client.tls_broken", client=self.host_port, reason=str(e))
         if self._out.pending:
             self._send()
         connection = self.connection
@@ -334,10 +390,10 @@ class TlsTransport(asyncio.Protocol):
             self.connection = None  # a cycle would never be freed: see `collect_cycles`
             return
         if self.counted:
-            self._entered()
-            self._port.shared.log.debug("client.left_handshake", client=self.peer)
+            self._end_handshake()
+            self._port.log.debug("client.left_handshake", client=self.host_port)
         if self._admitted:
-            self._port.shared.admission.gone(self.address[0], secure=self._secure)
+            self._port.admission.disconnect(self.address[0], secure=self._secure)
 
     # -- as the connection's transport ----------------------------------------------------------
 
@@ -348,9 +404,11 @@ class TlsTransport(asyncio.Protocol):
         return self.connection
 
     def write(self, data: bytes) -> None:
-        """Whole frames, or a four-letter command's text. The last frame has a record of its own:
-        Apache's C client takes one frame whenever its socket is readable, and does not ask OpenSSL
-        whether the record held more. It would wait for them until something else comes."""
+        """Encrypt and send whole frames, or the answer to a four-letter word.
+
+        The last frame gets a record of its own. Apache's C client takes one frame whenever its
+        socket is readable, and does not ask OpenSSL whether the record held more. It would wait for
+        the other frames until something else arrives."""
         write = self._tls.write
         last = last_frame(data)
         records: list[bytes] = []
@@ -371,11 +429,11 @@ class TlsTransport(asyncio.Protocol):
             self.transport.write(self._out.read())
 
     def close(self) -> None:
-        """Say goodbye, and end when everything is written."""
+        """Send close_notify, and close the socket when everything is written."""
         if not self.transport.is_closing():
             try:
                 self._tls.unwrap()
-            except ssl.SSLError:  # it would wait for the other side's goodbye
+            except ssl.SSLError:  # it would wait for the client's close_notify
                 pass
             self._send()
         self.transport.close()
@@ -399,7 +457,8 @@ class TlsTransport(asyncio.Protocol):
         return int(self.transport.get_write_buffer_size())
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """As of any transport; `certificate` is the client's, in DER, None if it has shown none."""
+        """Return what any transport does, and also `certificate`: the client's certificate in DER,
+        or None if the client has sent none."""
         if name == "ssl_object":
             return self._tls
         if name == "certificate":
@@ -407,7 +466,5 @@ class TlsTransport(asyncio.Protocol):
         return self.transport.get_extra_info(name, default)
 
     @property
-    def peer(self) -> str:
-        """The client's address as text."""
-        host, port = self.address
-        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    def host_port(self) -> str:
+        return format_address(self.address)

@@ -1,10 +1,8 @@
 """Client limits and throttles, without a clock, sockets or randomness of their own.
 
-Each class has the meaning of its counterpart in Apache ZooKeeper and the same keys. Times are
-integer milliseconds of any monotonic clock, the same one for all calls of one object. One object
-lives in one process (several front-ends divide a server's limits: see `ConnectionCounter` for
-what comes from the others). Switched off, each costs one comparison.
-"""
+Each class has the meaning and the keys of its counterpart in Apache ZooKeeper. Times are integer
+milliseconds of a monotonic clock. Each front-end has its own objects, and a share of the server's
+limits. A limit that is switched off costs one comparison."""
 
 from __future__ import annotations
 
@@ -16,7 +14,7 @@ from zkd.config.sections.limits import LimitSettings
 
 
 class SessionKind(IntEnum):
-    """What a connect request asks for; it decides how many tokens it takes."""
+    """The kind of session that a ConnectRequest asks for, which decides its cost in tokens."""
 
     LOCAL = 0
     RENEW = 1
@@ -25,7 +23,8 @@ class SessionKind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Weights:
-    """Tokens of each kind of session; invalid ones are replaced as BlueThrottle.java does."""
+    """The tokens that each kind of session costs. Invalid values are replaced as in
+    BlueThrottle.java."""
 
     local: int
     renew: int
@@ -62,10 +61,8 @@ class ConnectionThrottle:
         self.configure(settings, share=share)
 
     def configure(self, settings: LimitSettings, *, share: int = 1) -> None:
-        """Take (new) settings; what is missing in the bucket stays missing.
-
-        `share`: number of front-ends that divide the bucket and its filling between them.
-        """
+        """Apply the settings, and keep the deficit of tokens. `share` is the number of front-ends
+        that divide the bucket and its fill rate."""
         self.weighted = settings.connection_throttle_weight_enabled
         self.weights = Weights.of(settings)
         unit = self.weights.global_ if self.weighted else 1
@@ -82,17 +79,17 @@ class ConnectionThrottle:
 
     @property
     def deficit(self) -> int:
-        """Tokens that are missing: the metric connection_token_deficit."""
+        """The tokens that the bucket lacks: the metric connection_token_deficit."""
         return self.max_tokens - self.tokens
 
     def need(self, kind: SessionKind) -> int:
-        """Tokens that a session of this kind takes."""
+        """Return the tokens that a session of this kind costs."""
         if not self.weighted:
             return 1
         return (self.weights.local, self.weights.renew, self.weights.global_)[kind]
 
     def admits(self, kind: SessionKind, now_ms: int) -> bool:
-        """Whether a connect request may go on; if so its tokens are taken."""
+        """Return whether a ConnectRequest may pass, and if so take its tokens."""
         if not self.max_tokens:
             return True
         self._fill(now_ms)
@@ -122,8 +119,8 @@ class ConnectionThrottle:
         return self._random() < self.drop_chance
 
 
-class Verdict(IntEnum):
-    """What becomes of a request at the throttle. STALL: ask again on a reply or after the pause."""
+class ThrottleVerdict(IntEnum):
+    """The throttle's decision on a request. After STALL, ask again at a reply or after a pause."""
 
     PASS = 0
     STALL = 1
@@ -162,13 +159,14 @@ class RequestThrottle:
 
     @property
     def on(self) -> bool:
-        """Off, every request passes and nobody needs to ask."""
+        """Whether the throttle is enabled. If it is not, every request passes."""
         return self.max_requests > 0 or self.op_wait_time > 0
 
     def stale(
         self, *, closed: bool, closes_session: bool, age_ms: int, session_timeout_ms: int
     ) -> bool:
-        """Whether nobody waits for the answer any more. closeSession never is."""
+        """Return whether the client no longer waits for a request. A closeSession is never
+        stale."""
         if closes_session:
             return False
         if self._by_connection and closed:
@@ -177,28 +175,26 @@ class RequestThrottle:
 
     def verdict(
         self, in_process: int, waited_ms: int, *, stale: bool, throttlable: bool
-    ) -> Verdict:
-        """Judge a request that has waited here since `waited_ms` ago.
+    ) -> ThrottleVerdict:
+        """Decide on a request that has waited for `waited_ms`.
 
-        `in_process`: requests of the whole server in the pipeline. `throttlable`: not a ping, not
-        the beginning or end of a session.
-        """
+        `in_process` is the number of requests in flight. A request is `throttlable` unless it is a
+        ping, or begins or ends a session."""
         if self.max_requests:
             if stale and self._drop_stale:
-                return Verdict.DROP
+                return ThrottleVerdict.DROP
             if in_process >= self.max_requests:
-                return Verdict.STALL
+                return ThrottleVerdict.STALL
         if throttlable and 0 < self.op_wait_time < waited_ms:
-            return Verdict.REFUSE
-        return Verdict.PASS
+            return ThrottleVerdict.REFUSE
+        return ThrottleVerdict.PASS
 
 
 class LargeRequestBudget:
-    """Bytes of large requests in flight (ZooKeeperServer.java, checkRequestSize...).
+    """Limits the bytes of large requests in flight (ZooKeeperServer.java, checkRequestSize...).
 
-    A request that is refused costs its connection. `in_flight` is what was admitted and not yet
-    given back. Off with a threshold of -1.
-    """
+    A refused request costs its connection. `in_flight` counts the bytes that were admitted and not
+    yet returned. A threshold of -1 switches the limit off."""
 
     __slots__ = ("in_flight", "max_bytes", "rejected", "threshold")
 
@@ -212,7 +208,7 @@ class LargeRequestBudget:
         self.max_bytes = settings.large_request_max_bytes
 
     def could_admit(self, length: int, others: int = 0) -> bool:
-        """Judge by a frame's length alone, before its bytes have come; takes nothing."""
+        """Return whether a request of this length would fit. Nothing is charged."""
         if self.threshold == -1 or length <= self.threshold:
             return True
         if self.in_flight + others + length <= self.max_bytes:
@@ -221,10 +217,8 @@ class LargeRequestBudget:
         return False
 
     def admit(self, length: int, others: int = 0) -> int:
-        """Take a whole request in: the bytes to give back with `finish`, or -1 if it is refused.
-
-        `others`: bytes of large requests in flight at the other front-ends.
-        """
+        """Charge a request. Return the bytes to pass to `finish` later, or -1 if it is refused.
+        `others` are the bytes of large requests in flight at the other front-ends."""
         if self.threshold == -1 or length <= self.threshold:
             return 0
         if not self.could_admit(length, others):
@@ -233,18 +227,17 @@ class LargeRequestBudget:
         return length
 
     def finish(self, taken: int) -> None:
-        """The request is answered or dropped; `taken` is what `admit` gave."""
+        """Return the bytes that `admit` charged for a request that is now answered or dropped."""
         self.in_flight -= taken
 
 
 class ConnectionCounter:
-    """Connections by address and in all: maxClientCnxns and maxCnxns.
+    """Counts connections per address and in total, for maxClientCnxns and maxCnxns.
 
-    Source: NIOServerCnxnFactory.java (doAccept), ServerCnxnFactory.java (maxCnxns). An address is
-    the text without port and zone, IPv4 in IPv6 already unwrapped. Own connections are counted by
-    `add` and `remove`; `set_others` supplies the other front-ends' counts, as of their last word.
-    0 is without limit. Addresses without a connection take no memory.
-    """
+    Source: NIOServerCnxnFactory.java (doAccept), ServerCnxnFactory.java (maxCnxns). An address has
+    no port or zone, and is never IPv4-mapped. `add` and `remove` count this front-end's
+    connections; `set_others` supplies the last reports of the other front-ends. A limit of 0 is no
+    limit. An address without a connection takes no memory."""
 
     __slots__ = ("_other_total", "_others", "_own", "max_per_address", "max_total", "total")
 
@@ -260,12 +253,13 @@ class ConnectionCounter:
         self.max_total = settings.max_cnxns
 
     def set_others(self, counts: Mapping[str, int], total: int | None = None) -> None:
-        """Connections at the other front-ends by address; `total` if `counts` is not all."""
+        """Set the other front-ends' connections per address. Give `total` if `counts` is
+        partial."""
         self._others = counts
         self._other_total = sum(counts.values()) if total is None else total
 
     def refusal(self, address: str) -> str:
-        """Why one more connection from this address is refused; empty if it is not."""
+        """Return why one more connection from this address is refused, or "" if it is not."""
         if 0 < self.max_total <= self.total + self._other_total:
             return f"Too many connections max allowed is {self.max_total}"
         if 0 < self.max_per_address <= self.count(address):
@@ -273,23 +267,23 @@ class ConnectionCounter:
         return ""
 
     def count(self, address: str) -> int:
-        """Connections from an address over all front-ends."""
+        """Return the number of connections from an address to all front-ends."""
         return self._own.get(address, 0) + self._others.get(address, 0)
 
     def admit(self, address: str) -> str:
-        """Count a new connection, unless it is refused: then the reason."""
+        """Count a new connection and return "", or return the reason for refusing it."""
         reason = self.refusal(address)
         if not reason:
             self.add(address)
         return reason
 
     def add(self, address: str) -> None:
-        """Count a connection, even if it is one too many."""
+        """Count a connection, even if it exceeds a limit."""
         self._own[address] = self._own.get(address, 0) + 1
         self.total += 1
 
     def remove(self, address: str) -> None:
-        """A connection that `add` counted has ended."""
+        """Stop counting a connection that `add` has counted."""
         left = self._own[address] - 1
         if left:
             self._own[address] = left
@@ -298,5 +292,5 @@ class ConnectionCounter:
         self.total -= 1
 
     def own(self) -> Mapping[str, int]:
-        """This front-end's counts, for the others. Not a copy."""
+        """Return this front-end's connections per address. The result is not a copy."""
         return self._own

@@ -1,15 +1,14 @@
-"""Per-address rate limits for connections and requests.
+"""Limits on the rates of connections and requests per address.
 
-Each address has a bucket of tokens, filled at its rate up to what `address.rate.burst` saves up. A
-connection beyond it is refused; requests beyond it wait, with whatever their client sends behind
-them, until there are tokens again: nothing is lost, and nobody else waits. The networks of
-`address.rate.exempt` have no limit. An IPv6 address stands for its /64, which one client can use
-up by itself.
+Each address has a bucket of tokens, which fills at its rate for up to `address.rate.burst`. A
+connection beyond the rate is refused. A request beyond the rate waits for a token, and so do the
+later requests of its connection: nothing is lost, and no other client waits. The networks of
+`address.rate.exempt` have no limit. An IPv6 address stands for its /64, all of which one client can
+use.
 
-A connection that is limited has a `LimitedProtocol` between its transport and itself, put there
-when it is made; others never come through here. Front-ends divide a rate by where the address's
-connections are; new connections by their number.
-"""
+Only a limited connection has a `LimitedProtocol`, so other connections pay nothing. Front-ends
+divide an address's request rate in proportion to its connections, and its connection rate
+equally."""
 
 from __future__ import annotations
 
@@ -17,27 +16,30 @@ import asyncio
 from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from zkd.server.frontend.connections.client import Client
+from zkd.config import Config
+from zkd.config.kinds import Network
+from zkd.server.frontend.connections.client import ClientConnection, Clients
+from zkd.server.frontend.connections.states import ADDRESS_RATE
 from zkd.server.frontend.flow.limits import ConnectionCounter
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.config.kinds import Network
+from zkd.server.frontend.flow.tenant_meter import TokenBucket
 
 PAUSE_MIN_S: Final = 0.02
 PAUSE_MAX_S: Final = 0.5
-"""The pause before requests that wait are looked at again; their client is heard of that often."""
+"""The bounds of the pause before waiting requests are tried again. Each try keeps the session
+alive."""
 INCOMPLETE: Final = -1
+"""Returned by `_frame_ends` if even the length of the last frame is incomplete."""
 HELD_BYTES_MAX: Final = 1 << 20
-"""A client whose waiting requests take more bytes is not read from."""
+"""A connection is not read while its waiting requests have more bytes than this."""
 SWEEP_EVERY_S: Final = 10.0
+"""The interval at which full buckets are forgotten."""
 
 
 @lru_cache(maxsize=4096)
-def group(address: str, exempt: tuple[Network, ...]) -> str:
-    """Whose bucket an address draws from; "" if it has no limit."""
+def bucket_key(address: str, exempt: tuple[Network, ...]) -> str:
+    """Return the key of the bucket that an address draws from, or "" if it has no limit."""
     try:
         own = ip_address(address.partition("%")[0])
     except ValueError:
@@ -52,117 +54,119 @@ class Buckets:
 
     def __init__(self) -> None:
         self.rate = 0.0
-        """Tokens a second; 0: no limit."""
+        """The tokens per second; 0 means no limit."""
         self._burst = 1.0
-        self._buckets: dict[str, tuple[float, float]] = {}
-        """Tokens, and when they were counted."""
+        self._buckets: dict[str, TokenBucket] = {}
         self._sweep_at = 0.0
 
     def configure(self, rate: float, burst_s: float) -> None:
         self.rate = rate
         self._burst = max(rate * burst_s, 1.0)
 
-    def take(self, whose: str, wanted: int, now_s: float, share: float = 1.0) -> int:
-        """How many of `wanted` may pass now. `share`: of the rate, for this front-end."""
+    def take(self, key: str, wanted: int, now_s: float, share: float = 1.0) -> int:
+        """Take up to `wanted` tokens from a bucket, and return their number. `share` is this
+        front-end's share of the rate."""
         if not self.rate:  # it was taken away while the server ran
             return wanted
         if now_s >= self._sweep_at:
             self._sweep(now_s)
-        tokens, since = self._buckets.get(whose, (self._burst, now_s))
-        tokens = min(self._burst, tokens + (now_s - since) * self.rate * share)
-        passing = min(wanted, int(tokens))
-        self._buckets[whose] = (tokens - passing, now_s)
+        bucket = self._buckets.get(key)
+        if bucket is None:
+            bucket = self._buckets[key] = TokenBucket(self._burst, now_s)
+        bucket.fill(now_s, self.rate * share, self._burst)
+        passing = min(wanted, int(bucket.tokens))
+        bucket.tokens -= passing
         return passing
 
     def _sweep(self, now_s: float) -> None:
         """Forget the buckets that are full again."""
         self._sweep_at = now_s + SWEEP_EVERY_S
-        burst, rate = self._burst, self.rate
         self._buckets = {
-            whose: (tokens, since)
-            for whose, (tokens, since) in self._buckets.items()
-            if tokens + (now_s - since) * rate < burst
+            key: bucket
+            for key, bucket in self._buckets.items()
+            if bucket.tokens_at(now_s, self.rate) < self._burst
         }
 
 
 class RateLimits:
-    """The buckets of one front-end."""
+    """One front-end's limits on the connections and requests per second of each address."""
 
     def __init__(
         self,
         config: Config,
         counter: ConnectionCounter,
         loop: asyncio.AbstractEventLoop,
-        touched: set[Client],
+        clients: Clients,
     ) -> None:
-        """`counter`: of the connections of each address. `touched`: clients whose requests wait are
-        put there, as somebody who has been heard of."""
         self.connections = Buckets()
         self.requests = Buckets()
         self.loop = loop
-        self.touched = touched
+        self.clients = clients
         self._counter = counter
         self._exempt: tuple[Network, ...] = ()
         self.configure(config)
 
     def configure(self, config: Config) -> None:
-        """Take (new) settings; connections that there are stay as they are."""
+        """Apply the settings. An existing connection stays limited or unlimited."""
         burst_s = config.address_rate_burst / 1000
         self.connections.configure(config.address_connections_rate / config.frontends, burst_s)
         self.requests.configure(config.address_requests_rate, burst_s)
         self._exempt = config.address_rate_exempt
 
     def refusal(self, address: str) -> str:
-        """Why one more connection of an address is too early; "" if it is not."""
+        """Take a token for a new connection and return "", or return the reason for refusing it."""
         if not self.connections.rate:
             return ""
-        whose = group(address, self._exempt)
-        if not whose or self.connections.take(whose, 1, monotonic()):
+        key = bucket_key(address, self._exempt)
+        if not key or self.connections.take(key, 1, monotonic()):
             return ""
         return f"Too many new connections from /{address} (address.connections.rate)"
 
-    def limit(self, client: Client) -> None:
-        """A connection was made: limit its requests, if its address has a limit."""
-        whose = group(client.address[0], self._exempt) if self.requests.rate else ""
-        if whose:
-            client.transport.set_protocol(LimitedProtocol(client, self, whose))
+    def limit(self, client: ClientConnection, protocol: asyncio.Protocol) -> None:
+        """Put a `LimitedProtocol` before a new connection's protocol, if its address has a
+        limit."""
+        key = bucket_key(client.address[0], self._exempt) if self.requests.rate else ""
+        if key:
+            client.transport.set_protocol(LimitedProtocol(client, protocol, self, key))
 
-    def passing(self, client: Client, whose: str, wanted: int) -> int:
-        """How many of the next requests of a connection may pass."""
+    def passing(self, client: ClientConnection, key: str, wanted: int) -> int:
+        """Return how many of a connection's next `wanted` requests may pass, and take their
+        tokens."""
         address = client.address[0]
         share = self._counter.own().get(address, 1) / max(self._counter.count(address), 1)
-        return self.requests.take(whose, wanted, monotonic(), share)
+        return self.requests.take(key, wanted, monotonic(), share)
 
 
 class LimitedProtocol(asyncio.Protocol):
-    """Stands before a connection and hands on as many requests as may pass."""
+    """Stands between a transport and its protocol, and delays requests beyond the rate."""
 
-    def __init__(self, client: Client, limits: RateLimits, whose: str) -> None:
-        """`whose`: the key of its bucket."""
+    def __init__(
+        self, client: ClientConnection, protocol: asyncio.Protocol, limits: RateLimits, key: str
+    ) -> None:
+        """`key` names the bucket of the client's address."""
         self._client = client
+        self._protocol = protocol
         self._limits = limits
-        self._whose = whose
+        self._key = key
         self._held = b""
-        """What waits: whole frames, and the beginning of one."""
+        """The bytes that wait: whole frames, and the beginning of one."""
         self._missing = 0
-        """Bytes of a frame whose beginning was handed on."""
+        """The bytes that are missing of a frame whose beginning has been passed on."""
         self._timer: asyncio.TimerHandle | None = None
-        self._reading_paused = False
 
     def data_received(self, data: bytes) -> None:
         self._held += data
         if self._timer is None:
-            self._hand_on()
+            self._pass_allowed()
         elif len(self._held) > HELD_BYTES_MAX:
-            self._reading_paused = True
-            self._client.transport.pause_reading()
+            self._client.pause_reading(ADDRESS_RATE)
 
-    def _hand_on(self) -> None:
-        """Hand on what may pass; look again soon if something is left."""
+    def _pass_allowed(self) -> None:
+        """Pass on the requests for which there are tokens, and set a timer for the others."""
         client, data = self._client, self._held
         self._timer = None
-        ends, rest = _frames(data, self._missing)
-        passing = self._limits.passing(client, self._whose, len(ends)) if ends else 0
+        ends, rest = _frame_ends(data, self._missing)
+        passing = self._limits.passing(client, self._key, len(ends)) if ends else 0
         if passing == len(ends) and rest != INCOMPLETE:
             end, self._missing = len(data), rest
         else:
@@ -170,38 +174,35 @@ class LimitedProtocol(asyncio.Protocol):
             self._missing = 0 if passing else self._missing
         self._held = data[end:]
         if end:
-            client.data_received(data[:end])
+            self._protocol.data_received(data[:end])
         if passing < len(ends):
-            client.heard = monotonic()
-            self._limits.touched.add(client)
+            self._limits.clients.touch(client, monotonic())
             pause_s = min(max(1 / self._limits.requests.rate, PAUSE_MIN_S), PAUSE_MAX_S)
-            self._timer = self._limits.loop.call_later(pause_s, self._hand_on)
-        elif self._reading_paused:
-            self._reading_paused = False
-            client.transport.resume_reading()
+            self._timer = self._limits.loop.call_later(pause_s, self._pass_allowed)
+        else:
+            client.resume_reading(ADDRESS_RATE)
 
     def eof_received(self) -> bool | None:
-        return self._client.eof_received()
+        return self._protocol.eof_received()
 
     def pause_writing(self) -> None:
-        self._client.pause_writing()
+        self._protocol.pause_writing()
 
     def resume_writing(self) -> None:
-        self._client.resume_writing()
+        self._protocol.resume_writing()
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._client.connection_lost(exc)
+        self._protocol.connection_lost(exc)
 
 
-def _frames(data: bytes, missing: int) -> tuple[list[int], int]:
-    """Where in `data` frames end, and what is missing of the last one. `missing`: of the one that
-    `data` begins within.
+def _frame_ends(data: bytes, missing: int) -> tuple[list[int], int]:
+    """Return the offsets in `data` at which frames end, and the bytes that the last frame lacks.
 
-    INCOMPLETE: not even the length of the last one is there. What has no good length (a four-letter
-    word, for one) never ends: the connection will close.
-    """
+    `data` begins with the last `missing` bytes of an earlier frame. Unlike `frames.frame_end`, this
+    accepts any length, because it also sees ConnectRequests and four-letter words. Such a word is a
+    frame that never ends."""
     ends = []
     at = missing
     if 0 < missing <= len(data):

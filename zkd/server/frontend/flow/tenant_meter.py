@@ -1,4 +1,4 @@
-"""One front-end's counters for a tenant, and its share of the tenant's rate. No I/O, no clock."""
+"""Token buckets, and a front-end's share of a tenant's rate. No I/O, no clock."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from typing import Final
 from zkd.tree.tenants import Tenant
 
 BURST_S: Final = 1.0
-"""A tenant that was quiet may send the requests of so much time at once."""
+"""A tenant that was idle may send the requests of this many seconds at once."""
 
 Report = tuple[float, bool, int]
-"""What a front-end reports of a tenant: requests a second, whether some waited, watches."""
+"""A front-end's report on a tenant: requests per second, whether any waited, and watches."""
 
 
 def share(limit: int, others: list[Report]) -> float:
-    """The requests a second that one front-end may pass, given the reports of the others.
+    """Return the requests per second that one front-end may pass, given the others' reports.
 
-    Those whose clients wait divide equally what the rest leave. No front-end gets less than an
-    equal share among all that have requests."""
+    The front-ends whose clients wait divide equally the rate that the other front-ends leave
+    unused. No front-end gets less than an equal share among all that have requests."""
     left = float(limit)
     busy = waiting = 1
     for per_second, waited, _ in others:
@@ -30,53 +30,68 @@ def share(limit: int, others: list[Report]) -> float:
     return max(left / waiting, limit / busy)
 
 
+class TokenBucket:
+    """Tokens that accrue at a rate, up to a capacity. The caller subtracts those that it uses."""
+
+    def __init__(self, tokens: float, now: float) -> None:
+        self.tokens = tokens
+        self._filled_at = now
+
+    def tokens_at(self, now: float, rate: float) -> float:
+        """Return the tokens that the bucket would have at `now` without a capacity."""
+        return self.tokens + (now - self._filled_at) * rate
+
+    def fill(self, now: float, rate: float, capacity: float) -> None:
+        """Add `rate` tokens for each second since the last call."""
+        self.tokens = min(self.tokens_at(now, rate), capacity)
+        self._filled_at = now
+
+
 class TenantMeter:
-    """A token bucket and counters. Times are seconds of the monotonic clock."""
+    """One tenant's token bucket and counters at one front-end. Times are monotonic seconds."""
 
     def __init__(self, tenant: Tenant, now: float) -> None:
         self.tenant = tenant
         self.rate = float(tenant.requests)
-        """Tokens a second at this front-end; 0: no limit."""
-        self.tokens = self.rate * BURST_S
-        """Below 0 after a multi with more operations than there were tokens."""
+        """The tokens per second at this front-end; 0 means no limit."""
+        self.bucket = TokenBucket(self.rate * BURST_S, now)
+        """Has fewer than 0 tokens after a multi with more operations than there were tokens."""
         self.requests = 0
         self.per_second = 0.0
         self.waits = 0
         self.waited = False
-        """A request has waited since the last report."""
+        """Whether a request has waited since the last report."""
         self.watches = 0
         self.watches_elsewhere = 0
         self.watches_refused = 0
-        self._filled_at = now
         self._reported = self._second = (now, 0)
-        """When `requests` was read for the last report, and for `per_second`; its value then."""
+        """The time and the value of `requests` at the last report, and at the last update of
+        `per_second`."""
 
     def take_reports(self, others: list[Report]) -> None:
-        """Take what the other front-ends have reported last."""
+        """Compute this front-end's rate and the watches elsewhere from the others' last reports."""
         self.rate = share(self.tenant.requests, others) if self.tenant.requests else 0.0
-        self.watches_elsewhere = sum([report[2] for report in others])
+        self.watches_elsewhere = sum([watches for _, _, watches in others])
 
     def has_token(self, now: float) -> bool:
-        """Whether one more request may pass now."""
+        """Return whether one more request may pass now."""
         if not self.rate:
             return True
-        filled = self.tokens + (now - self._filled_at) * self.rate
-        self.tokens = min(filled, max(self.rate * BURST_S, 1.0))
-        self._filled_at = now
-        return self.tokens >= 1.0
+        self.bucket.fill(now, self.rate, max(self.rate * BURST_S, 1.0))
+        return self.bucket.tokens >= 1.0
 
     def take(self, count: int) -> None:
-        """This many requests pass."""
+        """Count requests that pass, and take their tokens."""
         self.requests += count
         if self.rate:
-            self.tokens -= count
+            self.bucket.tokens -= count
 
     def pause_s(self) -> float:
-        """How long after the last `has_token` the next token is there."""
-        return max(1.0 - self.tokens, 0.0) / self.rate if self.rate else 0.0
+        """Return the seconds from the last `has_token` until the next token."""
+        return max(1.0 - self.bucket.tokens, 0.0) / self.rate if self.rate else 0.0
 
     def report(self, now: float) -> Report:
-        """What has happened since the last report."""
+        """Return the report on the time since the last call."""
         since, before = self._reported
         self._reported = (now, self.requests)
         if now - self._second[0] >= 1.0:

@@ -1,12 +1,12 @@
 """Tenants in a front-end: attributing requests and watches, and queueing rate-limited clients.
 
-A request and a watch count for the tenant of their client's identity; if the client has none, for
-the tenant of their path. An unproved identity counts only where the path has no tenant.
+A request and a watch count for the tenant of their client's identity. If that identity has no
+tenant, they count for the tenant of their path. An unproved identity counts only where the path has
+no tenant.
 
-A client beyond a rate joins that tenant's line, and its requests collect
-in its `Backlog`. A timer serves the line in rotation as tokens come back. The front-ends of a
-server report to each other at each tick, and divide rates and watches by those reports.
-"""
+A client beyond a rate joins that tenant's queue, and its requests collect in its `Backlog`. A timer
+serves the queue in rotation as tokens accrue. The front-ends of a server report to each other at
+each tick, and divide rates and watches according to those reports."""
 
 from __future__ import annotations
 
@@ -14,202 +14,217 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from librt.strings import read_i32_be
 
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.protocol import Err, Op
-from zkd.server.frontend.connections.client import Client
+from zkd.base.units import hexadecimal
+from zkd.config import Config
+from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.flow.tenant_meter import Report, TenantMeter
+from zkd.telemetry.logs import Log
+from zkd.telemetry.metrics.registry import Metrics
 from zkd.tree import multi
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.tenants import Tenant, TenantIdentities
 from zkd.tree.watches import WatchManager
 
-if TYPE_CHECKING:
-    from zkd.telemetry.logs import Log
-    from zkd.telemetry.metrics.registry import Metrics
-
 monotonic: Final = time.monotonic
 PAUSE_MIN_S: Final = 0.002
 PAUSE_MAX_S: Final = 0.25
-"""Bounds of the pause before a line is served again."""
+"""The bounds of the pause before a tenant's queue is served again."""
 SERVE_S: Final = 0.0005
-"""How long a line is served before other clients are."""
+"""The maximum time for serving a tenant's queue before other clients are served."""
 REQUESTS_A_ROUND: Final = 8
-"""This many requests of one client pass before the next client of the line."""
+"""The maximum number of requests of one client before the next client in the queue has its turn."""
 REPORT_VALID_S: Final = 5.0
-"""An older report comes from a front-end that has ended or hangs."""
+"""The maximum age of another front-end's report. After that, the front-end has ended or hangs."""
 LOG_EVERY_S: Final = 60.0
+"""The minimum time between two `tenant.waiting` events of one tenant."""
 SLASH: Final = 47
 
 FREE: Final = frozenset({Op.PING, Op.AUTH, Op.SASL, Op.CLOSE_SESSION})
-"""Requests that count for no tenant."""
+"""The operations that count for no tenant."""
 WITHOUT_PATH: Final = frozenset(
     {Op.SET_WATCHES, Op.SET_WATCHES2, Op.WHO_AM_I, Op.RECONFIG, Op.CREATE_SESSION}
 )
-"""All other requests but multis begin with a path."""
+"""The operations that do not begin with a path, apart from multis and FREE."""
 
 
-class Line:
+class TenantQueue:
     """One tenant at this front-end: its meter, and the clients that wait for its rate."""
 
     def __init__(self, meter: TenantMeter) -> None:
         self.meter = meter
-        self.clients: deque[Client] = deque()
+        self.clients: deque[ClientConnection] = deque()
         self.scheduled = False
         self.log_at = 0.0
-        """From when on a client that has to wait is logged again."""
+        """The earliest time at which a waiting client is logged again."""
 
 
 class Tenants:
-    """The tenants of one front-end. Nothing here is called for a request unless `on`."""
+    """Enforces the tenants' limits in one front-end. Callers skip it for requests unless `on`."""
 
     def __init__(
         self,
+        config: Config,
         loop: asyncio.AbstractEventLoop,
         log: Log,
-        watches: WatchManager[Client],
-        touched: set[Client],
+        watches: WatchManager[ClientConnection],
+        clients: Clients,
+        serve_backlog: Callable[[ClientConnection, int], bool],
     ) -> None:
-        """`touched`: clients that are not read from are put there, so that their sessions live."""
+        """`serve_backlog` is `Pipeline.serve_backlog`."""
         self.on = False
-        self.lines: dict[str, Line] = {}
-        """By the tenant's name."""
+        self.queues: dict[str, TenantQueue] = {}
+        """The queue of each tenant, by the tenant's name."""
         self._loop = loop
         self._log = log
         self._watches = watches
-        self._touched = touched
+        self._config = config
+        self._clients = clients
+        self._serve_backlog = serve_backlog
         self._tenants: tuple[Tenant, ...] = ()
         self._identities = TenantIdentities(())
-        self._by_path: dict[bytes, Line] = {}
+        self._by_path: dict[bytes, TenantQueue] = {}
         self._lengths: list[int] = []
-        self._by_client: dict[Client, Line] = {}
-        """Clients that belong to a tenant by a proved identity."""
-        self._by_claim: dict[Client, Line] = {}
-        """Clients that only name a tenant."""
-        self._restored: dict[Client, dict[Line, int]] = {}
-        """How many watches each client has set by setWatches."""
-        self._serving: Line | None = None
+        self._by_client: dict[ClientConnection, TenantQueue] = {}
+        """The queues of the clients that belong to a tenant by a proved identity."""
+        self._by_claim: dict[ClientConnection, TenantQueue] = {}
+        """The queues of the clients that name a tenant by an unproved identity."""
+        self._restored: dict[ClientConnection, dict[TenantQueue, int]] = {}
+        """The number of watches that each client has set by setWatches, for each tenant."""
+        self._serving: TenantQueue | None = None
         self._reports: dict[str, tuple[float, dict[str, Report]]] = {}
-        """By front-end: when its last report came, and what it says of each tenant."""
+        """For each other front-end: the time of its last reports, and these reports by tenant."""
 
-    def configure(self, tenants: tuple[Tenant, ...], clients: list[Client]) -> None:
-        """Take (new) tenants; they apply to these clients, which are connected, too."""
+    def configure(self) -> None:
+        """Apply the configured tenants, also to the clients that are already connected."""
+        tenants: tuple[Tenant, ...] = self._config.tenants
         if tenants == self._tenants:
             return
         regrouped = _members(tenants) != _members(self._tenants)
-        old, now = self.lines, monotonic()
+        old, now = self.queues, monotonic()
         self._tenants, self.on = tenants, bool(tenants)
-        self.lines = {}
+        self.queues = {}
         for tenant in tenants:
-            line = old.pop(tenant.name, None) or Line(TenantMeter(tenant, now))
-            line.meter.tenant = tenant
-            self.lines[tenant.name] = line
-        for line in old.values():
-            line.meter.rate = 0.0  # its clients are served at the next timer
-        self._take_reports(now)
+            queue = old.pop(tenant.name, None) or TenantQueue(TenantMeter(tenant, now))
+            queue.meter.tenant = tenant
+            self.queues[tenant.name] = queue
+        for queue in old.values():
+            queue.meter.rate = 0.0  # its clients are served at the next timer
+        self._divide_limits(now)
         if regrouped:
-            self._regroup(clients)
+            self._regroup()
 
-    def _regroup(self, clients: list[Client]) -> None:
+    def _regroup(self) -> None:
         """Find the tenant of every client and every watch again."""
         self._identities = TenantIdentities(self._tenants)
         self._by_path = {
-            path.encode(): line for line in self.lines.values() for path in line.meter.tenant.paths
+            path.encode(): queue
+            for queue in self.queues.values()
+            for path in queue.meter.tenant.paths
         }
         self._lengths = sorted({len(path) for path in self._by_path})
         self._by_client = {}
         self._by_claim = {}
         self._watches.counted = self._count_watch if self.on else None
-        for line in self.lines.values():
-            line.meter.watches = 0
-        for client in clients if self.on else []:
-            self._assign(client, *self._lines_of(client))
+        for queue in self.queues.values():
+            queue.meter.watches = 0
+        for client in list(self._clients.connections.values()) if self.on else []:
+            self._assign(client, *self._queues_of(client))
             self._count_watches(client, 1)
 
     # -- whose it is ---------------------------------------------------------------------------
 
-    def identify(self, client: Client, servers: int) -> bool:
-        """The client may have new identities; its watches move with it to another tenant. Returns
-        False if it brings more watches than a reconnect could: the caller has to close it."""
-        proved, claimed = self._lines_of(client)
+    def identify(self, client: ClientConnection) -> bool:
+        """Move a client and its watches to the tenant of its present identities. Return False if it
+        brings more watches than a reconnect could: the caller must close the connection."""
+        proved, claimed = self._queues_of(client)
         if proved is self._by_client.get(client) and claimed is self._by_claim.get(client):
             return True
         self._count_watches(client, -1)
         self._assign(client, proved, claimed)
-        line = proved or claimed
-        before = 0 if line is None else line.meter.watches
+        queue = proved or claimed
+        before = 0 if queue is None else queue.meter.watches
         self._count_watches(client, 1)
-        if line is None or line.meter.watches == before:
+        if queue is None or queue.meter.watches == before:
             return True
-        meter = line.meter
-        if 0 < _ceiling(meter.tenant.watches, servers) < meter.watches + meter.watches_elsewhere:
+        meter = queue.meter
+        if 0 < self._ceiling(meter.tenant.watches) < meter.watches + meter.watches_elsewhere:
             meter.watches_refused += 1
             self._log_limit("tenant.refused", meter.tenant, "watches", client, {})
             return False
         return True
 
-    def _lines_of(self, client: Client) -> tuple[Line | None, Line | None]:
-        """The tenant that the client has proved; or else the tenant that it names."""
+    def _queues_of(self, client: ClientConnection) -> tuple[TenantQueue | None, TenantQueue | None]:
+        """Return the queue of the tenant that the client has proved, and else of the tenant that it
+        names. At most one of the two is not None."""
         tenant = self._identities.tenant_of(client.identities)
         if tenant is not None:
-            return self.lines[tenant.name], None
+            return self.queues[tenant.name], None
         claimed = self._identities.claimed_by(client.identities)
-        return None, self.lines[claimed[0].name] if claimed else None
+        return None, self.queues[claimed[0].name] if claimed else None
 
-    def _assign(self, client: Client, proved: Line | None, claimed: Line | None) -> None:
-        for lines, line in ((self._by_client, proved), (self._by_claim, claimed)):
-            if line is None:
-                lines.pop(client, None)
+    def _assign(
+        self, client: ClientConnection, proved: TenantQueue | None, claimed: TenantQueue | None
+    ) -> None:
+        for queues, queue in ((self._by_client, proved), (self._by_claim, claimed)):
+            if queue is None:
+                queues.pop(client, None)
             else:
-                lines[client] = line
+                queues[client] = queue
 
-    def remove(self, client: Client) -> None:
-        """The client's connection has ended, and its watches have been removed."""
+    def remove(self, client: ClientConnection) -> None:
+        """Forget a closed connection. The caller must have removed its watches."""
         self._by_client.pop(client, None)
         self._by_claim.pop(client, None)
         self._restored.pop(client, None)
 
-    def _line_at(self, data: bytes, start: int, size: int) -> Line | None:
-        """The tenant of the path that has `size` bytes from `start` on."""
+    def _queue_at(self, data: bytes, start: int, size: int) -> TenantQueue | None:
+        """Return the queue of the tenant of the path `data[start : start + size]`, if it has
+        one."""
         if size > len(data) - start:
             return None
         for length in self._lengths:
             if length > size:
                 break
             if length == size or data[start + length] == SLASH:
-                line = self._by_path.get(data[start : start + length])
-                if line is not None:
-                    return line
+                queue = self._by_path.get(data[start : start + length])
+                if queue is not None:
+                    return queue
         return None
 
     # -- requests ------------------------------------------------------------------------------
 
-    def admits(self, client: Client, frame: bytes) -> bool:
-        """Count a request (from its opcode on) and return True, or put its client into the line of
-        a tenant that is beyond its rate and return False."""
+    def admits(self, client: ClientConnection, frame: bytes) -> bool:
+        """Count a request, given from its opcode on, and return True. If its tenant is beyond its
+        rate, put the client into the tenant's queue instead and return False."""
         op: int = read_i32_be(frame, 0)
-        line = self._by_client.get(client) if self._by_client else None
+        queue = self._by_client.get(client) if self._by_client else None
         if op == Op.MULTI or op == Op.MULTI_READ:
-            return client.trusted or self._admits_multi(client, line, op, frame)
-        if line is None:
+            return client.trusted or self._admits_multi(client, queue, op, frame)
+        if queue is None:
             if len(frame) >= 8:
-                line = self._line_at(frame, 8, read_i32_be(frame, 4))
-            if line is None or op in WITHOUT_PATH or client.trusted:
-                line = self._by_claim.get(client) if self._by_claim else None
-                if line is None:
+                queue = self._queue_at(frame, 8, read_i32_be(frame, 4))
+            if queue is None or op in WITHOUT_PATH or client.trusted:
+                queue = self._by_claim.get(client) if self._by_claim else None
+                if queue is None:
                     return True
         if op in FREE:
             return True
-        if not self._has_room(client, line):
+        if not self._has_room(client, queue):
             return False
-        line.meter.take(1)
+        queue.meter.take(1)
         return True
 
-    def _admits_multi(self, client: Client, own: Line | None, op: int, frame: bytes) -> bool:
-        """Each operation counts for its tenant; the multi waits if one is beyond its rate."""
+    def _admits_multi(
+        self, client: ClientConnection, own: TenantQueue | None, op: int, frame: bytes
+    ) -> bool:
+        """Count each operation of a multi for its tenant. The multi waits if any is beyond its
+        rate."""
         if own is not None:
             if not self._has_room(client, own):
                 return False
@@ -218,56 +233,60 @@ class Tenants:
         claimed = self._by_claim.get(client)
         if claimed is None and not any(path in frame for path in self._by_path):
             return True
-        counts: dict[Line, int] = {}
+        counts: dict[TenantQueue, int] = {}
         for request in _operations(op, frame):
-            line = self._line_at(request, 4, read_i32_be(request, 0)) or claimed
-            if line is not None:
-                if line not in counts and not self._has_room(client, line, len(counts) == 0):
+            queue = self._queue_at(request, 4, read_i32_be(request, 0)) or claimed
+            if queue is not None:
+                if queue not in counts and not self._has_room(client, queue, len(counts) == 0):
                     return False
-                counts[line] = counts.get(line, 0) + 1
-        for line, count in counts.items():
-            line.meter.take(count)
+                counts[queue] = counts.get(queue, 0) + 1
+        for queue, count in counts.items():
+            queue.meter.take(count)
         return True
 
-    def _has_room(self, client: Client, line: Line, in_order: bool = True) -> bool:
-        """Whether the tenant has a token for this client; if not, the client joins its line.
+    def _has_room(
+        self, client: ClientConnection, queue: TenantQueue, in_order: bool = True
+    ) -> bool:
+        """Return whether the tenant has a token for this client. If not, add the client to the
+        queue.
 
-        `in_order`: clients that wait already come first. Otherwise the tenant may be overdrawn by
-        one second: a multi in several busy tenants would never be first in all of their lines."""
-        meter = line.meter
+        With `in_order`, clients that are already waiting come first. Without it, the tenant may be
+        overdrawn by one second: a multi in several busy tenants would never be first in all
+        queues."""
+        meter = queue.meter
         if not meter.rate:
             return True
         now = monotonic()
-        if meter.has_token(now) and (not line.clients or self._serving is line):
+        if meter.has_token(now) and (not queue.clients or self._serving is queue):
             return True
-        if not in_order and meter.tokens > -meter.rate:
+        if not in_order and meter.bucket.tokens > -meter.rate:
             return True
-        line.clients.append(client)
+        queue.clients.append(client)
         meter.waited = True
-        self._schedule(line)
-        if now >= line.log_at:
-            line.log_at = now + LOG_EVERY_S
+        self._schedule(queue)
+        if now >= queue.log_at:
+            queue.log_at = now + LOG_EVERY_S
             self._log_limit("tenant.waiting", meter.tenant, "requests", client, {})
         return False
 
-    def _schedule(self, line: Line) -> None:
-        if not line.scheduled:
-            line.scheduled = True
-            pause_s = min(max(line.meter.pause_s(), PAUSE_MIN_S), PAUSE_MAX_S)
-            self._loop.call_later(pause_s, self._serve, line)
+    def _schedule(self, queue: TenantQueue) -> None:
+        if not queue.scheduled:
+            queue.scheduled = True
+            pause_s = min(max(queue.meter.pause_s(), PAUSE_MIN_S), PAUSE_MAX_S)
+            self._loop.call_later(pause_s, self._serve, queue)
 
-    def _serve(self, line: Line) -> None:
-        """Let the clients of a line send what the tenant has tokens for, in rotation."""
-        meter, clients = line.meter, line.clients
+    def _serve(self, queue: TenantQueue) -> None:
+        """Serve the clients of a queue in rotation, as long as the tenant has tokens."""
+        meter, clients = queue.meter, queue.clients
         meter.waited = True
         until = monotonic() + SERVE_S
-        later: list[Client] = []
+        later: list[ClientConnection] = []
         late = passed = False
-        self._serving = line
+        self._serving = queue
         while clients and not late and meter.has_token(monotonic()):
             client = clients.popleft()
             before = meter.requests
-            again = client.serve_backlog(REQUESTS_A_ROUND)
+            again = self._serve_backlog(client, REQUESTS_A_ROUND)
             meter.waits += meter.requests - before
             passed = meter.requests > before
             if again:
@@ -276,14 +295,19 @@ class Tenants:
         self._serving = None
         clients.extend(later)
         if clients and late and passed and meter.has_token(monotonic()):
-            self._loop.call_soon(self._serve, line)
+            self._loop.call_soon(self._serve, queue)
             return
-        line.scheduled = False
+        queue.scheduled = False
         if clients:
-            self._schedule(line)
+            self._schedule(queue)
 
     def _log_limit(
-        self, event: str, tenant: Tenant, setting: str, client: Client, more: dict[str, str]
+        self,
+        event: str,
+        tenant: Tenant,
+        setting: str,
+        client: ClientConnection,
+        more: dict[str, str],
     ) -> None:
         self._log.warning(
             event,
@@ -292,87 +316,92 @@ class Tenants:
             key=tenant.key(setting),
             limit=tenant.requests if setting == "requests" else tenant.watches,
             **more,
-            client=client.peer,
-            session=hex(client.session & (1 << 64) - 1),
+            client=client.host_port,
+            session=hexadecimal(client.session),
         )
 
     # -- watches -------------------------------------------------------------------------------
 
-    def _line_of_watch(self, client: Client, path: str) -> Line | None:
-        line = self._by_client.get(client)
-        if line is None and self._by_path:
+    def _queue_of_watch(self, client: ClientConnection, path: str) -> TenantQueue | None:
+        queue = self._by_client.get(client)
+        if queue is None and self._by_path:
             raw = path.encode("utf-8", "replace")
-            line = self._line_at(raw, 0, len(raw))
-        return line or self._by_claim.get(client)
+            queue = self._queue_at(raw, 0, len(raw))
+        return queue or self._by_claim.get(client)
 
-    def _count_watch(self, client: Client, path: str, change: int) -> None:
-        line = self._line_of_watch(client, path)
-        if line is not None:
-            line.meter.watches += change
+    def _count_watch(self, client: ClientConnection, path: str, change: int) -> None:
+        queue = self._queue_of_watch(client, path)
+        if queue is not None:
+            queue.meter.watches += change
 
-    def _count_watches(self, client: Client, change: int) -> None:
+    def _count_watches(self, client: ClientConnection, change: int) -> None:
         for path in self._watches.paths_of(client):
             self._count_watch(client, path, change)
 
-    def check_watch(self, client: Client, path: str, kind: int) -> None:
-        """Raises ClientRefusal(QUOTA_EXCEEDED) if this watch would be one too many."""
-        line = self._line_of_watch(client, path)
-        if line is None or not line.meter.tenant.watches:
+    def _ceiling(self, limit: int) -> int:
+        """Return the number of watches that reconnecting clients may bring to one server. A
+        standalone server counts twice: it may not have noticed the end of an old connection."""
+        return limit * max(len(self._config.servers), 2)
+
+    def check_watch(self, client: ClientConnection, path: str, kind: int) -> None:
+        """Raise ClientRefusal(QUOTA_EXCEEDED) if this watch would exceed its tenant's limit."""
+        queue = self._queue_of_watch(client, path)
+        if queue is None or not queue.meter.tenant.watches:
             return
-        meter = line.meter
+        meter = queue.meter
         new = self._watches.missing(client, path, kind)
         if new and meter.watches + meter.watches_elsewhere + new > meter.tenant.watches:
             meter.watches_refused += 1
             self._log_limit("tenant.refused", meter.tenant, "watches", client, {"path": path})
             raise ClientRefusal(Err.QUOTA_EXCEEDED)
 
-    def may_restore(self, client: Client, path: str, kind: int, servers: int) -> bool:
-        """Whether setWatches may set this watch in an ensemble of `servers` servers.
+    def may_restore(self, client: ClientConnection, path: str, kind: int) -> bool:
+        """Return whether setWatches may set this watch.
 
         Clients that obey the limit have at most that many watches on each server, and all of them
-        may move here. A new session has had no watches, so it gets only what is free."""
-        line = self._line_of_watch(client, path)
-        if line is None or not line.meter.tenant.watches:
+        may move here. A new session has had no watches, so it gets only the unused part of the
+        limit."""
+        queue = self._queue_of_watch(client, path)
+        if queue is None or not queue.meter.tenant.watches:
             return True
-        meter, limit = line.meter, line.meter.tenant.watches
+        meter, limit = queue.meter, queue.meter.tenant.watches
         new = self._watches.missing(client, path, kind)
         restored = self._restored.setdefault(client, {})
-        own = restored.get(line, 0) + new
-        most = _ceiling(limit, servers) if client.returned else limit
+        own = restored.get(queue, 0) + new
+        most = self._ceiling(limit) if client.asked_session else limit
         if new and (own > limit or meter.watches + meter.watches_elsewhere + new > most):
             meter.watches_refused += 1
             self._log_limit("tenant.refused", meter.tenant, "watches", client, {"path": path})
             return False
-        restored[line] = own
+        restored[queue] = own
         return True
 
     # -- the other front-ends, and metrics -----------------------------------------------------
 
     def tick(self, now: float) -> dict[str, Report]:
-        """Keep the sessions of clients that are not read from. Returns this front-end's report for
-        the others, without the tenants of which it has nothing."""
-        self._take_reports(now)
+        """Keep the sessions of paused clients alive. Return this front-end's reports for the
+        others, without the tenants that are idle here."""
+        self._divide_limits(now)
         reports: dict[str, Report] = {}
-        for name, line in self.lines.items():
-            for client in line.clients:
+        for name, queue in self.queues.items():
+            for client in queue.clients:
                 if client.backlog is not None and client.backlog.full:
-                    client.heard = now
-                    self._touched.add(client)
-            report = line.meter.report(now)
+                    self._clients.touch(client, now)
+            report = queue.meter.report(now)
             if report[0] or report[1] or report[2]:
                 reports[name] = report
         return reports
 
-    def reported(self, frontend: str, reports: dict[str, Report]) -> None:
-        """Another front-end has sent what its `tick` has returned."""
+    def take_reports(self, frontend: str, reports: dict[str, Report]) -> None:
+        """Store the result of another front-end's `tick`, and divide the limits again."""
         now = monotonic()
         self._reports[frontend] = (now, reports)
-        self._take_reports(now)
+        self._divide_limits(now)
 
-    def _take_reports(self, now: float) -> None:
-        valid = [found for at, found in self._reports.values() if now - at < REPORT_VALID_S]
-        for name, line in self.lines.items():
-            line.meter.take_reports([found[name] for found in valid if name in found])
+    def _divide_limits(self, now: float) -> None:
+        valid = [reports for at, reports in self._reports.values() if now - at < REPORT_VALID_S]
+        for name, queue in self.queues.items():
+            queue.meter.take_reports([reports[name] for reports in valid if name in reports])
 
     def register(self, registry: Metrics) -> None:
         """Add the tenants' metrics to the front-end's metrics."""
@@ -380,45 +409,42 @@ class Tenants:
             registry.read_set(name, self._reader(read, always))
 
     def _reader(
-        self, read: Callable[[Line], int | float], always: bool
+        self, read: Callable[[TenantQueue], int | float], always: bool
     ) -> Callable[[], dict[str, int | float]]:
         def values() -> dict[str, int | float]:
-            found = {name: read(line) for name, line in self.lines.items()}
-            return {name: value for name, value in found.items() if value or always}
+            by_tenant = {name: read(queue) for name, queue in self.queues.items()}
+            return {name: value for name, value in by_tenant.items() if value or always}
 
         return values
 
 
-def _ceiling(limit: int, servers: int) -> int:
-    """The watches that clients may bring along to one server. A standalone server counts twice: it
-    may not have noticed yet that a client's old connection has ended."""
-    return limit * max(servers, 2)
+def _waiting(queue: TenantQueue) -> int:
+    return sum(
+        [len(client.backlog.requests) for client in queue.clients if client.backlog is not None]
+    )
 
 
-def _waiting(line: Line) -> int:
-    return sum([len(one.backlog.requests) for one in line.clients if one.backlog is not None])
-
-
-_METRICS: Final[list[tuple[str, Callable[[Line], int | float], bool]]] = [
-    ("zkd_tenant_requests_total", lambda line: line.meter.requests, True),
-    ("zkd_tenant_requests_per_second", lambda line: round(line.meter.per_second), True),
-    ("zkd_tenant_requests_limit", lambda line: line.meter.tenant.requests, False),
-    ("zkd_tenant_waits_total", lambda line: line.meter.waits, True),
+_METRICS: Final[list[tuple[str, Callable[[TenantQueue], int | float], bool]]] = [
+    ("zkd_tenant_requests_total", lambda queue: queue.meter.requests, True),
+    ("zkd_tenant_requests_per_second", lambda queue: round(queue.meter.per_second), True),
+    ("zkd_tenant_requests_limit", lambda queue: queue.meter.tenant.requests, False),
+    ("zkd_tenant_waits_total", lambda queue: queue.meter.waits, True),
     ("zkd_tenant_waiting_requests", _waiting, True),
-    ("zkd_tenant_watches", lambda line: line.meter.watches, True),
-    ("zkd_tenant_watches_limit", lambda line: line.meter.tenant.watches, False),
-    ("zkd_tenant_watches_refused_total", lambda line: line.meter.watches_refused, True),
+    ("zkd_tenant_watches", lambda queue: queue.meter.watches, True),
+    ("zkd_tenant_watches_limit", lambda queue: queue.meter.tenant.watches, False),
+    ("zkd_tenant_watches_refused_total", lambda queue: queue.meter.watches_refused, True),
 ]
-"""Name, what reads it, and whether a 0 is shown."""
+"""For each metric: its name, the function that reads it, and whether a value of 0 is shown."""
 
 
 def _members(tenants: tuple[Tenant, ...]) -> list[object]:
-    """What decides to which tenant something belongs."""
+    """Return the settings that decide to which tenant a request or a watch belongs."""
     return [(tenant.name, tenant.paths, tenant.identities) for tenant in tenants]
 
 
 def _operations(op: int, frame: bytes) -> list[bytes]:
-    """The requests in a multi or multiRead, each from its path on; none if it is malformed."""
+    """Return the requests in a multi or multiRead, each from its path on. A malformed multi has
+    none."""
     if op == Op.MULTI:
         try:
             return [request for _, request in multi.split(frame[4:])]

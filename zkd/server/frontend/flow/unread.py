@@ -9,21 +9,31 @@ from __future__ import annotations
 import fcntl
 import sys
 import termios
-from typing import Final
+from typing import Any, Final, Protocol
 
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.client import Client
 
 OUT_LIMIT_BYTES: Final = 64 << 20
-"""The limit of one connection. If all together have more, the stalled ones are closed."""
+"""The maximum unread bytes of one connection. If all connections together have more, the stalled
+ones are closed."""
 STALLED_S: Final = 5.0
 """A connection is stalled if its client has read nothing for this long."""
 TOTAL_BYTES: Final = 128 << 20
+"""The total of unread bytes above which BEHIND_BYTES applies."""
 BEHIND_BYTES: Final = 1 << 20
-"""Above TOTAL_BYTES, the limit on what may wait behind a connection's current write. The write
-itself has none, because a thousand healthy clients may ask for a large znode at once."""
+"""Above TOTAL_BYTES, the maximum bytes that may wait behind a connection's current write. The write
+itself has no limit, because a thousand healthy clients may ask for a large znode at once."""
 LINGER_S: Final = 30.0
-"""How long a closed connection waits for a client that reads nothing."""
+"""The maximum time that a closed connection waits for a client that reads nothing."""
+
+
+class Receiver(Protocol):
+    """The members of `ClientConnection` that this module uses."""
+
+    transport: Any
+    state: int
+
+    def refuse(self, reason: str, **fields: Any) -> None: ...
 
 
 class _Output:
@@ -31,9 +41,9 @@ class _Output:
 
     def __init__(self) -> None:
         self.writing = 0
-        """The bytes in the transport, at the last look."""
+        """The bytes in the transport's buffer, when they were last measured."""
         self.behind = bytearray()
-        """The bytes that follow. The transport would take about 700 bytes more for each write."""
+        """The bytes stored here. The transport would take about 700 bytes more for each write."""
         self.in_kernel = 0
         """The bytes in the socket, at the last tick. They change long before `writing` does."""
         self.idle_s = 0.0
@@ -43,8 +53,8 @@ class _Output:
         return self.writing + len(self.behind)
 
 
-def _in_kernel(client: Client) -> int:
-    """The bytes in the client's socket that have not been acknowledged."""
+def _in_kernel(client: Receiver) -> int:
+    """Return the bytes in the client's socket that have not been acknowledged."""
     sock = client.transport.get_extra_info("socket")
     try:
         queued = fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)) if sock else b""
@@ -54,18 +64,18 @@ def _in_kernel(client: Client) -> int:
 
 
 class Unread:
-    """The connections whose transports are full, or are closed and not empty."""
+    """Tracks the connections whose transports are full, or are closed and not yet empty."""
 
     def __init__(self) -> None:
         self.total = 0
-        self._outputs: dict[Client, _Output] = {}
+        self._outputs: dict[Receiver, _Output] = {}
 
-    def add(self, client: Client) -> None:
+    def add(self, client: Receiver) -> None:
         """Count the bytes in the client's transport."""
         self._measure(client)
 
-    def append(self, client: Client, data: bytes) -> None:
-        """Keep bytes for a client whose transport is full, or close it because of a limit."""
+    def append(self, client: Receiver, data: bytes) -> None:
+        """Store bytes for a client whose transport is full, or close the connection at a limit."""
         output = self._measure(client)
         if output.size > OUT_LIMIT_BYTES:
             self._abort(client, OUT_LIMIT_BYTES)
@@ -75,15 +85,15 @@ class Unread:
             output.behind += data
             self.total += len(data)
 
-    def hand_over(self, client: Client) -> None:
-        """Forget the client, and give its transport what was kept."""
+    def write_stored(self, client: Receiver) -> None:
+        """Write the client's stored bytes to its transport, and stop tracking the client."""
         output = self._outputs.get(client)
         self.remove(client)
         if output is not None and output.behind:
             client.transport.write(bytes(output.behind))
 
-    def remove(self, client: Client) -> None:
-        """Forget the client and what was kept for it."""
+    def remove(self, client: Receiver) -> None:
+        """Stop tracking the client, and discard its stored bytes."""
         if (output := self._outputs.pop(client, None)) is not None:
             self.total -= output.size
 
@@ -100,7 +110,7 @@ class Unread:
             ):
                 self._abort(client, OUT_LIMIT_BYTES)
 
-    def _measure(self, client: Client) -> _Output:
+    def _measure(self, client: Receiver) -> _Output:
         output = self._outputs.get(client) or self._outputs.setdefault(client, _Output())
         writing = client.transport.get_write_buffer_size()
         if writing < output.writing:
@@ -109,7 +119,7 @@ class Unread:
         output.writing = writing
         return output
 
-    def _abort(self, client: Client, limit: int) -> None:
+    def _abort(self, client: Receiver, limit: int) -> None:
         size, total = self._outputs[client].size, self.total
         self.remove(client)
         client.transport.abort()

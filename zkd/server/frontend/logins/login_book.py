@@ -16,29 +16,31 @@ LOGINS_MAX: Final = 32
 RETRIES_MAX: Final = 8
 """The maximum number of credentials of one connection that are tried again."""
 IDENTITIES_BYTES_MAX: Final = 64 << 10
-"""A client with longer identities is disconnected: all of them go to the peer at each change."""
+"""The maximum total length of a connection's identities. All of them go to the peer at each
+change."""
 SPREAD: Final = 0.25
-"""A recheck is early by up to this share of `recheck_s`."""
+"""The maximum share of `recheck_s` by which a recheck is early."""
 
 
 @dataclass(eq=False, slots=True)
-class Entry:
+class LoginEntry:
     """One login of a connection."""
 
     scheme: str
     user: Identity | None
-    """None if the login has only groups."""
+    """The user's identity; None if the login has only groups."""
     login: Login
     ends: float
     """The end on the monotonic clock; infinite if the login has no end."""
 
     @property
     def key(self) -> object:
-        """Logins with the same key replace each other."""
+        """The value by which logins of one connection replace each other."""
         return self.scheme, self.user or frozenset(self.login.identities)
 
     def update(self, login: Login, ends: float) -> None:
-        """Take a newer state. A step of the wall clock does not move an unchanged end."""
+        """Replace the login with a newer state. A step of the wall clock does not move an unchanged
+        end."""
         if login.expires_at != self.login.expires_at:
             self.ends = ends
         self.login = login
@@ -52,14 +54,14 @@ class Retry:
     data: bytes = field(repr=False)
 
 
-class Book:
+class LoginBook:
     """The logins of one connection. `lasting` are its identities from all other sources."""
 
     def __init__(self, lasting: tuple[Identity, ...]) -> None:
         self.lasting = lasting
-        self.entries: list[Entry] = []
+        self.entries: list[LoginEntry] = []
 
-    def add(self, new: Entry) -> Entry | None:
+    def add(self, new: LoginEntry) -> LoginEntry | None:
         """Add or renew a login. Return its entry, or None if the user has a longer login."""
         key = new.key
         for entry in self.entries:
@@ -76,7 +78,7 @@ class Book:
         granted = [identity for entry in self.entries for identity in entry.login.identities]
         return tuple(dict.fromkeys((*self.lasting, *granted)))
 
-    def first_to_end(self) -> Entry | None:
+    def first_to_end(self) -> LoginEntry | None:
         """Return the login that ends first, or None if no login has an end."""
         ending = [entry for entry in self.entries if entry.ends < math.inf]
         return min(ending, key=lambda entry: entry.ends, default=None)
@@ -93,5 +95,5 @@ def recheck_at(since: float, recheck_s: float, chance: float) -> float:
 
 
 def too_long(identities: tuple[Identity, ...]) -> bool:
-    """Return whether a connection may not have so many identities."""
+    """Return whether these identities exceed IDENTITIES_BYTES_MAX."""
     return sum(len(scheme) + len(id_) for scheme, id_ in identities) > IDENTITIES_BYTES_MAX

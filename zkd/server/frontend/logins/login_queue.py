@@ -18,8 +18,9 @@ from zkd.plugins.api import AuthFailed, Disconnect, Unavailable
 
 
 @dataclass(eq=False, slots=True)
-class Call:
-    """One call. `work` runs in a thread. `done` gets its result or exception in the event loop."""
+class ProviderCall:
+    """One call to an auth provider. `work` runs in a thread, and `done` gets its result or its
+    exception in the event loop."""
 
     work: Callable[[], object]
     done: Callable[[Any], None]
@@ -45,21 +46,21 @@ class CallQueue:
         *,
         clients_wait: bool,
     ) -> None:
-        self.waiting: OrderedDict[Call, None] = OrderedDict()
+        self.waiting: OrderedDict[ProviderCall, None] = OrderedDict()
         self._loop = loop
         self._threads = threads
         self._free = width
         self._late = late
         self._clients_wait = clients_wait
 
-    def add(self, call: Call) -> None:
+    def add(self, call: ProviderCall) -> None:
         """Queue a call. `done` is never called from within this method."""
         self.waiting[call] = None
         if self._clients_wait:
             self._limit(call)
         self._start()
 
-    def drop(self, call: Call) -> None:
+    def drop(self, call: ProviderCall) -> None:
         """Forget a call. If it is running, its result is ignored."""
         call.over = True
         self.waiting.pop(call, None)
@@ -67,7 +68,7 @@ class CallQueue:
             call.timer.cancel()
             call.timer = None
 
-    def _limit(self, call: Call) -> None:
+    def _limit(self, call: ProviderCall) -> None:
         call.timer = self._loop.call_later(call.timeout_s, self._time_out, call)
 
     def _start(self) -> None:
@@ -79,14 +80,14 @@ class CallQueue:
             running = self._loop.run_in_executor(self._threads, _outcome, call.work)
             running.add_done_callback(partial(self._returned, call))
 
-    def _returned(self, call: Call, running: asyncio.Future[object]) -> None:
+    def _returned(self, call: ProviderCall, running: asyncio.Future[object]) -> None:
         self._free += 1
         if not call.over:
             self.drop(call)
             call.done(running.result())
         self._start()
 
-    def _time_out(self, call: Call) -> None:
+    def _time_out(self, call: ProviderCall) -> None:
         if call in self.waiting:
             reason = "no thread of the auth provider became free within auth.timeout"
         else:

@@ -4,9 +4,9 @@ One table has two kinds of entries: the body of a reply by its request, and a zn
 znode without children that anyone may read is kept as its getData reply alone, so that its data is
 in memory once.
 
-The table has three parts. `young` holds what was used since the parts were last exchanged, `old`
-what was used in the time before, `last` the rest. What is found in the latter two moves to `young`.
-Where room is needed, entries of `last` go. When it is empty, each part takes the place of the next.
+The table has three generations. `young` holds the entries that were used since the generations last
+shifted, `old` those used in the period before, and `last` the rest. An entry that is used moves to
+`young`. Entries are evicted from `last`. When `last` is empty, the generations shift by one.
 
 Once the table takes an eighth of the memory, short replies to getData are packed instead
 (packed.py): that takes half the memory, and 1 us more to read them. One that is read often comes
@@ -22,37 +22,38 @@ from zkd.base.jute.protocol import Op
 from zkd.server.frontend.reading.packed import PackedReplies
 
 NODE_COST: Final = 346
-"""Bytes of memory that a cached znode takes beside its path, data and ACL. This and the following
-were measured on CPython 3.11."""
+"""The bytes of memory that a cached znode takes beside its path, data and ACL. All costs here were
+measured on CPython 3.11."""
 ABSENT_COST: Final = 100
-"""The same of a path that has no znode."""
+"""The bytes of memory that the entry for a missing znode takes beside its path."""
 REPLY_COST: Final = 135
-"""Bytes of memory that a prepared reply takes beside the bytes of request and reply."""
+"""The bytes of memory that a prepared reply takes beside the request and the reply."""
 NEXT_KEYS: Final = 2000
-"""This many keys are noted at once, because finding the first entry of a table may take a
-millisecond when many have gone."""
+"""The number of keys that are listed for eviction at once. Finding the first entry of a dict may
+take a millisecond after many deletions."""
 TABLE_SHARE: Final = 8
-"""Beyond an eighth of the limit the table takes no more than it must."""
+"""The table counts as full above an eighth of the limit. Replies are then packed if possible."""
 RARELY: Final = 8
-"""Of what is better not in the table then, one in this many comes there all the same: most often
-what is asked for most often."""
+"""A full table takes only one in this many of the entries that it can do without. So it mostly gets
+the entries that are read most often."""
 GET_DATA, EXISTS, CHILDREN, CHILDREN2 = (op.to_bytes(4, "big") for op in (4, 3, 8, 12))
 ALL_REPLIES: Final = 0xFFFF
-"""In `Node.prepared`: replies of any kind."""
+"""The value of `Node.prepared` if replies of any kind may be cached."""
 
 
 class Bucket:
-    """What some consecutive transactions changed (tree_view.py)."""
+    """The changes of some consecutive transactions, which are unpinned together (tree_view.py)."""
 
     __slots__ = ("bytes", "last", "names")
 
     def __init__(self) -> None:
         self.last = 0
-        """The zxid of the last of them."""
+        """The zxid of the bucket's last transaction."""
         self.names: dict[str, dict[str, int]] = {}
-        """parent -> name -> zxid of its creation, or minus the deletion's zxid."""
+        """By parent and child name: the zxid of the child's creation, or minus that of its
+        deletion."""
         self.bytes = 0
-        """The memory of the nodes that they were the last to change; -1 when the tree on disk
+        """The memory of the nodes whose last change is in this bucket; -1 once the tree on disk
         holds these changes."""
 
 
@@ -63,16 +64,17 @@ class Node:
 
     def __init__(self, stat: bytes, data: bytes | None, acl: bytes | None, zxid: int) -> None:
         self.stat = stat
-        """Empty: there is no such node."""
+        """The raw stat; empty if the znode does not exist."""
         self.data = data
         self.acl = acl
         self.zxid = zxid
-        """Of its last change if the node is among the changed ones (tree_view.py), else 0."""
+        """The zxid of the node's last change while it is in the view's table of changed nodes, else
+        0."""
         self.bucket: Bucket | None = None
         self.cost = 0
-        """Where that change is counted, and with how many bytes."""
+        """The bytes with which the node is counted in `bucket`."""
         self.prepared = 0
-        """Has the bit 1 << opcode if a reply to such a request may be in the cache."""
+        """Has the bit 1 << opcode for each kind of reply about this node that may be cached."""
 
 
 ABSENT: Final = Node(b"", None, None, 0)
@@ -80,18 +82,19 @@ ABSENT: Final = Node(b"", None, None, 0)
 
 
 def may_be_prepared(op: int) -> bool:
-    """Whether replies to this operation are cached. Looking up a long write would hash its data."""
+    """Return whether replies to this operation are cached. Looking up a write would hash its
+    data."""
     return op in (Op.GET_DATA, Op.EXISTS, Op.GET_CHILDREN, Op.GET_CHILDREN2)
 
 
 def payload(node: Node) -> int:
-    """Bytes of its data and its ACL."""
+    """Return the bytes of a node's data and ACL."""
     size = len(node.data) if node.data is not None else 0
     return size + len(node.acl) if node.acl is not None else size
 
 
 def cost(key: Any, entry: Any) -> int:
-    """About how many bytes of memory an entry takes."""
+    """Estimate the bytes of memory that a cache entry takes."""
     if isinstance(entry, bytes):
         return REPLY_COST + len(key) + len(entry)
     if entry is ABSENT:
@@ -100,39 +103,40 @@ def cost(key: Any, entry: Any) -> int:
     return NODE_COST + len(key) + payload(node)
 
 
-def about(path: str) -> bytes:
-    """What requests for a znode without a watch have behind their opcode."""
+def path_record(path: str) -> bytes:
+    """Return the bytes after the opcode in a request that reads `path` without a watch."""
     raw = path.encode()
     return len(raw).to_bytes(4, "big") + raw + b"\0"
 
 
 class Cache:
-    """The cache of one front-end. Requests are bytes from the opcode on, paths are str."""
+    """The cache of one front-end. A key is a request from its opcode on (bytes), or a path
+    (str)."""
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
-        """In bytes."""
+        """The maximum of `bytes`."""
         self.bytes = 0
         """An estimate of the memory that all entries take."""
         self.table_bytes = 0
-        """The part of it for those in the table."""
+        """The part of `bytes` that is not packed."""
         self.young: dict[Any, Any] = {}
         self.old: dict[Any, Any] = {}
         self.last: dict[Any, Any] = {}
         self._next: list[Any] = []
-        """Keys of the entries of `last` that go next, the end of the list first."""
+        """The keys of `last` that are evicted next, from the end of the list."""
         self._packed = PackedReplies(limit)
         self._chances = 0
-        """How often `_rarely` was asked."""
+        """The number of calls of `_rarely`."""
 
     def get(self, key: Any) -> Any:
-        """The entry, or None."""
+        """Return the entry for a key, or None."""
         entry = self.young.get(key)
         return self.older(key) if entry is None else entry
 
     def older(self, key: Any) -> Any:
-        """The entry if it is anywhere but in `young`, else None. It moves to `young`, but for most
-        of those that are packed."""
+        """Return the entry for a key that is not in `young`, or None. The entry moves to `young`; a
+        packed reply does so only now and then."""
         entry = self._take_older(key)
         if entry is not None:
             self.young[key] = entry
@@ -151,31 +155,31 @@ class Cache:
         self._chances += 1
         return self._chances % RARELY == 0
 
-    def is_crowded(self) -> bool:
-        """Whether the table has its share."""
+    def is_table_full(self) -> bool:
+        """Return whether the table has reached its share of the limit."""
         return self.table_bytes > self.limit // TABLE_SHARE
 
     def keep(self, key: Any, entry: Any) -> None:
-        """Add an entry, or put it in the place of another one."""
+        """Add an entry, or replace the entry of its key."""
         self.drop(key)
         self.add(key, entry)
 
     def keep_rarely(self, key: bytes, reply: bytes) -> None:
-        """Keep a reply that can be made of another entry; in a crowded table only now and then."""
+        """Cache a reply that can be made from another entry; in a full table only now and then."""
         self.drop(key)
-        if not self.is_crowded() or self._rarely():
+        if not self.is_table_full() or self._rarely():
             self.add(key, reply)
 
     def add(self, key: Any, entry: Any) -> None:
-        """Add an entry whose key has none; older ones make room for it."""
-        if self.is_crowded() and self._pack(key, entry):
+        """Add an entry for a key that has none. Older entries are evicted to make room."""
+        if self.is_table_full() and self._pack(key, entry):
             if self.bytes > self.limit:
                 self.shrink()
         else:
             self._put(key, entry)
 
     def _pack(self, key: Any, entry: Any) -> bool:
-        """Pack an entry if it is of that kind."""
+        """Pack an entry if it is a short reply to getData. Return whether it was packed."""
         if not isinstance(key, bytes) or not self._packed.add(key, entry):
             return False
         self.bytes = self.table_bytes + self._packed.bytes
@@ -184,7 +188,7 @@ class Cache:
     def _put(self, key: Any, entry: Any) -> None:
         """Add an entry to the table."""
         size = cost(key, entry)
-        if size > self.limit // 2:  # it would push out everything else
+        if size > self.limit // 2:  # it would evict everything else
             return
         self.young[key] = entry
         self.table_bytes += size
@@ -192,10 +196,10 @@ class Cache:
         if self.bytes > self.limit:
             self.shrink()
         elif self.table_bytes > self.limit // 2 and not self.old and not self.last:
-            self.old, self.young = self.young, {}  # else none would be older than others
+            self.old, self.young = self.young, {}  # or no entry would be older than another
 
     def drop(self, key: Any) -> Any:
-        """Forget an entry; returns it, or None if there was none."""
+        """Remove and return the entry for a key, or return None."""
         entry = self.young.pop(key, None)
         if entry is None:
             entry = self._take_older(key)
@@ -207,9 +211,9 @@ class Cache:
         return entry
 
     def drop_replies(self, path: str, kinds: int = ALL_REPLIES) -> bytes | None:
-        """Forget the prepared replies about a znode that `kinds` has the bits of (`Node.prepared`);
-        returns that to getData if there was one."""
-        request = about(path)
+        """Remove the prepared replies about a znode whose bits are in `kinds` (`Node.prepared`).
+        Return the reply to getData, if one was removed."""
+        request = path_record(path)
         data: bytes | None = None
         if kinds & 1 << 4:
             data = self.drop(GET_DATA + request)
@@ -219,15 +223,15 @@ class Cache:
             self.drop(CHILDREN2 + request)
         if kinds & 1 << 8:
             self.drop(CHILDREN + request)
-        if path == "/":  # which "" is another name of
+        if path == "/":  # "" is another name of the root
             for op in (GET_DATA, EXISTS, CHILDREN, CHILDREN2):
                 self.drop(op + b"\0\0\0\0\0")
         return data
 
     def shrink(self, most: int = 1 << 30) -> None:
-        """Let entries go until the rest is within the limit, but no more than `most`."""
+        """Evict entries until the cache is within its limit, but at most `most` entries."""
         while self.bytes > self.limit and most > 0:
-            if not self.is_crowded() and self._packed.shrink():
+            if not self.is_table_full() and self._packed.shrink():
                 self.bytes = self.table_bytes + self._packed.bytes
                 most -= 1
                 continue
@@ -247,7 +251,6 @@ class Cache:
                 most -= 1
 
     def clear(self) -> None:
-        """Forget everything."""
         self.young, self.old, self.last, self._next = {}, {}, {}, []
         self.bytes = self.table_bytes = 0
         self._packed.clear()

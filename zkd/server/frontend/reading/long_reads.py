@@ -1,112 +1,133 @@
-"""A long read of one connection, in steps between the other work of a front-end's loop."""
+"""Reads that take long, and are performed in steps between the other work of the event loop.
+
+A long read shows the tree as it was when the read began, and its reply has the zxid of that moment.
+Until the reply is queued, the view's reader stays where it is, no further request of the connection
+is handled, and nothing is sent on the connection. Events of later changes follow the reply, so the
+client receives all zxids in ascending order. This matters because a client sets its watches again
+with the zxid of its last reply: with a newer zxid it would miss the changes in between.
+
+A read is finished at once if the answer to a later write of its connection arrives, because that
+answer must wait for the reply. This happens when `Reads.takes_long` has not foreseen the read.
+"""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator
+from functools import partial
 from time import monotonic
 from typing import Any
 
 from zkd.base.defects import DEFECTS
-from zkd.server.frontend.connections import replies
-from zkd.server.frontend.connections.client import Client
-from zkd.server.frontend.connections.states import CLOSED, HELD, OPEN
-from zkd.server.frontend.shared import Shared
+from zkd.server.frontend.connections import replies, states
+from zkd.server.frontend.connections.client import ClientConnection, Clients
+from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.tree.errors import ClientRefusal
+
+pass
 
 
 class LongRead:
-    """A read of the tree as it is when `start` is called. The reply has the zxid of that moment.
-
-    Until the reply is queued, the view's reader stays where it is, no further request of the
-    connection is handled, and nothing is sent on the connection: events of later changes follow the
-    reply, so the client receives all zxids in ascending order. A client sets its watches again with
-    the zxid of its last reply. If that were newer than what the reply shows, the client would miss
-    the changes in between.
-
-    `finish` ends the read at once. It is called when the answer to a later request of the same
-    connection has arrived (`takes_long` did not foresee this read): that answer has to wait for
-    this reply.
-    """
+    """One long read. `take` gets the result of each step; `end` returns the body of the reply."""
 
     def __init__(
         self,
-        shared: Shared,
-        client: Client,
+        client: ClientConnection,
+        xid: int,
+        op: int,
         path: str,
         steps: Iterator[Any],
         take: Callable[[Any], None],
         end: Callable[[], bytes],
     ) -> None:
-        """`take` each step's result, then `end`, which returns the body of the reply."""
-        self.shared = shared
         self.client = client
+        self.xid = xid
+        self.op = op
         self.path = path
         self.steps = steps
         self.take = take
         self.end = end
-        self.xid = self.op = self.zxid = 0
+        self.zxid = 0
         self.began = 0.0
-        self.over = False
-        self.holding = False
+        self.is_over = False
+        self.has_held = False
+        """Whether this read has put its connection on hold."""
 
-    def start(self, xid: int, op: int) -> None:
-        """Take the head of the line and begin."""
-        client = self.client
+
+class LongReads:
+    """Runs the long reads of a front-end."""
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        clients: Clients,
+        replica: Replica,
+        reporters: Reporters,
+        ended: Callable[[ClientConnection, bool], None],
+    ) -> None:
+        """`ended` is `Pipeline.long_read_ended`."""
+        self._loop = loop
+        self._clients = clients
+        self._replica = replica
+        self._counters = reporters.counters
+        self._slow_requests = reporters.slow_requests
+        self._traces = reporters.traces
+        self._ended = ended
+
+    def start(self, read: LongRead) -> None:
+        """Make a read the oldest pending request of its connection, and perform its first step."""
+        client = read.client
         client.flush()
-        if client.state == CLOSED:  # the client did not read what it had asked for
+        if client.state == states.CLOSED:  # the client did not read its earlier replies
             return
         client.muted = True
-        self.xid, self.op, self.zxid = xid, op, self.shared.replica.applied
-        self.began = monotonic()
-        client.busy(xid, op, self)
-        if client.state == OPEN:
-            self.holding = True
+        read.zxid, read.began = self._replica.applied, monotonic()
+        client.pending.insert(0, states.Running(read.xid, partial(self._finish, read)))
+        if client.state == states.OPEN:
+            read.has_held = True
             client.hold()
-        self.shared.replica.view.holds += 1
-        self._next()
+        self._replica.view.holds += 1
+        self._continue(read)
 
-    def _next(self) -> None:
-        if not self.over and self._step():
-            self.client.heard = monotonic()  # it is silent because it is not listened to
-            self.shared.clients.touched.add(self.client)
-            self.shared.loop.call_soon(self._next)
+    def _continue(self, read: LongRead) -> None:
+        if not read.is_over and self._step(read):
+            self._clients.touch(read.client, monotonic())  # its pings are not handled meanwhile
+            self._loop.call_soon(self._continue, read)
 
-    def finish(self) -> None:
-        """Do all the rest now."""
-        while self._step():
+    def _finish(self, read: LongRead) -> None:
+        while self._step(read):
             pass
 
-    def _step(self) -> bool:
-        """One step; True if there is more to do."""
-        if self.client.state != CLOSED:
+    def _step(self, read: LongRead) -> bool:
+        """Perform one step, or reply if no step is left. Return whether the read continues."""
+        client = read.client
+        if client.state != states.CLOSED:
             try:
-                for result in self.steps:
-                    self.take(result)
+                for result in read.steps:
+                    read.take(result)
                     return True
-                self._reply(0, self.end())
-            except ClientRefusal as e:  # what is stored there is damaged
-                self._reply(e.code, b"")
+                self._reply(read, 0, read.end())
+            except ClientRefusal as refusal:  # the stored data is damaged
+                self._reply(read, refusal.code, b"")
             except DEFECTS as defect:
-                self.client.fail(defect)
-            took_ms = (monotonic() - self.began) * 1000
-            if took_ms > self.shared.slow_ms:
-                self.shared.slow_requests.add(self.client, self.op, self.path, took_ms)
-        self.over = True
-        self.shared.replica.view.holds -= 1
-        self.client.done()
-        if self.holding and self.client.state == HELD:
-            self.client.resume()
-            self.client.flush()
+                client.fail(defect)
+            took_ms = (monotonic() - read.began) * 1000
+            if took_ms > self._counters.slow_ms:
+                self._slow_requests.add(client, read.op, read.path, took_ms)
+        read.is_over = True
+        self._replica.view.holds -= 1
+        self._ended(client, read.has_held)
         return False
 
-    def _reply(self, err: int, body: bytes) -> None:
-        """Queue the reply before the events that have been queued since `start`."""
-        client = self.client
+    def _reply(self, read: LongRead, err: int, body: bytes) -> None:
+        """Queue the reply before the events that have been queued since the read began."""
+        client = read.client
         client.sent += 1
-        client.note(self.xid, self.zxid, (monotonic() - self.began) * 1000)
-        self.shared.counters.reply_sizes.append(16 + len(body))
-        if self.shared.counters.tracing:
-            reply = (self.zxid, err, 16 + len(body))
-            self.shared.traces.answered(client, self.xid, self.op, self.path, self.began, reply)
-        client.out[:0] = (replies.header(len(body), self.xid, self.zxid, err), body)
+        client.record_reply(read.xid, read.zxid, (monotonic() - read.began) * 1000)
+        self._counters.reply_sizes.append(16 + len(body))
+        if self._counters.tracing:
+            reply = (read.zxid, err, 16 + len(body))
+            self._traces.answered(client, read.xid, read.op, read.path, read.began, reply)
+        client.out[:0] = (replies.header(len(body), read.xid, read.zxid, err), body)
         client.muted = False

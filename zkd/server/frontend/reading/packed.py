@@ -28,22 +28,23 @@ from zkd.base.jute.protocol import Op
 from zkd.tree.stat import CTIME, CZXID, STAT_BYTES
 
 REPLY_MAX: Final = 600
-"""Longer replies are not taken: they gain little."""
+"""The maximum size of a packed reply, in bytes. Longer replies would gain little."""
 PATH_MAX: Final = 1000
-"""Bytes of a path; replies for longer paths are not taken either."""
+"""The maximum size of the path of a packed reply, in bytes."""
 BUCKET_BYTES: Final = 1400
-"""So full is a bucket when all memory is used."""
+"""The average size of a bucket when all memory is used."""
 BUCKET_COST: Final = 80
-"""Bytes of memory that a bucket takes beside what is in it."""
+"""The bytes of memory that a bucket takes beside its content."""
 HEAD_BYTES: Final = 8
+"""The size of an entry's check and two lengths."""
 REQUEST_HEAD: Final = 8
-"""Opcode and length of the path come before the path, one byte for the watch behind it."""
+"""The bytes of a request before its path: the opcode and the path's length."""
 SHORT_BYTES: Final = 16
-"""czxid and ctime."""
+"""The size of czxid and ctime, which replace the stat of an unchanged znode."""
 
 
 def path_bytes(request: bytes) -> int:
-    """The length of the path if this is a getData without a watch that can be taken, else 0."""
+    """Return the length of the path of a getData without a watch; 0 if it cannot be packed."""
     size = len(request) - REQUEST_HEAD - 1
     if not 0 < size <= PATH_MAX or request[-1] != 0:
         return 0
@@ -53,7 +54,7 @@ def path_bytes(request: bytes) -> int:
 
 
 def unchanged(czxid: int, ctime: int, data: bytes) -> bytes:
-    """The reply for a znode as it was created, without children and without an owner."""
+    """Return the getData reply for a znode as it was created, without children or an owner."""
     out = BytesWriter()
     write_i32_be(out, len(data))
     out.write(data)
@@ -74,17 +75,17 @@ class PackedReplies:
     """The packed replies of one front-end. The caller keeps `bytes` within its limit."""
 
     def __init__(self, limit: int) -> None:
-        """`limit`: how many bytes of memory there may be at most."""
+        """`limit` is the maximum number of bytes, from which the number of buckets follows."""
         self._count = max(1, limit // BUCKET_BYTES)
         self._buckets: list[bytes] = []
-        """Empty before the first reply."""
+        """The buckets; an empty list until the first reply is added."""
         self._next = 0
-        """Of the bucket that lets a reply go next."""
+        """The index of the bucket from which the next reply is evicted."""
         self.bytes = 0
         """An estimate of the memory that all replies take."""
 
     def get(self, request: bytes) -> bytes | None:
-        """The reply, or None."""
+        """Return the reply to a request, or None."""
         size = path_bytes(request)
         if size == 0 or not self._buckets:
             return None
@@ -94,7 +95,7 @@ class PackedReplies:
         return None if at < 0 else _reply(bucket, at)
 
     def add(self, request: bytes, reply: bytes) -> bool:
-        """Take a reply to a request that has none here; False if it is not of the kind."""
+        """Pack the reply to a request that has none here. Return False if it cannot be packed."""
         size = path_bytes(request)
         if size == 0 or not 4 + STAT_BYTES <= len(reply) <= REPLY_MAX:
             return False
@@ -127,7 +128,7 @@ class PackedReplies:
         return True
 
     def drop(self, request: bytes) -> bytes | None:
-        """Forget a reply; returns it, or None if there was none."""
+        """Remove and return the reply to a request, or return None."""
         size = path_bytes(request)
         if size == 0 or not self._buckets:
             return None
@@ -144,7 +145,8 @@ class PackedReplies:
         return reply
 
     def shrink(self) -> bool:
-        """Let the oldest reply of one bucket go, the buckets in turn; False if there is none."""
+        """Evict the oldest reply of the next bucket in turn. Return False if all buckets are
+        empty."""
         for _ in range(len(self._buckets)):
             place = self._next
             self._next = (place + 1) % self._count
@@ -160,25 +162,24 @@ class PackedReplies:
         return False
 
     def clear(self) -> None:
-        """Forget everything."""
         self._buckets = []
         self.bytes = 0
 
 
 def _end(bucket: bytes, at: int) -> int:
-    """Where the reply that begins at `at` ends."""
+    """Return the offset at which the entry that begins at `at` ends."""
     path: int = read_i16_be(bucket, at + 4)
     size: int = read_i16_be(bucket, at + 6)
     return at + HEAD_BYTES + path + (size if size > 0 else -size)
 
 
 def _find(bucket: bytes, request: bytes, check: int) -> int:
-    """Where the reply to a request begins, -1 if it is not there."""
+    """Return the offset of a request's entry in a bucket, or -1."""
     at = 0
     end = len(bucket)
     while at < end:
-        found: int = read_i32_be(bucket, at)
-        if found == check:
+        stored: int = read_i32_be(bucket, at)
+        if stored == check:
             size: int = read_i16_be(bucket, at + 4)
             path = at + HEAD_BYTES
             if bucket[path : path + size] == request[REQUEST_HEAD:-1]:
@@ -188,7 +189,7 @@ def _find(bucket: bytes, request: bytes, check: int) -> int:
 
 
 def _reply(bucket: bytes, at: int) -> bytes:
-    """The reply that begins at `at`, as a client gets it."""
+    """Return the reply in the entry at `at`, as a client gets it."""
     path: int = read_i16_be(bucket, at + 4)
     size: int = read_i16_be(bucket, at + 6)
     body = at + HEAD_BYTES + path

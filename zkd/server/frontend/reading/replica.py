@@ -1,44 +1,42 @@
-"""The copy of the tree that a front-end serves from: its view, watches, prepared replies, one zxid.
+"""The copy of the tree that a front-end serves from, with its watches and prepared replies.
 
-Everything here changes only by `apply`, one committed transaction at a time. An event is queued
-before the change that it announces can be read.
-"""
+The replica changes only by `apply`, one committed transaction at a time. An event is queued before
+the change that it announces can be read."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from zkd.base.bus.messages import ConfiguredMessage
+from zkd.config import Config
 from zkd.config.derived import tree_settings
+from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections import replies
-from zkd.server.frontend.connections.client import Client
+from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.connections.states import CLOSED
+from zkd.server.frontend.grant import AppliedZxid
 from zkd.server.frontend.reading.cache import CHILDREN, CHILDREN2, EXISTS, GET_DATA, Cache
 from zkd.server.frontend.reading.tree_view import TreeView
+from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.storage.files import LOG_NAME
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.txnlog.log import LogReader
+from zkd.telemetry.metrics.registry import Summary
 from zkd.tree import acl as acls
 from zkd.tree import effects as fx
+from zkd.tree.effects import Effect
 from zkd.tree.errors import ClientRefusal, Undecided
 from zkd.tree.stat import client_stat
 from zkd.tree.state import TreeState
 from zkd.tree.watches import WatchManager
 
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.plugins.auth import AuthRegistry
-    from zkd.storage.errors import RowDamaged
-    from zkd.telemetry.metrics.registry import Summary
-    from zkd.tree.effects import Effect
-
 READER_CACHE_BYTES: Final = 4 << 20
-"""Page cache of the tree's reader; every flush empties it."""
+"""The size of SQLite's page cache for the tree's reader. Every flush of the tree empties it."""
 
 
 def cache_share(cache_bytes: int, frontends: int) -> int:
-    """What each front-end may use of `cache.bytes`: the peer keeps no data, and gets half of an
-    equal share."""
+    """Return each front-end's share of `cache.bytes`. The peer caches no data, and gets only half
+    of an equal share."""
     return (cache_bytes - cache_bytes // (frontends + 1) // 2) // frontends
 
 
@@ -49,66 +47,62 @@ class Replica:
         self,
         config: Config,
         auth: AuthRegistry,
-        fired: dict[int, Summary],
-        *,
-        queued: Callable[[Client], None],
-        ended: Callable[[int], None],
-        damaged: Callable[[RowDamaged], None],
+        applied: AppliedZxid,
+        clients: Clients,
+        metrics: FrontEndMetrics,
     ) -> None:
-        """`fired`: type of event -> metric of the watches that it fired each time. `queued`: called
-        when an event was queued for a client; `ended`: when a session is over; `damaged`: when
-        something in the tree's file is."""
         self.config = config
         self.configuration: tuple[bytes, int, int] | None = None
         self.auth = auth
         self.settings = tree_settings(config)
         self.skip_acl = self.settings.skip_acl
-        self.watches: WatchManager[Client] = WatchManager(
+        self.watches: WatchManager[ClientConnection] = WatchManager(
             connection_limit=config.watch_limit_connection, path_limit=config.watch_limit_path
         )
         self.cache_bytes = cache_share(config.cache_bytes, config.frontends)
         self.started = False
         self.view: TreeView = None  # type: ignore[assignment]
-        """None before the first catch_up, when no client is let in yet."""
+        """The view of the tree; None before the first `catch_up`, when no client is served yet."""
         self.cache = Cache(self.cache_bytes)
-        """Also the prepared replies: body by request, for requests that anyone may make."""
-        self._not_kept: set[bytes] = set()
-        """Opcodes whose replies are not kept prepared."""
+        """The view's cache. It also has the prepared replies to requests that any client may
+        make."""
+        self._uncached_ops: set[bytes] = set()
+        """The encoded opcodes whose replies are not cached."""
+        # An audited read must reach its handler, so it cannot be answered from the cache.
         audited = config.audit_enable and config.audit_reads
-        """Every read is audited, so none may be answered without being looked at."""
         if config.max_response_cache_size <= 0 or audited:
-            self._not_kept |= {GET_DATA, EXISTS}
+            self._uncached_ops |= {GET_DATA, EXISTS}
         self.keeps_lists = config.max_get_children_response_cache_size > 0 and not audited
         if not self.keeps_lists:
-            self._not_kept |= {CHILDREN, CHILDREN2}
-        self.applied = 0
+            self._uncached_ops |= {CHILDREN, CHILDREN2}
         self.events = 0
         self.event_bytes = 0
-        self._fired = fired
-        self._queued = queued
-        self._ended = ended
-        self._damaged = damaged
+        self._applied = applied
+        self._clients = clients
+        self._metrics = metrics
+        self._fired: dict[int, Summary] = metrics.fired
+
+    @property
+    def applied(self) -> int:
+        """The last zxid that can be read."""
+        return self._applied.zxid
 
     @property
     def pinned_bytes(self) -> int:
-        """Changes that the tree on disk does not hold yet."""
+        """The memory of the changes that the tree on disk does not hold yet."""
         return self.view.pinned_bytes if self.started else 0
 
     def open_tree(self) -> TreeReader:
-        """A reader of the present tree on disk."""
+        """Open a new reader of the present tree on disk."""
         config = self.config
         return open_tree(
             config.data_dir,
             config.data_log_dir,
             cache_bytes=READER_CACHE_BYTES,
-            on_damage=self._damaged,
+            on_damage=self._metrics.damaged,
         )
 
     # -- applying ------------------------------------------------------------------------------
-
-    def set_applied(self, zxid: int) -> None:
-        """Everything up to zxid can be read."""
-        self.applied = zxid
 
     def apply(self, zxid: int, effects: list[Effect]) -> None:
         """Install one committed transaction and queue the events that it fires."""
@@ -118,7 +112,7 @@ class Replica:
             if watched:
                 self._fire(zxid, effect)
             view.install(zxid, effect)
-        self.applied = zxid
+        self._applied.zxid = zxid
 
     def _fire(self, zxid: int, effect: Effect) -> None:
         """Queue the events of one effect, which is not installed yet."""
@@ -130,7 +124,7 @@ class Replica:
             else:
                 try:
                     node = self.view.get(node_path)
-                except ClientRefusal:  # damaged: who may hear of it cannot be known
+                except ClientRefusal:  # the ACL is damaged, so the permitted watchers are unknown
                     for client in watchers:
                         client.close("the data of a watched znode is damaged")
                     continue
@@ -141,20 +135,20 @@ class Replica:
                     client.sent += 1
                     self.events += 1
                     self.event_bytes += len(packet)
-                    self._queued(client)
+                    self._clients.unflushed.add(client)
 
     def client_stat(self, stat: bytes) -> bytes:
-        """What a client gets for a raw stat."""
+        """Return the Stat that a client sees for a raw stat."""
         return client_stat(stat, self.settings)
 
-    def may(self, client: Client, acl: bytes | None, perm: int, path: str) -> bool:
-        """Has the client one of the permissions in perm by the list of the znode at `path`? In a
-        read, an empty path means the root. Raises Undecided."""
+    def may(self, client: ClientConnection, acl: bytes | None, perm: int, path: str) -> bool:
+        """Return whether `acl` gives the client one of the permissions in `perm`. An empty path
+        means the root. Raise Undecided if an auth plugin has not answered."""
         return self.skip_acl or acls.check(acl, perm, client.identities, self.auth, path or "/")
 
-    def may_hear(self, client: Client, acl: bytes, path: str) -> bool:
-        """Whether the client may get an event of a znode with this ACL. If a plugin has not
-        answered, the connection is closed: the client gets the event after it has reconnected."""
+    def may_hear(self, client: ClientConnection, acl: bytes, path: str) -> bool:
+        """Return whether the client may get an event of a znode with this ACL. If a plugin has not
+        answered, close the connection: the client gets the event after it has reconnected."""
         try:
             return self.may(client, acl, 1, path)
         except Undecided:
@@ -162,18 +156,17 @@ class Replica:
                 client.refuse("auth.undecided")
             return False
 
-    def add_watch(self, client: Client, path: str, kind: int) -> None:
-        """Set a watch; raises ClientRefusal beyond the limits."""
+    def add_watch(self, client: ClientConnection, path: str, kind: int) -> None:
+        """Set a watch. Raise ClientRefusal if it exceeds a limit."""
         self.watches.add(client, path, kind)
         client.watching = True
 
-    def catch_up(self, zxid: int, missed: Callable[[], None]) -> None:
-        """Read what is committed up to zxid and has not been applied, from the tree and the log.
+    def catch_up(self, zxid: int) -> None:
+        """Apply the committed transactions up to `zxid` from the tree and the log on disk.
 
-        Events between what was applied and what the tree holds already cannot be sent any more:
-        `missed` must end the connections that watch (their clients come back, set their watches
-        again and get them then).
-        """
+        If the tree on disk is already beyond the applied zxid, the events in between cannot be
+        sent. The connections with watches are then closed: their clients reconnect, set their
+        watches again, and get the events that way."""
         if self.started and self.applied >= zxid and not self._replaced():
             return
         applied = self.applied
@@ -185,19 +178,19 @@ class Replica:
                 self.open_tree,
                 self.cache,
                 self.settings,
-                prepares=GET_DATA not in self._not_kept,
+                prepares=GET_DATA not in self._uncached_ops,
             )
             applied = max(zxid, reader.zxid)
             if self.configuration is not None:
                 self.view.configure(*self.configuration)
         else:
             if reader.zxid > applied and self.watches.count:
-                missed()
+                self._clients.close_watching()
             self.view.restart(reader)
         state = TreeState(reader, cache_bytes=1 << 20, settings=self.settings)
         log = LogReader(self.config.data_log_dir / LOG_NAME)
         try:
-            # Another tree may lack what was applied here: from the log, if that holds as much.
+            # A new tree may lack transactions that were applied here. Replay those in the log.
             zxid = max(zxid, min(self.applied, log.last()))
             for at, body in log.read(reader.zxid, zxid):
                 effects = state.apply(body)
@@ -208,20 +201,20 @@ class Replica:
                         self.view.install(at, effect)
                 for effect in effects:
                     if effect[0] == fx.CLOSED:
-                        self._ended(effect[1])
+                        self._clients.end_session(effect[1])
         finally:
             log.close()
-        self.set_applied(max(zxid, reader.zxid))
+        self._applied.zxid = max(zxid, reader.zxid)
         self.view.applied = self.applied
 
-    def configured(self, text: bytes, version: int, time_ms: int) -> None:
-        """The ensemble's configuration, which /zookeeper/config shows."""
-        self.configuration = text, version, time_ms
+    def take_configured(self, message: ConfiguredMessage) -> None:
+        """Show the ensemble's configuration in /zookeeper/config."""
+        self.configuration = message.text, message.version, message.time_ms
         if self.started:
-            self.view.configure(text, version, time_ms)
+            self.view.configure(*self.configuration)
 
     def _replaced(self) -> bool:
-        """Has another tree taken the place of the one that is read?"""
+        """Return whether another generation of the tree has replaced the one that is read here."""
         log = LogReader(self.config.data_log_dir / LOG_NAME)
         try:
             return log.meta().generation != self.view.reader.generation
@@ -231,6 +224,6 @@ class Replica:
     # -- prepared replies ----------------------------------------------------------------------
 
     def prepare(self, request: bytes, body: bytes) -> None:
-        """Answer the same request with body until the node changes."""
-        if request[:4] not in self._not_kept:
+        """Cache `body` as the reply to this very request, until its znode changes."""
+        if request[:4] not in self._uncached_ops:
             self.cache.keep_rarely(request, body)

@@ -2,13 +2,14 @@
 
     reader.zxid (T) <= applied
 
-What changed in (T, applied] is pinned: it is nowhere else. It stays until a reader at a higher T
-holds it. Everything else can be read again, and is kept in the cache (cache.py) while there is
-room: pinned nodes and the cache share one budget. Absence is cached too. The nodes that were pinned
-last stay in the table of changed nodes as a part of the cache, because they tend to change again.
+The nodes that changed in (T, applied] are pinned in memory, because the reader lacks them. They
+stay pinned until a reader at a higher T has them. All other nodes can be read again, and are cached
+(cache.py) while there is room: pinned nodes and the cache share one budget. The absence of a node
+is cached too. The most recently unpinned nodes, called settled, stay in the table of changed nodes,
+because they tend to change again.
 
-A node may be known in part: a change of the stat alone of a node that was not cached leaves data
-and ACL UNKNOWN; both are unchanged since T, so they are read from the tree when wanted.
+A node may be known in part: if only the stat of an uncached node changes, its data and ACL are
+UNKNOWN. Both are unchanged since T, so they are read from the tree on disk when they are needed.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from zkd.server.frontend.reading.cache import (
     Bucket,
     Cache,
     Node,
-    about,
+    path_record,
     payload,
 )
 from zkd.server.frontend.reading.packed import REPLY_MAX
@@ -38,34 +39,37 @@ from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import CVERSION, STAT_BYTES, client_stat, num_children, owner
 
 UNKNOWN: Final = b"not known"
+"""Stands for the data or the ACL of a changed node that has not been read from the disk."""
 LIST_COST: Final = 200
-"""Bytes of memory that a kept listing takes beside its path and the names."""
+"""The bytes of memory that a cached listing takes beside its path and the names."""
 PINNED_COST: Final = 600
-"""About how many bytes of memory a pinned znode takes beside its path, data and ACL."""
+"""The approximate bytes of memory that a pinned znode takes beside its path, data and ACL."""
 BUCKET_TXNS: Final = 512
+"""The maximum number of transactions in one bucket."""
 BUCKET_BYTES: Final = 1 << 20
-"""A bucket ends with this much memory, because of multis, even if it has fewer than BUCKET_TXNS."""
+"""The memory at which a bucket ends before it has BUCKET_TXNS, as it may with multis."""
 UNPIN_AT_ONCE: Final = 32
-"""Paths let go in one iteration of the loop; more if many wait."""
+"""The number of paths that are unpinned in one iteration of the loop; more if many wait."""
 SETTLED_A_READ: Final = 1024
-"""The most changed nodes that are looked at to make room for the data that a read brings in."""
+"""The maximum number of changed nodes that a read examines to make room for its data."""
 NAMES_A_PATH: Final = 16
-"""Forgetting this many names of a bucket takes as long as letting one path go."""
+"""The number of a bucket's names that take as long to free as one path takes to unpin."""
 COUNT_AT_ONCE: Final = 10_000
+"""The number of descendants that are counted on disk in one step."""
 EVICTED_A_CHANGE: Final = 8
-"""How many cached entries one change lets go at most, if it needs room."""
+"""The maximum number of cache entries that one change evicts."""
 PREPARED_DATA: Final = 1 << 4
 """The bit of getData in `Node.prepared`."""
 NOT_LISTED: Final = 1 << 3 | PREPARED_DATA
-"""The bits of exists and getData: no other reply about a leaf is kept."""
+"""The bits of exists and getData in `Node.prepared`. No other reply about a leaf is cached."""
 CACHE_SHARE: Final = 8
 """An eighth of the budget is left to the cache, however much is pinned."""
 SETTLED_SHARE: Final = 16
 """Changed nodes that are no longer pinned may take a sixteenth of the budget."""
 
 
-class Reader(Protocol):
-    """What the view needs of zkd.storage.treefile.reader.TreeReader."""
+class TreeOnDisk(Protocol):
+    """The members of zkd.storage.treefile.reader.TreeReader that the view uses."""
 
     zxid: int
     generation: int
@@ -80,37 +84,37 @@ class Reader(Protocol):
 
 
 def is_leaf(stat: bytes) -> bool:
-    """Whether a node has no children and never had any, by its raw stat or by that for clients.
+    """Return whether a node has never had children, given its raw stat or its stat for clients.
 
-    Of such a node the front-end can use either: `client_stat` makes the same of both."""
+    For such a node the two stats are interchangeable: `client_stat` gives the same for both."""
     return len(stat) > 0 and int_at(stat, CVERSION) == 0 and num_children(stat) == 0
 
 
 def node_of(reply: bytes) -> Node:
-    """The node that a reply to getData tells of. It must be a leaf that anyone may read."""
+    """Return the node that a getData reply describes. It must be a leaf that anyone may read."""
     data = None if reply[:4] == NULL else reply[4:-STAT_BYTES]
     return Node(reply[-STAT_BYTES:], data, None, 0)
 
 
 class TreeView:
-    """The view of one front-end. Not safe for threads."""
+    """One front-end's view of the tree at the applied zxid. Not thread-safe."""
 
     def __init__(
         self,
-        reader: Reader,
-        open_reader: Callable[[], Reader],
+        reader: TreeOnDisk,
+        open_reader: Callable[[], TreeOnDisk],
         cache: Cache,
         settings: TreeSettings,
         *,
         prepares: bool = True,
     ) -> None:
-        """`prepares`: getData replies may be kept in the cache. The limit of the cache as it is now
-        is the budget for pinned nodes and the cache together."""
+        """With `prepares`, replies to getData may be cached. The cache's present limit becomes the
+        budget for the pinned nodes and the cache together."""
         self._open_reader = open_reader
         self.reader = reader
         self.applied = self.reader.zxid
         self.holds = 0
-        """How many slow readings (listings) need `reader` to stay where it is."""
+        """The number of long reads that need `reader` to stay at its zxid."""
         self._cache = cache
         self._budget = cache.limit
         self._cache_max = cache.limit
@@ -118,46 +122,48 @@ class TreeView:
         self._settings = settings
         self._prepares = prepares
         self._changed: dict[str, Node] = {}
-        """What changed above T, and some of what changed before."""
+        """The pinned and the settled nodes, by path."""
         self._changed_bytes = 0
         self._turns: deque[str] = deque()
-        """Every path of `_changed`, in the order in which `unpin` looks at them."""
+        """Every path of `_changed`, in the order in which `unpin` examines them."""
         self._bucket = Bucket()
         self._bucket_end = 0
         self._buckets: deque[Bucket] = deque()
-        """All the changes above T, in order of time, but for those in the present bucket."""
+        """The finished buckets of changes above T, the oldest first. `_bucket` follows them."""
         self.pinned_bytes = 0
         self._configuration: tuple[bytes, int, int] | None = None
-        """Of /zookeeper/config, unless the tree has a later one: text, version, time in ms."""
+        """The text, version and time in ms of /zookeeper/config, unless the tree has a later
+        version."""
         self.hits = 0
         self.misses = 0
         self._owned: dict[int, dict[str, int]] = {}
-        """session -> path of an ephemeral -> zxid of its creation, or minus the deletion's zxid,
-        above T."""
+        """The ephemerals that changed above T, by session and path: the zxid of the creation, or
+        minus the zxid of the deletion."""
         self._owned_pins: deque[tuple[int, int, str]] = deque()
         self._lists: dict[str, bytes] = {}
-        """parent -> encoded vector of its children's names, while nothing has changed there."""
+        """For some parents, the encoded vector of their children's names."""
         self._lists_bytes = 0
 
     @property
     def cache_bytes(self) -> int:
-        """An estimate of what the caches hold."""
+        """An estimate of the memory of the cache, the listings and the settled nodes."""
         return self._cache.bytes + self._lists_bytes + self._changed_bytes - self.pinned_bytes
 
     # -- reading -------------------------------------------------------------------------------
 
     def get(self, path: str) -> Node | None:
-        """The node, its data and ACL known; None if there is none."""
-        found = self.find(path)
-        if isinstance(found, bytes):
-            return node_of(found)
-        return found if found.stat else None
+        """Return the node at `path` with its data and ACL, or None if it does not exist."""
+        entry = self.find(path)
+        if isinstance(entry, bytes):
+            return node_of(entry)
+        return entry if entry.stat else None
 
     def find(self, path: str, request: bytes = b"") -> bytes | Node:
-        """The node, its data and ACL known; its `stat` is empty if there is none. Of a leaf that
-        anyone may read it may be the body of the reply to getData instead.
+        """Return the node at `path` with its data and ACL; its `stat` is empty if it does not
+        exist. For a leaf that anyone may read, the result may be the body of the getData reply
+        instead.
 
-        `request`: that getData, without a watch, if the caller has it."""
+        `request` is that getData without a watch, if the caller has it."""
         node = self._changed.get(path)
         if node is not None:
             self.hits += 1
@@ -174,7 +180,7 @@ class TreeView:
                 return self._keep_reply(path, request, cached.data, cached.stat)
             return cached
         if prepares:
-            request = request or GET_DATA + about(path)
+            request = request or GET_DATA + path_record(path)
             reply: bytes | None = cache.get(request)
             if reply is not None and is_leaf(reply[-STAT_BYTES:]):
                 self.hits += 1
@@ -188,18 +194,19 @@ class TreeView:
         if acl is None and prepares and is_leaf(stat):
             return self._keep_reply(path, request, data, stat)
         node = Node(stat, data, acl, 0)
-        node.prepared = ALL_REPLIES  # perhaps, from the time before the cache let the node go
+        node.prepared = ALL_REPLIES  # replies may have outlasted an earlier entry of the node
         cache.add(path, node)
         return node
 
     def _keep_reply(self, path: str, request: bytes, data: bytes | None, stat: bytes) -> bytes:
-        """Cache a leaf that anyone may read as the reply to getData; returns that."""
+        """Cache a leaf that anyone may read as its getData reply, and return that reply."""
         reply = data_reply(data, client_stat(stat, self._settings))
-        self._cache.keep(request or GET_DATA + about(path), reply)
+        self._cache.keep(request or GET_DATA + path_record(path), reply)
         return reply
 
     def _read(self, path: str) -> tuple[bytes | None, bytes, bytes | None] | None:
-        """Data, stat and ACL of a node that has not changed since T."""
+        """Read the data, stat and ACL of a node that has not changed since T; None if it is
+        absent."""
         row = self.reader.node(path)
         if path != CONFIG or row is None or self._configuration is None:
             return row
@@ -209,7 +216,7 @@ class TreeView:
         return text, configuration_stat(row[1], version, time_ms, len(text)), row[2]
 
     def configure(self, text: bytes, version: int, time_ms: int) -> None:
-        """An ensemble has agreed on this configuration without a transaction."""
+        """Set the content of /zookeeper/config, which an ensemble changes without a transaction."""
         self._configuration = text, version, time_ms
         node = self._changed.get(CONFIG)
         if node is not None and node.zxid <= self.reader.zxid:
@@ -219,7 +226,7 @@ class TreeView:
         self._cache.drop_replies(CONFIG)
 
     def _complete(self, path: str, node: Node) -> None:
-        """Read what a changed node lacks, and count it; that has not changed since T."""
+        """Read the UNKNOWN data or ACL of a changed node from the disk, and count its memory."""
         row = self._read(path)
         if row is None:
             raise AssertionError(f"{path} is in use at {self.applied:#x} but not in the tree")
@@ -233,11 +240,11 @@ class TreeView:
         self._settle(SETTLED_A_READ)
 
     def children(self, path: str) -> bytes | None:
-        """The encoded vector of names if it is prepared, else None (then: `listing`)."""
+        """Return the cached, encoded names of a node's children, or None: then use `listing`."""
         return self._lists.get(path)
 
     def remember_children(self, path: str, body: bytes) -> None:
-        """Keep a listing until a child comes or goes."""
+        """Cache a node's encoded listing until a child is created or deleted."""
         if len(body) < self._budget // 64:
             self._forget_children(path)
             size = _list_cost(path, body)
@@ -253,7 +260,8 @@ class TreeView:
             self._lists_bytes -= _list_cost(path, body)
 
     def _changed_names(self, path: str) -> dict[str, int]:
-        """The children of `path` that came or went above T: name -> zxid, negative if it went."""
+        """Return the children of `path` that were created or deleted above T, each with the zxid of
+        that change, negated for a deletion."""
         changed: dict[str, int] = {}
         for bucket in self._buckets:
             changed.update(bucket.names.get(path, ()))
@@ -261,11 +269,10 @@ class TreeView:
         return changed
 
     def listing(self, path: str, slice_names: int) -> Iterator[list[str]]:
-        """The names of the children now, in slices; between slices other things may happen.
+        """Yield the names of a node's children in slices, as they were at the first step.
 
-        What happens meanwhile is not in the listing: it is one moment's, the moment of the first
-        step. The caller holds (`holds`) the view until the end.
-        """
+        The view may change between the slices. The caller must be counted in `holds` until the
+        end."""
         changed = self._changed_names(path)
         reader = self.reader
         after = ""
@@ -279,29 +286,29 @@ class TreeView:
             yield names
             if not more:
                 break
-        # What is left was created since T, except the deleted ones (which the tree has).
+        # The remaining names were created or deleted since T.
         yield [name for name, zxid in changed.items() if zxid > 0]
 
     def page(self, path: str, after: str, limit: int) -> tuple[list[str], bool]:
-        """At most `limit` names of children above `after`, in the order of their UTF-8 bytes, and
-        whether there are more."""
+        """Return at most `limit` names of children after `after`, in the order of their UTF-8
+        bytes, and whether there are more."""
         changed = self._changed_names(path)
         created = sorted(name for name, zxid in changed.items() if zxid > 0 and name > after)
-        found: list[str] = []
+        read: list[str] = []
         more = True
         last = after
-        while more and len(found) <= limit:
+        while more and len(read) <= limit:
             names, more = self.reader.children(path, last, limit + 1)
             last = names[-1] if names else last
-            found += [name for name in names if name not in changed]
-        if more:  # beyond what was read the order is not known yet
+            read += [name for name in names if name not in changed]
+        if more:  # names beyond the last one read may still have unread names before them
             created = [name for name in created if name <= last]
-        merged = sorted(found + created)
+        merged = sorted(read + created)
         return merged[:limit], more or len(merged) > limit
 
     def descendants(self, path: str, slice_names: int) -> Iterator[int]:
-        """Numbers, in slices, whose sum covers all nodes below path, at the moment of the first
-        step. The caller holds (`holds`) the view until the end."""
+        """Yield numbers whose sum is the number of nodes below `path`, as it was at the first step.
+        The caller must be counted in `holds` until the end."""
         reader = self.reader
         below = "/" if path == "/" else path + "/"
         latest = {
@@ -323,7 +330,7 @@ class TreeView:
             yield sum(there - (reader.node(child) is not None) for child, there in some)
 
     def ephemerals(self, owner: int) -> set[str]:
-        """All paths of a session's ephemerals."""
+        """Return the paths of a session's ephemeral znodes."""
         paths = set(self.reader.ephemerals_for_client(owner))
         for path, zxid in self._owned.get(owner, {}).items():
             if zxid > 0:
@@ -333,7 +340,7 @@ class TreeView:
         return paths
 
     def may_own_ephemerals(self, owner: int) -> bool:
-        """Whether a session has ephemerals, or the disk cannot tell."""
+        """Return whether a session has ephemeral znodes. True if damage prevents the answer."""
         try:
             return bool(self.ephemerals(owner))
         except RowDamaged:
@@ -342,7 +349,7 @@ class TreeView:
     # -- changing ------------------------------------------------------------------------------
 
     def install(self, zxid: int, effect: tuple[Any, ...]) -> None:
-        """Take over one effect of transaction zxid."""
+        """Apply one effect of the transaction `zxid` to the view."""
         kind: int = effect[0]
         if kind >= SESSION:
             return
@@ -406,8 +413,8 @@ class TreeView:
         self._uncount(node)
 
     def _node_to_change(self, path: str, kind: int) -> Node:
-        """The object for a node that is about to be changed and is not pinned. The cache has
-        nothing about it any more."""
+        """Return the node object for a path that enters the table of changed nodes, and remove
+        everything about that path from the cache."""
         cached: Node | None = self._cache.drop(path)
         if kind == CREATED:  # there were no replies about it
             return Node(b"", UNKNOWN, UNKNOWN, 0)
@@ -430,7 +437,7 @@ class TreeView:
         self._make_room(0)
 
     def _make_room(self, most: int) -> None:
-        """Leave the cache what is not pinned of the budget; let at most `most` entries of it go."""
+        """Limit the cache to the unpinned part of the budget, and evict at most `most` entries."""
         cache = self._cache
         free = min(self._budget - self.pinned_bytes, self._cache_max)
         settled = min(self._changed_bytes - self.pinned_bytes, self._settled_max)
@@ -460,10 +467,11 @@ class TreeView:
         self._owned_pins.append((zxid, session, path))
 
     def advance(self) -> bool:
-        """Move to the newest snapshot of the tree, if it is not beyond what is applied here.
+        """Move to the newest version of the tree on disk, unless it is beyond the applied zxid.
+        Return whether the view has moved.
 
-        What it holds stays pinned until `unpin` has let go of it. Another generation is no later
-        state of the same tree: that takes a `restart`."""
+        The changes that this version holds stay pinned until `unpin`. Another generation is not a
+        later state of the same tree, and needs a `restart`."""
         if self.holds:
             return False
         reader = self._open_reader()
@@ -477,8 +485,8 @@ class TreeView:
         return True
 
     def unpin(self, limit: int = UNPIN_AT_ONCE) -> bool:
-        """What the reader holds now is pinned no more. Some of it goes into the cache, or is
-        forgotten if it is known in part. True if there is more."""
+        """Unpin about `limit` of the changes that the reader now holds. Their nodes go into the
+        cache, unless they are known only in part. Return True if the caller must call again."""
         zxid, buckets = self.reader.zxid, self._buckets
         limit += limit * (self._changed_bytes >> 20) // 4
         while buckets and buckets[0].last <= zxid and limit > 0:
@@ -491,8 +499,8 @@ class TreeView:
         return _drop_marks(self._owned, self._owned_pins, zxid, max(limit, 0)) == 0
 
     def _settle(self, limit: int) -> int:
-        """Move changed nodes that are no longer pinned into the cache, while they take more than
-        their share. Looks at `limit` nodes at most; returns how many more it could look at."""
+        """Move unpinned nodes from the table of changed nodes into the cache, while they exceed
+        their share. Examine at most `limit` nodes, and return the unused part of `limit`."""
         while self._changed_bytes - self.pinned_bytes > self._settled_max and limit > 0:
             limit -= 1
             path: str = self._turns.popleft()
@@ -512,11 +520,11 @@ class TreeView:
             if (
                 node.prepared & PREPARED_DATA
                 and is_leaf(node.stat)
-                and self._cache.get(GET_DATA + about(path)) is not None
+                and self._cache.get(GET_DATA + path_record(path)) is not None
             ):
                 return
             if (
-                self._cache.is_crowded()  # a reply can be packed
+                self._cache.is_table_full()  # a reply can be packed
                 and payload(node) < REPLY_MAX
                 and node.acl is None
                 and self._prepares
@@ -528,9 +536,9 @@ class TreeView:
             node.zxid = 0
             self._cache.add(path, node)
 
-    def restart(self, reader: Reader) -> None:
-        """Begin anew from another reader: nothing is pinned, nothing cached."""
-        if not self.holds:  # else the old one goes with the last of those who read in it
+    def restart(self, reader: TreeOnDisk) -> None:
+        """Start again from another reader, with nothing pinned or cached."""
+        if not self.holds:  # otherwise the last long read frees the old reader
             self.reader.close()
         self.reader = reader
         self.applied = reader.zxid
@@ -547,15 +555,15 @@ class TreeView:
 
 
 def _list_cost(path: str, names: bytes) -> int:
-    """Bytes of memory that a kept listing takes."""
+    """Return the bytes of memory that a cached listing takes."""
     return LIST_COST + len(path) + len(names)
 
 
 def _drop_marks(
     marks: dict[int, dict[str, int]], pins: deque[tuple[int, int, str]], zxid: int, limit: int
 ) -> int:
-    """Forget at most `limit` marks made up to zxid, unless a later one has taken their place; how
-    many more might have been."""
+    """Remove at most `limit` entries of `TreeView._owned` that are not newer than `zxid`. Return
+    the unused part of `limit`."""
     while limit and pins and pins[0][0] <= zxid:
         limit -= 1
         at, key, name = pins.popleft()

@@ -1,16 +1,16 @@
 """Auditing in a front-end: each completed write becomes events for the audit sinks.
 
-Without `audit.enable` there is no `Audit`, and pending writes do not keep their bodies. With it the
-events are made on the loop, in the order in which the transactions are applied, and handed to the
-sinks' queues; nothing here waits for a sink.
+Without `audit.enable` there is no `Audit`, and pending writes do not keep their bodies. With it,
+events are made on the event loop, in the order in which the transactions are applied, and are put
+into the sinks' queues. Nothing here waits for a sink.
 
-Reads that an ACL forbids and logins that fail are audited too (`audit.denied`), every read on
-demand (`audit.reads`); Apache ZooKeeper audits neither.
+Denied reads and failed logins are audited too (`audit.denied`), and optionally every read
+(`audit.reads`). Apache ZooKeeper audits neither.
 
-Each write is audited once: by the front-end that has sent it, also if its client has gone
-meanwhile. The ephemerals of a session that a client closes are audited by that client's front-end,
-the ephemerals of a session that the server ends (or whose front-end is gone) by the first. What was
-in flight when the peer died and is read from the log afterwards is not audited.
+Each write is audited once, by the front-end that has sent it, even if its client has disconnected.
+If a client closes its session, its front-end audits the deleted ephemerals. If the server ends the
+session, or that front-end is gone, the first front-end does. Writes that were in flight when the
+peer died, and are read from the log afterwards, are not audited.
 (`AuditHelper.java`, `DataTree.deleteNodes`, `ZKAuditProvider.addZKStartStopAuditLog`)
 """
 
@@ -19,17 +19,20 @@ from __future__ import annotations
 import os
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final
+from functools import lru_cache, partial
+from typing import Any, Final
 
 from zkd.base.addresses import java_form
 from zkd.base.bus.txns import CONN, EFFECTS, ERR, LAUNCH, RESULTS, XID, ZXID
 from zkd.base.jute.protocol import Err
 from zkd.base.system.known_names import Known
 from zkd.base.system.rights import user_name
+from zkd.config import Config
 from zkd.plugins.api import AuditEvent, AuditResult
+from zkd.plugins.auth import AuthRegistry
+from zkd.plugins.loader import PluginSet
 from zkd.server.child import Child
-from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.client import Client
+from zkd.server.frontend.connections.client import ClientConnection
 from zkd.telemetry.audit.events import (
     OPERATIONS,
     READS,
@@ -39,45 +42,43 @@ from zkd.telemetry.audit.events import (
     session_end_events,
 )
 from zkd.telemetry.audit.sinks import AuditDispatcher
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.plugins.api import Identity
-    from zkd.plugins.auth import AuthRegistry
-    from zkd.plugins.loader import PluginSet
-    from zkd.telemetry.logs import Log
-    from zkd.telemetry.metrics.registry import Metrics
+from zkd.telemetry.logs import Log
+from zkd.telemetry.metrics.registry import Metrics
 
 STOP_LIMIT_S: Final = 0.5
+"""The maximum time that a stopping front-end waits for the sinks."""
 NAME_WAIT_S: Final = 1.0
-"""How long a start waits for the name of the server's user. Without it, events have the number."""
-LEFT_BYTES_MAX: Final = 16 << 20
-"""How many bytes of requests are kept whose clients have gone before the answer."""
+"""The maximum wait at the start for the name of the server's user. Without the name, events have
+the user's number."""
+DEPARTED_BYTES_MAX: Final = 16 << 20
+"""The maximum bytes of unanswered requests that are kept for closed connections."""
 REQUEST_COST: Final = 200
+"""The bytes of memory that a kept request takes beside its body."""
 USERS_MAX: Final = 1000
+"""The maximum number of cached descriptions of users."""
 
-Left = tuple[Who, deque[tuple[int, int, bytes]]]
-"""A client that has gone, and (xid, op, body) of what it still had at the peer."""
+Departed = tuple[Who, deque[tuple[int, int, bytes]]]
+"""The client of a closed connection, and the (xid, op, body) of its unanswered writes."""
 
 
-def begin(
+def open_audit(
     child: Child, log: Log, registry: Metrics, auth: AuthRegistry, plugins: PluginSet
 ) -> Audit | None:
-    """Audit, if the configuration asks for it and a sink is there."""
+    """Return the front-end's audit, or None if auditing is off or no sink can be used."""
     if not child.config.audit_enable:
         return None
     if not plugins.sinks:
         log.error(
             "audit.off",
             reason="audit.enable=true, but no audit plugin can be used",
-            refused=[f"{one.source}: {one.reason}" for one in plugins.refused],
+            refused=[f"{plugin.source}: {plugin.reason}" for plugin in plugins.refused],
         )
         return None
     return Audit(child, registry, auth, plugins)
 
 
 class Audit:
-    """The audit of one front-end, for its event loop."""
+    """Makes the audit events of one front-end. Call it only from the event loop."""
 
     def __init__(
         self, child: Child, registry: Metrics, auth: AuthRegistry, plugins: PluginSet
@@ -91,45 +92,47 @@ class Audit:
         )
         self._emit = self._dispatcher.emit
         self.reads: bool = self._config.audit_reads
-        """Every read is audited, not only those that are denied."""
+        """Whether every read is audited, and not only denied reads."""
         self._own_name = Known(lambda: user_name(os.geteuid()))
         self._own_name.get(NAME_WAIT_S)
-        self._users: dict[tuple[Identity, ...], Described] = {}
-        self._left: dict[int, Left] = {}
-        """By connection number, the oldest first."""
-        self._left_bytes = 0
+        self._describe = lru_cache(USERS_MAX)(partial(Described.of, auth))
+        self._departed: dict[int, Departed] = {}
+        """The closed connections with unanswered writes, by their numbers, the oldest first."""
+        self._departed_bytes = 0
 
     def _server_user(self) -> str:
         return self._own_name.get() or str(os.geteuid())
 
     # -- writes --------------------------------------------------------------------------------
 
-    def completed(self, client: Client, op: int, body: bytes, txn: tuple[Any, ...]) -> None:
-        """The transaction of a client's write has been applied; `body`: without RequestHeader."""
+    def completed(
+        self, client: ClientConnection, op: int, body: bytes, txn: tuple[Any, ...]
+    ) -> None:
+        """Audit a write whose transaction has been applied. `body` follows the RequestHeader."""
         if op in OPERATIONS:
             self._emit_write(self._who(client), op, body, txn)
 
-    def disconnected(self, client: Client) -> None:
-        """A connection has ended: its writes in flight may still be executed."""
+    def disconnected(self, client: ClientConnection) -> None:
+        """Keep the unanswered writes of a closed connection, because they may still be executed."""
         waiting = deque(
-            (entry[states.XID], entry[states.OP], entry[states.BODY])
-            for entry in client.pending
-            if len(entry) > states.BODY and entry[states.OP] in OPERATIONS
+            (request.xid, request.op, request.body)
+            for request in client.forwarded()
+            if request.body is not None and request.op in OPERATIONS
         )
         if waiting:
-            self._left[client.number] = (self._who(client), waiting)
-            self._left_bytes += sum(REQUEST_COST + len(body) for _, _, body in waiting)
-            while self._left_bytes > LEFT_BYTES_MAX:
-                self._forget(next(iter(self._left)))
+            self._departed[client.number] = (self._who(client), waiting)
+            self._departed_bytes += sum(REQUEST_COST + len(body) for _, _, body in waiting)
+            while self._departed_bytes > DEPARTED_BYTES_MAX:
+                self._forget(next(iter(self._departed)))
 
     def completed_later(self, txn: tuple[Any, ...]) -> None:
-        """The transaction of a client that has gone has been applied."""
-        who, waiting = self._left.get(txn[CONN], (None, None))
+        """Audit a write whose transaction has been applied after its connection closed."""
+        who, waiting = self._departed.get(txn[CONN], (None, None))
         if who is None or waiting is None:
             return
         while waiting:
             xid, op, body = waiting.popleft()
-            self._left_bytes -= REQUEST_COST + len(body)
+            self._departed_bytes -= REQUEST_COST + len(body)
             if xid == txn[XID]:
                 self._emit_write(who, op, body, txn)
                 break
@@ -137,8 +140,8 @@ class Audit:
             self._forget(txn[CONN])
 
     def _forget(self, number: int) -> None:
-        _, waiting = self._left.pop(number)
-        self._left_bytes -= sum(REQUEST_COST + len(body) for _, _, body in waiting)
+        _, waiting = self._departed.pop(number)
+        self._departed_bytes -= sum(REQUEST_COST + len(body) for _, _, body in waiting)
 
     def _emit_write(self, who: Who, op: int, body: bytes, txn: tuple[Any, ...]) -> None:
         for event in request_events(
@@ -156,34 +159,30 @@ class Audit:
 
     # -- reads and logins ----------------------------------------------------------------------
 
-    def read(self, client: Client, op: int, path: str, err: int) -> None:
-        """A read has been answered with this code."""
+    def read(self, client: ClientConnection, op: int, path: str, err: int) -> None:
+        """Audit a read that was answered with the code `err`."""
         if err != Err.NO_AUTH or self._config.audit_denied:
             who = self._who(client)
             result: AuditResult = "failure" if err else "success"
             fields = (READS.get(op, "read"), result, _now_ms(), who.user, who.session, who.ip, path)
             self._emit(AuditEvent(*fields, error=err, identities=who.identities))
 
-    def login_failed(self, client: Client, scheme: str) -> None:
-        """A client was not who it said."""
+    def login_failed(self, client: ClientConnection, scheme: str) -> None:
+        """Audit a failed login."""
         if self._config.audit_denied:
             fields = (_now_ms(), scheme, client.session, java_form(client.address[0]))
             self._emit(AuditEvent("authenticate", "failure", *fields, error=Err.AUTH_FAILED))
 
-    def _who(self, client: Client) -> Who:
-        identities = client.identities
-        users = self._users
-        if identities not in users:
-            if len(users) >= USERS_MAX:
-                users.clear()
-            users[identities] = Described.of(self._auth, identities)
-        found = users[identities]
-        return Who(found.user, client.session, java_form(client.address[0]), found.identities)
+    def _who(self, client: ClientConnection) -> Who:
+        described = self._describe(client.identities)
+        address = java_form(client.address[0])
+        return Who(described.user, client.session, address, described.identities)
 
     # -- sessions and the server ---------------------------------------------------------------
 
     def session_ended(self, session: int, txn: tuple[Any, ...]) -> None:
-        """A closeSession has been applied, whoever asked for it."""
+        """Audit the ephemerals that the end of a session has deleted, if this front-end is in
+        charge."""
         child = self._child
         reporter = txn[LAUNCH]
         if reporter not in child.launches.values():
@@ -196,13 +195,14 @@ class Audit:
             self._emit(event)
 
     def started(self) -> None:
-        """Clients are let in: the server has started, if all launches are the first ones."""
+        """Audit the start of the server, if this is the first launch of the first front-end."""
         child = self._child
         if child.index == 0 and child.launch == min(child.launches.values()):
             self._server_event("serverStart", "success")
 
     def stop(self) -> None:
-        """The server stops: audit that, and write out what is queued."""
+        """Audit the stop of the server, if this is the first front-end, and flush the sinks'
+        queues."""
         child = self._child
         if child.index == 0 and child.stopping:
             self._server_event("serverStop", "invoked")

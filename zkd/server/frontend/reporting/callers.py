@@ -13,42 +13,42 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Final
+from functools import lru_cache
+from typing import Any, Final
 
 from zkd.base.bus.messages import CallersMessage
 from zkd.base.bus.sockets import Outbox
 from zkd.base.bus.txns import BODY, CONN, EFFECTS, ZXID
 from zkd.base.jute.codec import LONG
-from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.client import Client
+from zkd.config import Config
+from zkd.plugins.api import Identity
+from zkd.plugins.auth import AuthRegistry
+from zkd.server.frontend.connections.client import ClientConnection
 from zkd.tree.acl import UNDECIDED
 from zkd.tree.effects import ACL
 
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.plugins.api import Identity
-    from zkd.plugins.auth import AuthRegistry
-
 OPEN: Final = (1 << 63) - 1
-"""The last zxid of a connection that has not ended."""
+"""The last zxid in the report of a connection that is still open."""
 ENDED_KEPT: Final = 1024
-"""This many reports of ended connections are sent again to a new admin process."""
+"""The number of ended reports that are sent again to a new admin process."""
 RECENT_KEPT: Final = 1024
-"""This many of the last reports are given to commands: the admin process may not have stored
-them."""
+"""The number of recent reports that commands can ask for: the admin process may not have stored
+them yet."""
 LEFT_MAX: Final = 10_000
-"""This many connections are remembered that have ended with unanswered writes."""
+"""The maximum number of remembered connections that have closed with unanswered writes."""
 NAMES_MAX: Final = 1000
+"""The maximum number of cached names of callers."""
 IDENTITY_CHARACTERS: Final = 1024
+"""The maximum length of the identity in a report."""
 RESTORE: Final = "zkd restore"
 """The identity of the server's own writes for a restore."""
 
 Report = tuple[int, int, int, str, str, int]
-"""Session, first zxid, last zxid, address, identity, number of the server."""
+"""A caller's session, first zxid, last zxid, address and identity, and this server's ID."""
 
 
 class CallerReports:
-    """The reports of one front-end, for its event loop."""
+    """Reports the writing connections of one front-end. Call it only from the event loop."""
 
     def __init__(
         self,
@@ -63,31 +63,34 @@ class CallerReports:
         self._loop = loop
         self._auth = auth
         self._open: dict[int, Report] = {}
-        """The last report of each connection that has one, by its number."""
-        self.writers: dict[bytes, Client] = {}
-        """These connections by their sessions, encoded as a transaction's body begins."""
+        """The open report of each connection that has one, by the connection's number."""
+        self.writers: dict[bytes, ClientConnection] = {}
+        """The connections with an open report, by their session IDs as a transaction's body encodes
+        them."""
         self._left: dict[int, Report] = {}
-        """The same of ended connections whose writes may still be applied; a first zxid of 0 means
-        that none has been."""
+        """The reports of closed connections whose writes may still be applied. A first zxid of 0
+        means that no write has been applied."""
         self._ended: deque[Report] = deque(maxlen=ENDED_KEPT)
         self.recent: deque[Report] = deque(maxlen=RECENT_KEPT)
         """The last reports, the oldest first."""
         self._waiting: dict[tuple[int, int], Report] = {}
-        self._names: dict[tuple[Identity, ...], str] = {}
+        self._name = lru_cache(NAMES_MAX)(self._format_name)
 
     def connect(self, admin: Outbox) -> None:
-        """Report to a new admin process, also what the last one may have lost."""
+        """Report to a new admin process from now on, and repeat what its predecessor may have
+        lost."""
         self.admin = admin
         for report in (*self._ended, *self._open.values()):
             self._queue(report)
 
-    def configure(self, clients: Iterable[Client]) -> None:
+    def configure(self, clients: Iterable[ClientConnection]) -> None:
         """Report these clients at their next write: the history may have been switched on."""
         for client in clients:
             client.reported = False
 
-    def wrote(self, client: Client, txn: tuple[Any, ...]) -> None:
-        """A transaction is applied of a client that is not reported with its present identities."""
+    def wrote(self, client: ClientConnection, txn: tuple[Any, ...]) -> None:
+        """Begin a report at an applied write of a client that is not reported with its present
+        identities."""
         if not self._config.history_retain:
             self._end(client.number, txn[ZXID] - 1)
             client.reported = client.identities  # until `configure`
@@ -99,17 +102,17 @@ class CallerReports:
             self._send(report)
 
     def wrote_elsewhere(self, txn: tuple[Any, ...]) -> None:
-        """A transaction is applied of a session in `writers` that its connection has not sent."""
+        """End the report of a session in `writers`, because it has written by another
+        connection."""
         if _changes_znodes(txn):
             client = self.writers[txn[BODY][: LONG.size]]
             self._end(client.number, txn[ZXID] - 1)
             client.reported = False
 
-    def disconnected(self, client: Client, applied: int) -> None:
-        """A connection ends when the transactions up to `applied` are applied."""
+    def disconnected(self, client: ClientConnection, applied: int) -> None:
+        """End the report of a closed connection at the zxid `applied`."""
         report = self._end(client.number, applied)
-        sent = [entry for entry in client.pending if entry[states.STATE] == states.SENT]
-        if not sent or not client.session or not self._config.history_retain:
+        if not client.forwarded() or not client.session or not self._config.history_retain:
             return
         if report is None or client.reported is not client.identities:
             report = self._report(client, 0)
@@ -118,7 +121,7 @@ class CallerReports:
         self._left[client.number] = report
 
     def wrote_later(self, txn: tuple[Any, ...]) -> None:
-        """A transaction of a client that has gone is applied."""
+        """Extend the report of a closed connection to a write of it that has now been applied."""
         known = self._left.get(txn[CONN])
         if known is not None and _changes_znodes(txn):
             report = (known[0], known[1] or txn[ZXID], txn[ZXID], *known[3:])
@@ -127,7 +130,7 @@ class CallerReports:
             self._send(report)
 
     def _end(self, number: int, last: int) -> Report | None:
-        """Report that a connection's present report ends at this zxid, if it has one."""
+        """End the open report of the connection `number` at the zxid `last`. Return it, or None."""
         known = self._open.pop(number, None)
         if known is None:
             return None
@@ -139,24 +142,19 @@ class CallerReports:
         self._send(report)
         return report
 
-    def _report(self, client: Client, first: int) -> Report:
+    def _report(self, client: ClientConnection, first: int) -> Report:
         restores = client.trusted and not client.address[0]  # the console has its user's address
-        who = ("", RESTORE) if restores else (client.peer, self._name(client.identities))
+        who = ("", RESTORE) if restores else (client.host_port, self._name(client.identities))
         return (client.session, first, OPEN, *who, self._config.my_id or 0)
 
-    def _name(self, identities: tuple[Identity, ...]) -> str:
-        """SCHEME:USER of each login, without secrets."""
-        name = self._names.get(identities)
-        if name is None:
-            if len(self._names) >= NAMES_MAX:
-                self._names.clear()
-            logins = [
-                f"{scheme}:{self._auth.user_name(scheme, id_) or self._auth.redact(scheme, id_)}"
-                for scheme, id_ in self._auth.without_groups(identities)
-                if scheme not in ("ip", UNDECIDED)
-            ]
-            name = self._names[identities] = ",".join(logins)[:IDENTITY_CHARACTERS]
-        return name
+    def _format_name(self, identities: tuple[Identity, ...]) -> str:
+        """Return SCHEME:USER for each login, without secrets."""
+        logins = [
+            f"{scheme}:{self._auth.user_name(scheme, id_) or self._auth.redact(scheme, id_)}"
+            for scheme, id_ in self._auth.without_groups(identities)
+            if scheme not in ("ip", UNDECIDED)
+        ]
+        return ",".join(logins)[:IDENTITY_CHARACTERS]
 
     def _send(self, report: Report) -> None:
         self.recent.append(report)

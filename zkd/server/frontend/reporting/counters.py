@@ -1,35 +1,94 @@
-"""Per-request counters, kept as plain numbers and lists, which are cheap in a compiled class.
-
-request_metrics.py makes metrics of them a few times a second.
-"""
+"""The counts that are taken for each request and each batch of commits. They must be cheap."""
 
 from __future__ import annotations
 
+from time import monotonic
+from typing import Final
+
+from zkd.telemetry.metrics.registry import Metrics
+
+BATCHES_A_TICK: Final = 20
+"""The maximum number of batches of commits that are measured between two ticks."""
+
 
 class Counters:
-    """The counters of one front-end. The lists hold what has come since the last tick."""
+    """Plain numbers and lists that requests add to. request_metrics.py turns them into metrics at
+    each tick, and empties the lists."""
 
     def __init__(self) -> None:
         self.packets_received = 0
         self.bytes_received = 0
         self.bytes_sent = 0
         self.fast_reads = 0
-        """Requests that were answered from prepared bytes."""
+        """The number of requests that were answered with a prepared reply."""
         self.slow_reads: list[int] = [0] * 128
-        """Requests that were answered here otherwise, by opcode & 127."""
+        """The numbers of requests that a handler in reads.py has answered, indexed by opcode &
+        127."""
         self.done_ops: list[int] = []
-        """Opcodes of the requests that the peer has answered,"""
+        """The opcodes of the requests that the peer has answered."""
         self.done_ms: list[float] = []
-        """and how long each of them took."""
+        """The latency of each request in `done_ops`."""
         self.refused_ops: list[int] = []
-        """Opcodes of those among them that changed nothing."""
+        """The opcodes of the requests in `done_ops` that were refused."""
         self.reply_sizes: list[int] = []
-        """Bytes of each reply but those from prepared bytes, which count when they are prepared."""
+        """The size of each reply in bytes. A prepared reply counts only when it is made."""
         self.waits: list[tuple[int, int, float]] = []
-        """Reads that waited behind a write: opcode of the first, how many, how many ms."""
+        """For each run of reads that waited for a write: the first opcode, their number, the wait
+        in ms."""
         self.sample_at = 0
-        """The buffer of requests with which `packets_received` reaches this number is sampled."""
+        """The value of `packets_received` at which the next buffer of requests is sampled."""
         self.traces = 0
-        """How many requests may still be chosen for a trace (traces.py)."""
+        """The number of requests that may still be chosen for a trace (traces.py)."""
         self.tracing = False
         """Whether trace.rate is above 0."""
+        self.slow_ms = float("inf")
+        """A request that takes longer than this is logged: slow.request.ms."""
+
+
+class CommitMetrics:
+    """Metrics of applying commits, by the names of Apache ZooKeeper's `CommitProcessor.java`.
+
+    There, a thread takes committed writes from a queue, with the reads that waited behind them, and
+    a pool answers. Here, a front-end applies and answers a batch of commits in one loop
+    iteration."""
+
+    def __init__(self, registry: Metrics, *, sampling: bool) -> None:
+        self._budget = BATCHES_A_TICK if sampling else 0
+        self.batches = self._budget
+        """The number of batches that may still be measured before the next tick."""
+        summary = registry.summary
+        self._waited = summary("commit_commit_proc_req_queued")
+        self._own = summary("write_commit_proc_issued")
+        self._drained = summary("session_queues_drained")
+        self._times = [
+            summary("commit_process_time"),
+            summary("write_batch_time_in_commit_processor"),
+        ]
+        self._final = summary("write_final_proc_time_ms")
+        self._local = summary("local_write_committed_time_ms")
+        self._others = summary("server_write_committed_time_ms")
+        self._writes = summary("write_commit_proc_req_queued")
+        self._reads = summary("read_commit_proc_req_queued")
+        self._sessions = summary("pending_session_queue_size")
+
+    def applied(self, began: float, count: int, own: int, drained: int) -> None:
+        """Measure a batch of `count` transactions that began at `began`. `own` of them are writes
+        of this front-end's clients, and `drained` connections got replies or events."""
+        self.batches -= 1
+        took_ms = (monotonic() - began) * 1000
+        count = max(count, own, 1)
+        self._waited.add(count)
+        self._own.add(own)
+        self._drained.add(drained)
+        for summary in self._times:
+            summary.add(int(took_ms))
+        self._final.add_many(int(took_ms / count), count)
+        self._local.add_many(int(took_ms), own)
+        self._others.add_many(int(took_ms), count - own)
+
+    def tick(self, in_flight: int, queue_lengths: list[int]) -> None:
+        """Count the requests at the peer, and the pending requests of the sampled sessions."""
+        self.batches = self._budget
+        self._writes.add(in_flight)
+        self._sessions.add(len(queue_lengths))
+        self._reads.add(max(0, sum(queue_lengths) - in_flight))

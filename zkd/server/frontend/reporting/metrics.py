@@ -4,24 +4,21 @@ from __future__ import annotations
 
 import math
 import time
-from typing import TYPE_CHECKING
 
+from zkd.config import Config
+from zkd.plugins.guard import Faults
+from zkd.storage.errors import RowDamaged
+from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.loop_stalls import Stalls
 from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.status.answers import DEFAULT_TRACE_MASK
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.plugins.guard import Faults
-    from zkd.storage.errors import RowDamaged
-    from zkd.telemetry.logs import Log
 
 
 class FrontEndMetrics:
     """The metric objects of one front-end."""
 
     def __init__(self, name: str, config: Config, log: Log) -> None:
-        """`name`: of the process."""
+        """`name` is the name of the process."""
         self.registry = registry = Metrics(name)
         self.rejected = registry.counter("connection_rejected")
         self.connect_requests = registry.counter("connection_request_count")
@@ -46,7 +43,7 @@ class FrontEndMetrics:
             True: registry.counter("non_mtls_local_conn_count"),
             False: registry.counter("non_mtls_remote_conn_count"),
         }
-        """Connections without TLS; by whether they come from this machine."""
+        """The counters of connections without TLS, by whether they come from this machine."""
         self.stale_replies = registry.counter("stale_replies")
         self.token_deficit = registry.summary("connection_token_deficit")
         self.queued_buffer = registry.summary("netty_queued_buffer_capacity")
@@ -62,52 +59,53 @@ class FrontEndMetrics:
             kind: registry.summary(f"node_{what}_watch_count")
             for kind, what in enumerate(("created", "deleted", "changed", "children"), 1)
         }
-        """Type of event -> watches that it fired each time."""
+        """For each type of event, the summary of the number of watches that one event fired."""
         self.lag = 0
-        """How many transactions another front-end had applied at the last tick, and this one had
-        not."""
+        """The number of transactions by which another front-end was ahead at the last tick."""
         self._delivery = registry.histogram("zkd_watch_delivery_seconds")
         self._interruption = registry.histogram("zkd_watch_interruption_seconds")
         self._interrupted_at = -math.inf
-        """When this server's clients were last sent away for want of a leader."""
+        """The last time at which this member lost its role."""
         self._damages = registry.counter("zkd_tree_damage_total")
         self.trace_mask = DEFAULT_TRACE_MASK
         self._config = config
         self._log = log
 
     def throttled(self, waited_ms: int, *, stale: bool) -> None:
-        """A request has waited in the throttle's line."""
+        """Count a request that has waited in the throttle's queue."""
         self._throttle_queue.add(waited_ms)
         if stale:
             self._stale.value += 1
 
     def damaged(self, fault: RowDamaged) -> None:
-        """Something in the tree's file is damaged: log and count it."""
+        """Log and count damage in the tree's file."""
         self._damages.value += 1
         self._log.error(
             "tree.damaged", per=fault.what, what=fault.what, where=fault.where, mend=fault.mend
         )
 
     def count_faults(self, faults: Faults) -> None:
-        """Count what the plugins of this process do wrong."""
+        """Count the faults of this process's plugins from now on."""
         faults.feed(self.registry.counter_set("zkd_plugin_faults_total").add)
 
     def watch_events(self, events: int, since: float) -> None:
-        """Events have gone to their sockets; their commits were heard of at `since`."""
+        """Measure the delivery of flushed watch events, whose commits arrived at the time
+        `since`."""
         self._delivery.add_many(time.monotonic() - since, events)
 
     def interrupted(self) -> None:
-        """Nobody leads: watchers hear of later changes when they are connected again."""
+        """Note that the member has lost its role, so that watch events are delayed from now on."""
         self._interrupted_at = time.monotonic()
 
     def missed_events(self, events: int) -> None:
-        """A client is back with its watches, and gets the events that it has missed. If no session
-        can have lived since the last election, that was not the reason."""
+        """Measure the delay of the events that a reconnected client gets by setWatches. Skip them
+        if no session can have lasted since the last election, which then did not cause the
+        delay."""
         waited_s = time.monotonic() - self._interrupted_at
         if events and waited_s * 1000 < self._config.max_session_timeout:
             self._interruption.add_many(waited_s, events)
 
     def tick(self, late_s: float, lag: int) -> None:
-        """A few times a second: the loop has come so late to its tick. `lag`: see there."""
+        """Record that the tick is `late_s` seconds late, and the present value of `lag`."""
         self.lag = lag
         self._stalls.late(late_s)

@@ -1,10 +1,10 @@
 """A front-end's request metrics: counts and latencies by operation, client and path.
 
-For each request only `Counters` (counters.py) are changed. The rest is sampled: some buffers that a
-socket gave are looked at between two ticks (zkd/telemetry/metrics/shares.py). A few requests of
-such a buffer, and the time until all of it was answered, stand for all reads since the last look.
-So totals are exact, and with few requests the parts are, too.
-"""
+Each request changes only the `Counters` (counters.py). The rest is sampled: between two ticks, some
+of the buffers that sockets deliver are examined. A few requests of such a buffer, and the time
+until all of it was answered, stand for all reads since the last sample. So the totals are exact,
+and with few requests their parts are too. The top lists extrapolate only a key that is frequent in
+the sample (zkd/telemetry/metrics/shares.py)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from itertools import compress
 from operator import mul
 from random import random
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus.messages import CLIENT_SESSION, NEW_SESSION
 from zkd.base.jute.codec import Malformed, Reader
@@ -23,49 +23,49 @@ from zkd.base.jute.messages import REQUESTS
 from zkd.base.jute.names import OP_LABELS
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.records import MultiHeader
-from zkd.server.frontend.connections.client import Client
-from zkd.server.frontend.connections.clients import Clients
+from zkd.base.units import hexadecimal
+from zkd.config import Config
+from zkd.plugins.api import Identity
+from zkd.plugins.auth import AuthRegistry
+from zkd.server.frontend.connections.client import ClientConnection, Clients
+from zkd.server.frontend.connections.frames import picked_frames
 from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reporting.counters import Counters
-from zkd.server.frontend.reporting.picks import picked_frames
+from zkd.telemetry.logs import Log
+from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.metrics.shares import Pace, Shares, path_pick
 from zkd.telemetry.metrics.top_keys import TopKeys, TopKeysLog, shortened
 from zkd.tree.errors import ClientRefusal
+from zkd.tree.stat import STAT_BYTES
 
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.plugins.api import Identity
-    from zkd.plugins.auth import AuthRegistry
-    from zkd.telemetry.logs import Log
-    from zkd.telemetry.metrics.registry import Metrics
-
-STAT_BYTES: Final = 68
 NEVER: Final = 1 << 60
 LAST_MAX: Final = 200
-"""How many of the requests that were looked at are kept (`zkd requests`), or
-messageTracker.BufferSize."""
+"""The number of sampled requests that are kept for `zkd requests`, unless messageTracker.BufferSize
+is larger."""
 PATH_MAX: Final = 1024
+"""The maximum number of bytes of a sampled request that are kept and searched for its path."""
 LEFT_MAX: Final = 10_000
-"""How many sessions' addresses are kept after their connections have ended."""
+"""The maximum number of sessions whose addresses are kept after their connections have closed."""
 LATENCIES_MAX: Final = 500
-"""How many latencies of one kind of write are counted one by one between two ticks."""
+"""The maximum number of latencies of one kind of write that are recorded individually at a tick."""
 USERS_MAX: Final = 1000
+"""The maximum number of cached names of users."""
 MANY_WATCHES: Final = 1000
 WATCHED_KEPT_S: Final = 10.0
+"""The time for which the list of the most watched paths is reused, above MANY_WATCHES."""
 RANKS: Final = {"ip": 0, "digest": 1}
-"""How little an identity of these schemes says of a client; identities of other schemes were
-proved."""
+"""The rank of the schemes whose identities say little about a client. Other schemes have rank 2."""
 CLAIMING: Final = frozenset("=,@/")
-"""What names of certificates and principals hold."""
+"""The characters that are typical of the names in certificates and of Kerberos principals."""
 CHILDREN: Final = frozenset({Op.GET_CHILDREN, Op.GET_CHILDREN2})
 PREPARED: Final = frozenset({Op.GET_DATA, Op.EXISTS, *CHILDREN})
-"""What can be answered from prepared bytes."""
+"""The operations that can be answered with a prepared reply."""
 WITH_PATH: Final = PREPARED | {
     Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL, Op.DELETE, Op.SET_DATA, Op.GET_ACL,
     Op.SET_ACL, Op.SYNC, Op.ADD_WATCH, Op.CHECK_WATCHES, Op.REMOVE_WATCHES, Op.GET_EPHEMERALS,
     Op.GET_ALL_CHILDREN_NUMBER,
 }  # fmt: skip
-"""Requests that begin with a path."""
+"""The operations whose requests begin with a path."""
 NAMES: Final[dict[int, str]] = {
     Op.CREATE: "create", Op.CREATE2: "create", Op.CREATE_CONTAINER: "create",
     Op.CREATE_TTL: "create", Op.DELETE: "delete", Op.DELETE_CONTAINER: "delete",
@@ -79,8 +79,8 @@ NAMES: Final[dict[int, str]] = {
     Op.CLOSE_SESSION: "close_session", NEW_SESSION: "create_session",
     CLIENT_SESSION: "create_session",
 }  # fmt: skip
-"""As `op_count_*` names operations (FinalRequestProcessor.java)."""
-MADE: Final[dict[int, int]] = {
+"""The names of operations in the metrics `op_count_*` (FinalRequestProcessor.java)."""
+ANSWERED_HERE: Final[dict[int, int]] = {
     op & 127: op
     for op in (
         *PREPARED, Op.PING, Op.GET_ACL, Op.MULTI_READ, Op.CHECK_WATCHES, Op.REMOVE_WATCHES,
@@ -88,12 +88,12 @@ MADE: Final[dict[int, int]] = {
         Op.GET_ALL_CHILDREN_NUMBER, Op.WHO_AM_I,
     )
 } | {Op.GET_CHILDREN_PAGE & 127: Op.GET_CHILDREN}  # fmt: skip
-"""Index in `Counters.slow_reads` -> opcode."""
-MADE_OPS: Final = frozenset(MADE.values())
+"""The opcodes that the front-end answers itself, by their indexes in `Counters.slow_reads`."""
+ANSWERED_HERE_OPS: Final = frozenset(ANSWERED_HERE.values())
 
 
 class RequestMetrics:
-    """The request metrics of one front-end. `count` is called at each tick, `sample` when
+    """The request metrics of one front-end. Call `tick` at each tick, and `sample` when
     `Counters.sample_at` is reached."""
 
     def __init__(
@@ -114,27 +114,27 @@ class RequestMetrics:
         self._samples = config.metrics_sampling or self._samples_all
         self._pace = Pace()
         self._before_tick = 0
-        """Packets that were received before this tick."""
+        """The number of packets that were received before the last tick."""
         self._begin_tick()
         tracked = config.message_tracker_buffer_size
         self.last: deque[tuple[Any, ...]] = deque(maxlen=max(LAST_MAX, tracked))
-        """What was looked at: time, address, session, opcode, beginning of the request, its size,
-        requests in the buffer, ms until they were answered, xid."""
+        """The sampled requests: time, address, session, opcode, beginning of the request, its size,
+        the requests in its buffer, the ms until they were answered, and the xid."""
         self.left: OrderedDict[int, tuple[str, int]] = OrderedDict()
-        """Session -> address of clients whose connections have ended, the last one at the end. (In
-        a plain dict the first key is found behind the places of all that were removed.)"""
+        """The addresses of closed connections by session, the newest last. A plain dict would be
+        slow to find its first key after many deletions."""
         self._took_s: list[float] = []
-        """Of the buffers that were looked at since the last tick."""
+        """The latencies of the buffers that were sampled since the last tick."""
         self._counted = list(counters.slow_reads)
         self._fast: dict[int, int] = {}
-        """Opcode -> requests answered from prepared bytes since the last tick, and"""
+        """By opcode, the requests that were answered with prepared replies since the last tick."""
         self._fast_op: int = Op.GET_DATA
-        """The value for the last one that was looked at."""
+        """The opcode of the last sampled request that can have a prepared reply."""
         self._fast_seen = self._sampled_upto = 0
         self._sampled = ("", 0)
-        """Path and size of the last read that was looked at."""
+        """The path and the result's size of the last sampled read."""
         self._seen = 0
-        """Packets received that have been attributed to a session."""
+        """The number of received packets that have been attributed to a session."""
         self._depth = config.path_stats_max_depth
         self.paths, self.sessions, self.users = TopKeys(config), TopKeys(config), TopKeys(config)
         self._path_shares = Shares(self.paths)
@@ -159,7 +159,7 @@ class RequestMetrics:
             "zkd_top_session_requests_rate", lambda: self.sessions.rates(time.monotonic())
         )
         self._watched: tuple[float, dict[str, int]] = (0.0, {})
-        """Until when the list of the most watched paths is used, and that list."""
+        """The time until which the list of the most watched paths is reused, and that list."""
         registry.gauge_set(
             "zkd_top_path_watches", lambda: self._most_watched(config.path_stats_top_path_max)
         )
@@ -177,8 +177,9 @@ class RequestMetrics:
     # -- counted each tick ---------------------------------------------------------------------
 
     def count(self, late_s: float = 0.0) -> None:
-        """Count what has been gathered. `late_s`: how late the loop came to its tick."""
-        reads = self._fresh_reads()
+        """Turn the counters into metrics. `late_s` is the lateness of the tick, which reads
+        share."""
+        reads = self._new_reads()
         for op, times in reads.items():
             self._count_op(op, times)
         self._count_waits(reads)
@@ -205,7 +206,8 @@ class RequestMetrics:
             counters.reply_sizes = []
 
     def tick(self, late_s: float) -> None:
-        """A few times a second: the loop has come so late to its tick."""
+        """Count the requests since the last tick, which is `late_s` seconds late, and sample
+        afresh."""
         self.count(late_s)
         self._begin_tick()
         self._busiest.look(time.monotonic())
@@ -216,17 +218,18 @@ class RequestMetrics:
         self._counters.sample_at = 0 if self._samples else NEVER
 
     def latency(self) -> tuple[int, int, int, int]:
-        """Count, sum, least and greatest in ms, over reads and writes."""
+        """Return the count, sum, minimum and maximum of the latencies of reads and writes, in
+        ms."""
         self.count()
-        fed = [one for one in (self._read, self._update) if one.count]
+        fed = [summary for summary in (self._read, self._update) if summary.count]
         if not fed:
             return 0, 0, 0, 0
-        count, total = sum(one.count for one in fed), sum(one.total for one in fed)
-        return count, total, min(one.min for one in fed), max(one.max for one in fed)
+        count, total = sum(part.count for part in fed), sum(part.total for part in fed)
+        return count, total, min(part.min for part in fed), max(part.max for part in fed)
 
     def _most_watched(self, most: int) -> dict[str, int]:
-        """The most watched paths. Finding them among many takes milliseconds, so it is done only
-        once in WATCHED_KEPT_S then."""
+        """Return the most watched paths. Among many watches the search takes milliseconds, so its
+        result is then reused for WATCHED_KEPT_S."""
         now, watches = time.monotonic(), self._replica.watches
         is_many = watches.count > MANY_WATCHES
         if not is_many or now >= self._watched[0]:
@@ -234,10 +237,8 @@ class RequestMetrics:
         return self._watched[1]
 
     def word_received(self) -> None:
-        """A four-letter command counts as a packet, and as no client's request."""
-        self._counters.packets_received += 1
+        """Attribute the packet of a four-letter word to no session."""
         self._seen += 1
-        self._counters.bytes_received += 4
 
     def reset(self) -> None:
         """Count packets and bytes from 0 again."""
@@ -246,25 +247,25 @@ class RequestMetrics:
         counters.packets_received = self._seen = counters.bytes_received = counters.bytes_sent = 0
         self._begin_tick()
 
-    def _fresh_reads(self) -> dict[int, int]:
-        """Opcode -> requests that were answered here since the last time."""
+    def _new_reads(self) -> dict[int, int]:
+        """Return, by opcode, the number of requests that were answered here since the last call."""
         fresh: dict[int, int] = {}
-        made = list(self._counters.slow_reads)
-        if made != self._counted:
-            for place, op in MADE.items():
-                if times := made[place] - self._counted[place]:
+        slow_reads = list(self._counters.slow_reads)
+        if slow_reads != self._counted:
+            for place, op in ANSWERED_HERE.items():
+                if times := slow_reads[place] - self._counted[place]:
                     fresh[op] = times
-                    self._count_made(op, times)
-            self._counted = made
-        self._see_fast()
+                    self._count_misses(op, times)
+            self._counted = slow_reads
+        self._attribute_prepared()
         for op, times in self._fast.items():
             (self._list_hits if op in CHILDREN else self._hits).value += times
             fresh[op] = fresh.get(op, 0) + times
         self._fast.clear()
         return fresh
 
-    def _see_fast(self) -> None:
-        """Whatever was answered from prepared bytes was such as the last that was looked at."""
+    def _attribute_prepared(self) -> None:
+        """Attribute the new prepared replies to the opcode that was sampled last."""
         if fresh := self._counters.fast_reads - self._fast_seen:
             self._fast_seen = self._counters.fast_reads
             self._fast[self._fast_op] = self._fast.get(self._fast_op, 0) + fresh
@@ -273,18 +274,19 @@ class RequestMetrics:
         self._by_name[NAMES[op]].value += times
         self._all.value += times
 
-    def _count_made(self, op: int, times: int) -> None:
+    def _count_misses(self, op: int, times: int) -> None:
         if op in CHILDREN:
             self._list_misses.value += times
         elif op != Op.PING:
             self._misses.value += times
 
     def _count_waits(self, fresh: dict[int, int]) -> None:
-        """Reads that waited behind writes; they are taken out of `fresh`."""
+        """Measure the reads that waited for writes, and subtract them from the counts in
+        `fresh`."""
         waits, self._counters.waits = self._counters.waits, []
         for op in {op for op, _, _ in waits} & NAMES.keys():
-            times = [count for one, count, _ in waits if one == op]
-            all_ms = [int(ms) for one, _, ms in waits if one == op]
+            times = [count for waiter, count, _ in waits if waiter == op]
+            all_ms = [int(ms) for waiter, _, ms in waits if waiter == op]
             self._read.add_batches(all_ms, times)
             self._waited.add_batches(all_ms, times)
             self._behind.add_all(times)
@@ -294,14 +296,14 @@ class RequestMetrics:
             fresh[op] = max(0, fresh.get(op, 0) - count)
 
     def _count_reads(self, fresh: dict[int, int], late_s: float) -> None:
-        """The latencies that were measured, each for its share of the reads."""
+        """Record the sampled latencies, each for its share of the reads that `fresh` counts."""
         took_s, self._took_s = sorted(self._took_s) or [0.0], []
         for op, times in fresh.items():
             if times:
                 some = [took + late_s for took in took_s[:times]]
                 total_s = sum(some) / len(some) * times
                 self._seconds.of(NAMES[op]).add_some(some, times, total_s)
-                all_ms = [int(one * 1000) for one in some]
+                all_ms = [int(seconds * 1000) for seconds in some]
                 known = (times, int(total_s * 1000), all_ms[0], all_ms[-1])
                 self._read.add_sum(*known, *all_ms)
                 self._read_final.add_sum(*known, *all_ms)
@@ -317,20 +319,20 @@ class RequestMetrics:
         (self._read if op == Op.SYNC else self._update).add_sum(*known, *map(int, some))
 
     def _reads_but_pings(self) -> int:
-        """Requests that were answered here, from prepared bytes or not."""
+        """Return the number of requests other than pings that were answered here."""
         slow = self._counters.slow_reads
         return self._counters.fast_reads + sum(slow) - slow[Op.PING]
 
     # -- sampled -------------------------------------------------------------------------------
 
-    def sample(self, client: Client, data: bytes, count: int) -> None:
-        """A buffer of `count` requests has been handled."""
+    def sample(self, client: ClientConnection, data: bytes, count: int) -> None:
+        """Sample a buffer of `count` requests that has just been handled."""
         picks = self._pace.picks(count)
         if not self._samples_all:
             received = self._counters.packets_received
             self._counters.sample_at = received + self._pace.gap(received - self._before_tick)
         now = time.monotonic()
-        took_s = now - client.heard
+        took_s = now - client.heard_at
         self._issued.add(count)
         op, size = int.from_bytes(data[8:12], "big", signed=True), int.from_bytes(data[:4], "big")
         head = data[8 : 8 + min(size, PATH_MAX)]
@@ -338,23 +340,24 @@ class RequestMetrics:
         self.last.append(
             (time.time(), client.address, client.session, op, head, size, count, took_s * 1000, xid)
         )
-        self._session_shares.picked([(hex(client.session & (1 << 64) - 1),)], count)
+        self._session_shares.picked([(hexadecimal(client.session),)], count)
         self._user_shares.picked([(self._user(client),)], count)
-        if op in MADE_OPS:
+        if op in ANSWERED_HERE_OPS:
             self._took_s.append(took_s)
-            client.took_longer(took_s * 1000)
+            client.record_latency(took_s * 1000)
         if op in PREPARED:
             self._fast_op = op
         self._pick_reads(data, picked_frames(data, count, picks, random()))
-        self._see_fast()
+        self._attribute_prepared()
         self._attribute(now)
 
     def _pick_reads(self, data: bytes, positions: list[int]) -> None:
-        """Let the reads among the requests at these positions stand for the next unseen reads."""
+        """Let the reads among the requests at these positions stand for the reads not yet
+        attributed."""
         reads: list[tuple[int, str]] = []
         for pos in positions:
             op = int.from_bytes(data[pos + 8 : pos + 12], "big", signed=True)
-            if op in MADE_OPS and op != Op.PING:
+            if op in ANSWERED_HERE_OPS and op != Op.PING:
                 size = min(int.from_bytes(data[pos : pos + 4], "big") - 4, PATH_MAX)
                 reads.append((op, path_of(op, data[pos + 8 : pos + 8 + size])))
         if reads:
@@ -364,9 +367,9 @@ class RequestMetrics:
                 self._sampled = (path, self._size(op, path))
 
     def last_requests(self) -> list[tuple[Any, ...]]:
-        """What was looked at last, the oldest first: Unix time, address, port, session, operation,
-        path, bytes, requests in its buffer, ms until they were answered or sent on, xid, and of a
-        multi the operation and path of its parts."""
+        """Return the sampled requests, the oldest first: Unix time, address, port, session,
+        operation, path, bytes, the requests in its buffer, the ms until they were answered or
+        forwarded, the xid, and for a multi the operation and path of each part."""
         return [
             (
                 at, *address, session, OP_LABELS.get(op, "NA"), path_of(op, head), size, count, ms,
@@ -375,8 +378,8 @@ class RequestMetrics:
             for at, address, session, op, head, size, count, ms, xid in self.last
         ]  # fmt: skip
 
-    def disconnected(self, client: Client) -> None:
-        """Keep where a session's client was, for who asks later what it did."""
+    def disconnected(self, client: ClientConnection) -> None:
+        """Remember the address of a closed connection's session, for `clients`."""
         if client.session:
             self.left.pop(client.session, None)
             self.left[client.session] = client.address[:2]
@@ -384,23 +387,30 @@ class RequestMetrics:
                 self.left.popitem(last=False)
 
     def clients(self, sessions: list[int]) -> dict[int, tuple[str, int]]:
-        """Session -> address, of those that are or were connected here."""
-        living = self._clients.sessions
-        here = {one: living[one].address[:2] for one in sessions if one in living}
-        return {one: self.left[one] for one in sessions if one in self.left} | here
+        """Return the addresses of those of the sessions that are or were connected here."""
+        connected = self._clients.sessions
+        here = {
+            session: connected[session].address[:2] for session in sessions if session in connected
+        }
+        return {session: self.left[session] for session in sessions if session in self.left} | here
 
     def owners(self, sessions: list[int]) -> dict[int, tuple[str, str]]:
-        """Session -> address and user, of those that are connected here. The user is empty for a
-        client that has not logged in."""
-        living = self._clients.sessions
-        users = {one: self._user(living[one]) for one in sessions if one in living}
+        """Return the address and the user of each of the sessions that is connected here. The user
+        is empty for a client that has not logged in."""
+        connected = self._clients.sessions
+        users = {
+            session: self._user(connected[session]) for session in sessions if session in connected
+        }
         return {
-            one: (living[one].peer, "" if user == living[one].address[0] else user)
-            for one, user in users.items()
+            session: (
+                connected[session].host_port,
+                "" if user == connected[session].address[0] else user,
+            )
+            for session, user in users.items()
         }
 
-    def _user(self, client: Client) -> str:
-        """Whose requests a connection's are: see `user_of`."""
+    def _user(self, client: ClientConnection) -> str:
+        """Return the name under which a connection's requests are counted (`user_of`)."""
         identities = client.identities
         name = self._users.get(identities)
         if name is None:
@@ -412,7 +422,7 @@ class RequestMetrics:
         return name
 
     def _size(self, op: int, path: str) -> int:
-        """What a read gives. (`DataTree.updateReadStat`)"""
+        """Return the size of a read's result, as `DataTree.updateReadStat` counts it."""
         view = self._replica.view
         try:
             node = view.get(path)
@@ -428,7 +438,8 @@ class RequestMetrics:
         return size
 
     def _attribute(self, now: float) -> None:
-        """All requests up to now that nobody looked at were such as the last picks."""
+        """Divide the requests since the last call among the sessions, users and paths sampled
+        last."""
         requests = self._counters.packets_received - self._seen
         if requests:
             self._seen = self._counters.packets_received
@@ -447,22 +458,21 @@ class RequestMetrics:
 def user_of(
     identities: Sequence[Identity], user_name: Callable[[str, str], str | None]
 ) -> str | None:
-    """The whole name of the identity that says most: one that was proved, otherwise a digest user,
-    otherwise the address. Of several of one kind the last.
+    """Return the name of the most telling identity: a proved one, else a digest user, else the
+    address. Among several of one rank the last wins.
 
-    Clients choose the name of a digest user. One that could be the name of a certificate or of a
-    Kerberos principal gets its scheme in front.
-    """
+    Clients choose the name of a digest user. If it could be the name in a certificate or of a
+    Kerberos principal, it gets the prefix `digest:`."""
     names = [(scheme, user_name(scheme, own_id)) for scheme, own_id in identities]
     known = [(scheme, name) for scheme, name in names if name and name.strip()]
     if not known:
         return None
-    scheme, name = max(enumerate(known), key=lambda one: (RANKS.get(one[1][0], 2), one[0]))[1]
+    scheme, name = max(enumerate(known), key=lambda item: (RANKS.get(item[1][0], 2), item[0]))[1]
     return f"{scheme}:{name}" if scheme == "digest" and set(name) & CLAIMING else name
 
 
 def path_of(op: int, head: bytes) -> str:
-    """The path at the beginning of a request; "" if it has none, or none that is whole."""
+    """Return the path at the beginning of a request, or "" if `head` has no whole path."""
     size = int.from_bytes(head[4:8], "big", signed=True)
     if op not in WITH_PATH or not 0 < size <= len(head) - 8:
         return ""
@@ -471,13 +481,13 @@ def path_of(op: int, head: bytes) -> str:
 
 
 def parts_of(op: int, head: bytes) -> list[tuple[str, str]]:
-    """(operation, path) of the parts of a multi, as many as are whole in its beginning."""
-    found: list[tuple[str, str]] = []
+    """Return the operation and the path of each part of a multi that is whole in `head`."""
+    parts: list[tuple[str, str]] = []
     if op not in (Op.MULTI, Op.MULTI_READ):
-        return found
+        return parts
     reader = Reader(head, 4)
     with contextlib.suppress(Malformed):
         while not (part := MultiHeader.decode(reader)).done and part.type in REQUESTS:
             record: Any = REQUESTS[part.type].decode(reader)
-            found.append((OP_LABELS.get(part.type, "NA"), getattr(record, "path", "") or ""))
-    return found
+            parts.append((OP_LABELS.get(part.type, "NA"), getattr(record, "path", "") or ""))
+    return parts

@@ -1,13 +1,13 @@
 """Logging of slow writes, with the time spent in each stage.
 
-The processes keep for their last batches when what happened (`Marks`, of the one monotonic clock of
-the machine). Only when a write was slow, a front-end asks them and puts the moments in a row:
+Each process keeps the moments at which it handled its last batches (`Marks`), by the machine's one
+monotonic clock. Only after a slow write does a front-end ask for them, and put them in order:
 
-    arrival -queue-> peer begins -prep-> handed on -log-> commit begins -fsync-> durable
+    arrival -queue-> peer begins -prep-> sent to storage -log-> commit begins -fsync-> durable
             -quorum-> committed -apply-> answered
 
-On a learner the leader's part is in `prep`: from sending the request on to its proposal. A moment
-that nobody knows any more adds its part to the next one.
+On a learner, `prep` includes the leader's part: from forwarding the request to its proposal. If a
+moment is no longer known, its stage is added to the next stage.
 """
 
 from __future__ import annotations
@@ -16,60 +16,73 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus.queries import Statistics
 from zkd.base.jute.names import OP_LABELS, UNKNOWN_LABEL
-from zkd.server.frontend.connections.client import Client
+from zkd.base.units import hexadecimal
+from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.writing.to_peer import ToPeer
+from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.moments import hops
 from zkd.telemetry.status.answers import Gathered
 
-if TYPE_CHECKING:
-    from zkd.telemetry.logs import Log
-
 ASK_AFTER_S: Final = 0.1
-"""One question for all that have been slow meanwhile."""
+"""The time for which slow writes are collected, so that one query serves them all."""
 ASKED_MAX: Final = 50
+"""The maximum number of writes in one query. Further writes are logged without their stages."""
 KEPT_MAX: Final = 100
+"""The number of slow requests that are kept for the console."""
+
+Gather = Callable[[Statistics, Callable[[Gathered], None]], None]
 
 
 def parts(came: float, answered: float, moments: Mapping[str, float]) -> dict[str, int]:
-    """Milliseconds of each part."""
-    found = hops(came, answered, moments)
-    return {f"{name}_ms": round((end - start) * 1000) for name, start, end in found}
+    """Return the milliseconds that a write has spent in each stage, as fields of the log."""
+    return {
+        f"{name}_ms": round((end - start) * 1000)
+        for name, start, end in hops(came, answered, moments)
+    }
 
 
-class SlowRequests:
-    """The slow requests of one front-end."""
+class SlowRequestLog:
+    """Logs the slow requests of one front-end, and keeps the last ones for the console."""
 
     def __init__(
         self,
         log: Log,
         loop: asyncio.AbstractEventLoop,
         to_peer: ToPeer,
-        ask: Callable[[Statistics, Callable[[Gathered], None]], None],
+        gather: Gather,
     ) -> None:
-        """`ask`: asks all processes, and calls a function with their answers."""
+        """`gather` puts a query to all processes, and calls a function with their answers."""
         self._log = log
         self._loop = loop
         self._to_peer = to_peer
-        self._ask = ask
+        self._gather = gather
         self._waiting: list[tuple[int, float, float, dict[str, Any]]] = []
-        """(zxid, arrival, answer, fields of the line)"""
+        """The writes whose moments will be asked for: zxid, arrival, reply, and the fields to
+        log."""
         self.last: deque[dict[str, Any]] = deque(maxlen=KEPT_MAX)
-        """For the console: the fields of the last lines, with `time_ms` and `hops`."""
+        """The logged fields of the last slow requests, with `time_ms` and `hops`."""
 
     def add(
-        self, client: Client, op: int, path: str, took_ms: float, zxid: int = 0, now: float = 0.0
+        self,
+        client: ClientConnection,
+        op: int,
+        path: str,
+        took_ms: float,
+        zxid: int = 0,
+        now: float = 0.0,
     ) -> None:
-        """One that has taken longer than slow.request.ms. `zxid` and `now`: of a write."""
+        """Log a request that took longer than slow.request.ms. For a write, give its `zxid` and the
+        time `now` of its reply."""
         fields = {
             "ms": round(took_ms),
             "op": OP_LABELS.get(op, UNKNOWN_LABEL),
             "path": path,
-            "client": client.peer,
-            "session": hex(client.session & (1 << 64) - 1),
+            "client": client.host_port,
+            "session": hexadecimal(client.session),
             "in_flight": self._to_peer.in_flight,
         }
         if zxid:
@@ -93,7 +106,7 @@ class SlowRequests:
             steps = [peer.get("steps", {})] if peer is not None else []
             steps += [storage.get("steps", {})] if storage is not None else []
             for zxid, came, answered, fields in waiting:
-                moments = {name: at for one in steps for name, at in one.get(zxid, {}).items()}
+                moments = {name: at for step in steps for name, at in step.get(zxid, {}).items()}
                 self._report(fields, parts(came, answered, moments))
 
-        self._ask(Statistics(steps=[one[0] for one in waiting]), log)
+        self._gather(Statistics(steps=[zxid for zxid, *_ in waiting]), log)

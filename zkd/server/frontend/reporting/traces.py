@@ -1,9 +1,8 @@
-"""Chooses the requests that are traced, and hands their samples to the admin process.
+"""Chooses the requests that are traced, and sends their samples to the admin process.
 
-`Counters.traces` says how many may still be chosen. Of the requests that a client sends together,
-the first one is looked at. A read is usually answered by then, and its reply is in the client's
-queue. A write or a long read is noted, and becomes a sample when it is answered.
-"""
+`Counters.traces` is the number of requests that may still be chosen. Of the requests that a client
+sends together, only the first can be chosen. A read is usually answered by then, and its reply is
+in the client's queue. A write or a long read is noted, and is sampled when it is answered."""
 
 from __future__ import annotations
 
@@ -11,13 +10,16 @@ import asyncio
 import struct
 import time
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from zkd.base.bus.messages import TracesMessage
+from zkd.base.bus.sockets import Outbox
 from zkd.base.bus.txns import EFFECTS, ERR, XID, ZXID
 from zkd.base.jute.protocol import Op
+from zkd.config import Config
+from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.client import Client
+from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.reporting.counters import Counters
 from zkd.server.frontend.reporting.request_metrics import (
     NAMES,
@@ -26,30 +28,26 @@ from zkd.server.frontend.reporting.request_metrics import (
     path_of,
     user_of,
 )
+from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.traces import Sample
 
-if TYPE_CHECKING:
-    from zkd.base.bus.sockets import Outbox
-    from zkd.config import Config
-    from zkd.plugins.auth import AuthRegistry
-    from zkd.telemetry.metrics.registry import Metrics
-
 SEND_AFTER_S: Final = 0.05
-"""The other processes forget the moments of a write after a few hundred later commits."""
+"""The time for which samples are collected. It is short, because the other processes forget the
+moments of a write after a few hundred later commits."""
 SLOW_MAX: Final = 50
-"""Slow requests are dropped while this many samples wait to be sent."""
+"""The number of unsent samples from which on slow requests are no longer added."""
 OPERATIONS: Final = {op: name for op, name in NAMES.items() if op not in (Op.PING, Op.SYNC)} | {
     Op.GET_CHILDREN_PAGE: "get_children"
 }
 """The names of the requests that are traced, by opcode."""
 REQUEST: Final = struct.Struct(">iii")
-"""Length, xid, opcode."""
+"""The beginning of a request: length, xid and opcode."""
 REPLY: Final = struct.Struct(">iiqi")
-"""Length, xid, zxid, error."""
+"""The beginning of a reply: length, xid, zxid and error code."""
 
 
 class Chosen(NamedTuple):
-    """What is kept of a traced request until it is answered."""
+    """A traced request that has not been answered yet."""
 
     xid: int
     path: str
@@ -57,7 +55,7 @@ class Chosen(NamedTuple):
 
 
 class Traces:
-    """The traces of one front-end."""
+    """Samples one front-end's requests for traces: some at trace.rate, and the slow ones."""
 
     def __init__(
         self,
@@ -68,17 +66,17 @@ class Traces:
         registry: Metrics,
         admin: Callable[[], Outbox | None],
     ) -> None:
-        """`admin` returns the way to the present admin process, if there is one."""
+        """`admin` returns the outbox to the present admin process, or None."""
         self._config = config
         self._loop = loop
         self._counters = counters
         self._auth = auth
         self._admin = admin
         self._dropped = registry.counter_set("zkd_traces_dropped_total")
-        self._chosen: dict[Client, Chosen] = {}
+        self._chosen: dict[ClientConnection, Chosen] = {}
         self._samples: list[tuple[Any, ...]] = []
         self._fraction = 0.0
-        """The part of one more trace that the rate has allowed so far."""
+        """The fraction of one more trace that the rate has allowed so far."""
         self._ticked = time.monotonic()
 
     def tick(self, now: float) -> None:
@@ -89,29 +87,31 @@ class Traces:
         whole, self._fraction = divmod(min(allowed, max(1.0, rate)) if rate else 0.0, 1)
         counters.traces, counters.tracing, self._ticked = int(whole), rate > 0, now
         self._chosen = {
-            client: one for client, one in self._chosen.items() if _is_under_way(client, one.xid)
+            client: chosen
+            for client, chosen in self._chosen.items()
+            if _is_in_progress(client, chosen.xid)
         }
 
-    def choose(self, client: Client, data: bytes) -> None:
+    def choose(self, client: ClientConnection, data: bytes) -> None:
         """Trace the first request in `data`, which has just been handled, if it is of a kind that
         is traced."""
         size, xid, op = REQUEST.unpack_from(data)
         if op not in OPERATIONS or client in self._chosen:
             return
         reply = find_reply(client.out, xid)
-        if reply is None and not _is_under_way(client, xid):
+        if reply is None and not _is_in_progress(client, xid):
             return
         self._counters.traces -= 1
         head = data[8 : 8 + min(size, PATH_MAX)]
         path = path_of(op, head) or next((path for _, path in parts_of(op, head)), "")
         self._chosen[client] = Chosen(xid, path, size)
         if reply is not None:
-            self.answered(client, xid, op, path, client.heard, reply)
+            self.answered(client, xid, op, path, client.heard_at, reply)
 
     def wrote(
-        self, client: Client, op: int, txn: tuple[Any, ...], arrived: float, size: int
+        self, client: ClientConnection, op: int, txn: tuple[Any, ...], arrived: float, size: int
     ) -> None:
-        """A write has been answered with `size` bytes."""
+        """Sample a write that was answered with `size` bytes, if it was chosen or slow."""
         if client in self._chosen or self._is_slow(time.monotonic() - arrived):
             changed = txn[EFFECTS][0][1] if txn[EFFECTS] else ""
             path = changed if isinstance(changed, str) else ""
@@ -120,7 +120,7 @@ class Traces:
 
     def answered(
         self,
-        client: Client,
+        client: ClientConnection,
         xid: int,
         op: int,
         path: str,
@@ -128,7 +128,7 @@ class Traces:
         reply: tuple[int, int, int],
         is_write: bool = False,
     ) -> None:
-        """Make a sample of a request if it was chosen or slow. `reply`: zxid, error and bytes."""
+        """Sample a request if it was chosen or slow. `reply` has the zxid, error code and size."""
         now = time.monotonic()
         is_slow, size = self._is_slow(now - arrived), 0
         chosen = self._chosen.get(client)
@@ -162,22 +162,22 @@ class Traces:
             self._dropped.add("busy", len(samples))
 
 
-def _is_under_way(client: Client, xid: int) -> bool:
-    """Whether this request is a write that the peer has, or a long read that has begun."""
-    for entry in reversed(client.pending):
-        if entry[states.XID] == xid:
-            return bool(entry[states.STATE] != states.DEFERRED)
+def _is_in_progress(client: ClientConnection, xid: int) -> bool:
+    """Return whether a request is a write at the peer, or a long read that has begun."""
+    for request in reversed(client.pending):
+        if request.xid == xid:
+            return not isinstance(request, states.Deferred)
     return False
 
 
 def find_reply(queued: Sequence[bytes], xid: int) -> tuple[int, int, int] | None:
-    """The zxid, error and bytes of the reply with this xid in a client's queue; None if it is not
-    there. A frame may span several pieces of the queue, but its header is within one."""
+    """Return the zxid, error code and size of the queued reply with this xid, or None. A frame may
+    span several pieces of the queue, but its header is within one piece."""
     at = 0
     for piece in queued:
         while at + REPLY.size <= len(piece):
-            size, found, zxid, error = REPLY.unpack_from(piece, at)
-            if found == xid:
+            size, reply_xid, zxid, error = REPLY.unpack_from(piece, at)
+            if reply_xid == xid:
                 return zxid, error, size
             at += 4 + size
         at -= len(piece)

@@ -1,1 +1,1 @@
-"""The link to the peer: requests and session renewals go out, transactions and grants come in."""
+"""The way of a write: to the peer, back as a transaction, and on to its reply."""

@@ -1,10 +1,11 @@
 """A front-end's position in the peer's stream: incarnations, gaps and unapplied transactions.
 
-    applied <= committed        txns = handed out, above applied, in order
+    applied <= committed        `txns` has the received transactions above `applied`, in order
 
-A message of another incarnation is dropped; a number that is missing means to join again. What is
-announced before its bytes have come waits for them. Alone, what storage says is durable is
-committed; in an ensemble the peer says it, and storage's message only moves the tree on.
+A message of another incarnation is dropped. Batches are numbered within an incarnation; after a gap
+the front-end joins again, and the peer's BEGIN gives it all that it needs. A commit that is
+announced before its transaction has arrived waits for the transaction. On a standalone server,
+storage's DURABLE commits transactions. In an ensemble only the peer's COMMITTED does.
 """
 
 from __future__ import annotations
@@ -12,35 +13,35 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Final
 
 from zkd.base import failpoints
 from zkd.base.bus.messages import (
+    Answer,
     AnswersMessage,
     BeginMessage,
     CommittedMessage,
     DurableMessage,
     GrantMessage,
     JoinMessage,
+    Txn,
     TxnsMessage,
 )
 from zkd.base.bus.sockets import Outbox
 from zkd.base.bus.txns import ZXID
-from zkd.server.frontend.connections.clients import Clients
+from zkd.server.frontend.connections.client import Clients
+from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.reading.replica import Replica
-from zkd.server.frontend.writing.grant import Grant
 from zkd.server.frontend.writing.to_peer import ToPeer
+from zkd.server.frontend.writing.write_queue import WriteQueue
+from zkd.telemetry.logs import Log
 
-if TYPE_CHECKING:
-    from zkd.telemetry.logs import Log
-
-Txn = tuple[Any, ...]
 monotonic: Final = time.monotonic
 NO_LIMIT: Final = float("inf")
 
 
 class FromPeer:
-    """Committed transactions and the peer's answers, in order."""
+    """Puts the peer's transactions and answers in order, and tracks which are committed."""
 
     def __init__(
         self,
@@ -51,31 +52,33 @@ class FromPeer:
         grant: Grant,
         replica: Replica,
         to_peer: ToPeer,
+        writes: WriteQueue,
         *,
         apply_ready: Callable[[float], None],
         begun: Callable[[int], None],
         lost: Callable[[], None],
     ) -> None:
-        """`name`, `launch`: of this front-end. `apply_ready` applies what is committed, for a
-        number of seconds at most. `begun` is called after each BEGIN: clients may be served. Its
-        argument is the zxid that was applied before the tree was read from the disk. `lost` is
+        """`name` and `launch` identify this front-end. `apply_ready` is `Commits.apply_ready`.
+        `begun` is called after each BEGIN, with the zxid that was applied before it. `lost` is
         called before this front-end joins again."""
         self.txns: deque[Txn] = deque()
-        self.answers: deque[tuple[int, tuple[Any, ...]]] = deque()
-        """(zxid that must be applied first, answer), in the order of the zxids"""
+        self.answers: deque[tuple[int, Answer]] = deque()
+        """The peer's answers, each with the zxid that must be applied first, ordered by that
+        zxid."""
         self.applying = False
-        """Within `each_ready`."""
+        """Whether `deliver_ready` is running."""
         self.incarnation = -1
-        """-1: in none, everything is dropped until BEGIN."""
+        """The incarnation of the last BEGIN; -1 while all messages are dropped until the next
+        BEGIN."""
         self.peer_launch = 0
         self.alone = True
-        """What is durable is committed."""
+        """Whether the server is standalone, so that a durable transaction is committed."""
         self.next_seq = 0
         self.committed = 0
         self.tree_version = -1
-        """Of the tree on disk that is read here,"""
+        """The version of the tree on disk that this front-end reads."""
         self.newest_tree_version = -1
-        """and the newest one that storage has announced."""
+        """The newest version of the tree on disk that storage has announced."""
         self._name = name
         self._launch = launch
         self._log = log
@@ -83,33 +86,31 @@ class FromPeer:
         self._grant = grant
         self._replica = replica
         self._to_peer = to_peer
+        self._writes = writes
         self._apply_ready = apply_ready
         self._begun = begun
         self._lost = lost
         self._announced: dict[int, int] = {}
-        """incarnation -> durable zxid, for the latest one that storage has spoken of."""
+        """The durable zxid of the last other incarnation that storage has reported, by
+        incarnation."""
 
     def join(self, peer: Outbox) -> None:
-        """Tell the peer who lives here; it answers with BEGIN."""
-        self._to_peer.forget_requests()
+        """Send the peer a JOIN with the sessions that are connected here. It answers with BEGIN."""
+        self._writes.forget_unsent()
         sessions = self._clients.sessions.values()
-        living = [(one.number, one.session, one.identities) for one in sessions]
-        peer.send(JoinMessage(self._name, self._launch, living))
+        connections = [(client.number, client.session, client.identities) for client in sessions]
+        peer.send(JoinMessage(self._name, self._launch, connections))
 
-    def is_present(self, begin: BeginMessage) -> bool:
-        """Whether a BEGIN is from the present launch of the peer."""
+    def is_from_present_peer(self, begin: BeginMessage) -> bool:
+        """Return whether a BEGIN comes from the present launch of the peer."""
         peer = self._to_peer.peer
         return peer is not None and begin.peer_launch == peer.launch
 
     def begin(self, message: BeginMessage, after: int = -1) -> None:
-        """An incarnation or a role begins for this front-end, or the peer has lost what it had
-        handed out. `after`: the transaction before the pending ones, if the peer has named it."""
-        incarnation, committed, alone, pending = (
-            message.incarnation,
-            message.committed,
-            message.alone,
-            message.pending,
-        )
+        """Restart the stream from a BEGIN, and let the replica catch up with it. `after` is the
+        zxid before the BEGIN's pending transactions, or -1 if no TERM has named it."""
+        incarnation, committed = message.incarnation, message.committed
+        alone, pending = message.alone, message.pending
         first = pending[0][ZXID] if pending else committed + 1
         if not alone:
             self.answers.clear()
@@ -118,8 +119,8 @@ class FromPeer:
             self._to_peer.forget_in_flight()
             self.answers.clear()
         else:
-            # Storage has restarted, and whatever was asked is still answered: here are the peer's
-            # answers, which wait for a zxid, and transactions that it does not hold any more.
+            # Storage has restarted, and every request will still be answered. First apply the
+            # transactions that the peer no longer holds, and the answers that wait for them.
             self.committed = max(self.committed, min(first - 1, committed))
             self._apply_ready(NO_LIMIT)
         self.peer_launch, self.incarnation, self.alone = message.peer_launch, incarnation, alone
@@ -127,7 +128,7 @@ class FromPeer:
         self.txns.clear()
         before = self._replica.applied
         upto = after if after >= 0 else min(first - 1, committed)
-        self._replica.catch_up(upto, self._clients.close_watching)
+        self._replica.catch_up(upto)
         applied = self._replica.applied
         self.txns.extend(txn for txn in pending if txn[ZXID] > applied)
         announced = self._announced.get(incarnation, 0) if alone else 0
@@ -137,7 +138,7 @@ class FromPeer:
         self._begun(before)
 
     def take_txns(self, message: TxnsMessage) -> None:
-        """A batch that the peer has handed out."""
+        """Queue a batch of transactions, which may not be committed yet."""
         seq = message.seq
         if message.incarnation != self.incarnation:
             return
@@ -146,23 +147,22 @@ class FromPeer:
             return
         self.next_seq = seq + 1
         self.txns.extend(message.txns)
-        if self._to_peer.importing:
-            self._to_peer.handed_out(message.txns)
+        self._writes.multis.note_txns(message.txns)
         failpoints.hit("frontend.after-txns")
 
     def take_answers(self, message: AnswersMessage) -> None:
-        """Answers that need no transaction; seq is the next batch's number."""
+        """Queue the answers to requests that have no transaction."""
         if message.incarnation != self.incarnation:
             return
         if message.seq != self.next_seq:
             self._gap(message.seq)
             return
         for answer in message.answers:
-            self._line_up(answer)
+            self._insert_answer(answer)
 
-    def _line_up(self, answer: tuple[Any, ...]) -> None:
-        """An answer passes those of other connections that wait for a later zxid. A leader answers
-        a sync late, and its client may have written behind the sync."""
+    def _insert_answer(self, answer: Answer) -> None:
+        """Queue an answer before those of other connections that wait for a later zxid. A leader
+        answers a sync late, and the client may have sent a write behind the sync."""
         waiting = self.answers
         zxid: int = answer[2]
         at = len(waiting)
@@ -176,8 +176,8 @@ class FromPeer:
         waiting.insert(at, (zxid, answer))
 
     def take_durable(self, message: DurableMessage) -> bool:
-        """What storage has on disk. True if its tree has a newer version than the one that is read
-        here."""
+        """Note storage's progress. Return whether the tree on disk has a newer version than the
+        version that is read here."""
         if message.incarnation != self.incarnation:
             self._announced = {message.incarnation: message.durable}
             return False
@@ -187,34 +187,35 @@ class FromPeer:
         return message.tree_version != self.tree_version
 
     def take_committed(self, message: CommittedMessage) -> None:
-        """What is committed in an ensemble."""
+        """Note the zxid up to which an ensemble has committed."""
         if message.incarnation == self.incarnation:
             self.committed = max(self.committed, message.zxid)
 
     def take_grant(self, message: GrantMessage) -> None:
-        """The peer lets this front-end serve a while longer."""
+        """Renew the grant, unless the message is from another incarnation."""
         if message.incarnation == self.incarnation:
             self._grant.deadline = message.deadline
             self._grant.writes = message.writes
 
     def _gap(self, seq: int) -> None:
-        """Something is missing: join again, never go on."""
+        """Join again, because a batch is missing."""
         self._log.error("bus.gap", expected=self.next_seq, got=seq)
         self.join_again()
 
     def join_again(self) -> None:
-        """Begin anew with the present peer; what it was asked and has not answered is lost."""
+        """Drop the stream and join the present peer again. Unanswered requests are lost."""
         self.incarnation = -1
         self.peer_launch = 0
         self._lost()
         if self._to_peer.peer is not None:
             self.join(self._to_peer.peer)
 
-    def each_ready(
-        self, apply: Callable[[Txn], None], answer: Callable[[Txn], None], until: float
+    def deliver_ready(
+        self, apply: Callable[[Txn], None], answer: Callable[[Answer], None], until: float
     ) -> bool:
-        """Apply what is committed and answer what has no transaction, in the peer's order. True if
-        there is more to apply: `until` (monotonic) ends it after the transaction at hand."""
+        """Call `apply` for each committed transaction and `answer` for each due answer, in the
+        peer's order. Stop after the monotonic time `until`, and return whether committed ones are
+        left."""
         txns, committed, answers = self.txns, self.committed, self.answers
         self.applying = True
         late = False

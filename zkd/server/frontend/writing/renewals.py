@@ -9,28 +9,25 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.bus.messages import ConfirmedMessage, ConfirmMessage, TouchMessage
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.client import Client
-from zkd.server.frontend.connections.clients import Clients
+from zkd.server.frontend.connections.client import ClientConnection, Clients
+from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
-from zkd.server.frontend.writing.grant import Grant
 from zkd.server.frontend.writing.to_peer import ToPeer
+from zkd.telemetry.logs import Log
 from zkd.zab.sessions.leases import NEVER, Leases
 from zkd.zab.sessions.resumption import present_until
-
-if TYPE_CHECKING:
-    from zkd.telemetry.logs import Log
 
 monotonic: Final = time.monotonic
 
 
 class Renewals:
-    """Asks for confirmations, withholds replies without them, and closes the connections whose
-    leases have ended."""
+    """Asks the leader to confirm sessions, withholds the replies of unconfirmed sessions, and
+    closes the connections whose leases have ended."""
 
     def __init__(
         self,
@@ -42,10 +39,14 @@ class Renewals:
         replica: Replica,
         to_peer: ToPeer,
         metrics: FrontEndMetrics,
-        spare: Callable[[Client], bool],
+        *,
+        cut_off: Callable[[ClientConnection], bool],
+        release_replies: Callable[[ClientConnection], None],
     ) -> None:
-        """`spare` is asked when a lease has ended: does the connection go on without one?"""
-        self._spare = spare
+        """`cut_off` is `Resumption.cut_off`, which is asked when a lease has ended.
+        `release_replies` is `Pipeline.release_replies`."""
+        self._cut_off = cut_off
+        self._release_replies = release_replies
         self._replica = replica
         self._launch = launch
         self._loop = loop
@@ -56,22 +57,24 @@ class Renewals:
         self._metrics = metrics
         self._leases = Leases()
         self._returning: dict[int, tuple[tuple[int, bytes, int], Callable[[], None]]] = {}
-        """By connection: session, password and timeout; what follows the confirmation."""
-        self._withheld: set[Client] = set()
-        self._without_locks: dict[Client, int] = {}
-        """Since the last confirmation: the zxid at which a client's session had no ephemerals."""
+        """For each reconnecting client, by connection number: its session, password and timeout,
+        and the function to call after the confirmation."""
+        self._withheld: set[ClientConnection] = set()
+        self._without_locks: dict[ClientConnection, int] = {}
+        """For some clients since the last confirmation: the zxid at which the session had no
+        ephemerals."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = NEVER
 
     def send_touches(self, now: float) -> None:
-        """Report to the peer which sessions have been heard of."""
+        """Report to the peer the sessions whose clients were heard since the last report."""
         peer, touched, leases = self._to_peer.peer, self._clients.touched, self._leases
         if peer is None:
             return
         touches = []
         for client in touched:
             if client.session:
-                heard_ms = int(client.heard * 1000)
+                heard_ms = int(client.heard_at * 1000)
                 touches.append((client.session, heard_ms))
                 leases.heard(client.number, heard_ms)
         touched.clear()
@@ -79,51 +82,54 @@ class Renewals:
 
     # -- connections ---------------------------------------------------------------------------
 
-    def wait(self, client: Client, session: int, timeout_ms: int, then: Callable[[], None]) -> None:
-        """A client has returned with a session: call `then` after the next confirmation, unless the
-        connection has ended by then."""
+    def wait(
+        self, client: ClientConnection, session: int, timeout_ms: int, then: Callable[[], None]
+    ) -> None:
+        """Call `then` after the next confirmation, unless the reconnecting client's connection has
+        closed by then."""
         self._returning[client.number] = ((session, client.password, timeout_ms), then)
         self._leases.wait(client.number, timeout_ms)
-        self._arm()
+        self._set_timer()
 
-    def begin(self, client: Client, asked: float, created_with_ms: int) -> None:
-        """The client has a session of the ensemble, which it asked for at `asked`."""
+    def begin(self, client: ClientConnection, asked: float, created_with_ms: int) -> None:
+        """Begin the lease of a global session, which its client asked for at the time `asked`."""
         if not client.trusted:
             client.leased = True
             self._leases.begin(client.number, client.timeout_ms, int(asked * 1000), created_with_ms)
-            self._arm()
+            self._set_timer()
 
     def created(self, session: int, timeout_ms: int) -> None:
-        """A transaction has created this session. If its client is here without a lease, the
-        session was local until one of the requests that are under way."""
+        """Begin the lease of a session that a transaction has just created, if it is connected here
+        without a lease: the session was local until one of its pending requests made it global."""
         client = self._clients.sessions.get(session)
-        if client is None or client.leased or client.standing == states.CUT_OFF:
+        if client is None or client.leased or client.session_state == states.CUT_OFF:
             return
-        sent = [one[states.ARRIVED] for one in client.pending if one[states.STATE] == states.SENT]
-        self.begin(client, sent[0] if sent else client.heard, timeout_ms)
+        forwarded = client.forwarded()
+        self.begin(client, forwarded[0].arrived if forwarded else client.heard_at, timeout_ms)
 
-    def remove(self, client: Client) -> None:
-        """The client's connection has ended."""
+    def remove(self, client: ClientConnection) -> None:
+        """Forget a connection's lease and its waits."""
         self._leases.end(client.number)
         self._returning.pop(client.number, None)
         self._withheld.discard(client)
         self._without_locks.pop(client, None)
 
     def role_ended(self) -> None:
-        """The member has no role."""
+        """Stop asking for confirmations, because the member has lost its role."""
         self._leases.role_ended()
-        self._arm()
+        self._set_timer()
 
     def role_began(self) -> None:
-        """The member has a new role."""
+        """Ask for confirmations again, because the member has a new role."""
         self._leases.role_began(int(monotonic() * 1000))
-        self._arm()
+        self._set_timer()
 
     # -- replies -------------------------------------------------------------------------------
 
-    def withholds(self, client: Client, now: float) -> bool:
-        """Whether a reply would restart the timer of a client whose lock may be gone before that
-        timer ends. If so, `release_replies` is called when the session is confirmed."""
+    def withholds(self, client: ClientConnection, now: float) -> bool:
+        """Return whether a client's replies must wait for a confirmation of its session. They must
+        if a reply would restart the timer of a client whose lock may be gone before that timer
+        ends."""
         if self.is_withheld(client):
             return True
         applied = self._replica.applied
@@ -135,35 +141,35 @@ class Renewals:
         self._withheld.add(client)
         return True
 
-    def is_withheld(self, client: Client) -> bool:
-        """Whether the client's replies wait for a confirmation."""
+    def is_withheld(self, client: ClientConnection) -> bool:
+        """Return whether the client's replies wait for a confirmation."""
         return client in self._withheld
 
-    def _may_reply(self, client: Client, now: float) -> bool:
+    def _may_reply(self, client: ClientConnection, now: float) -> bool:
         leases, number = self._leases, client.number
         return number not in leases or now * 1000 < leases.replies_until(number)
 
-    def _release_replies(self, now: float) -> None:
+    def _release_withheld(self, now: float) -> None:
         self._without_locks.clear()
-        for client in [one for one in self._withheld if self._may_reply(one, now)]:
+        for client in [c for c in self._withheld if self._may_reply(c, now)]:
             self._withheld.discard(client)
-            answered_ms = int(client.answered * 1000)
-            if client.answered and now * 1000 >= present_until(
+            answered_ms = int(client.answered_at * 1000)
+            if client.answered_at and now * 1000 >= present_until(
                 NEVER, answered_ms, client.timeout_ms
             ):
                 client.close("the client may have moved to another server")
             else:
-                client.release_replies()
+                self._release_replies(client)
 
     # -- time ----------------------------------------------------------------------------------
 
-    def confirmed(self, message: ConfirmedMessage) -> None:
-        """The answer to a CONFIRM."""
+    def take_confirmed(self, message: ConfirmedMessage) -> None:
+        """Renew the leases, and continue the handshakes and the replies that have waited."""
         now = monotonic()
         for number in self._leases.confirmed(message.asked_ms, message.late_ms, int(now * 1000)):
             self._returning.pop(number)[1]()
-        self._arm()
-        self._release_replies(now)
+        self._set_timer()
+        self._release_withheld(now)
 
     def close_overdue(self) -> None:
         """Close the connections whose sessions may expire soon."""
@@ -173,17 +179,19 @@ class Renewals:
             client = self._clients.connections.get(number)
             if client is None:
                 continue
-            if (now - client.heard) * 1000 > client.timeout_ms * 2 / 3:
+            if (now - client.heard_at) * 1000 > client.timeout_ms * 2 / 3:
                 client.close("the client stopped responding")
-            elif not self._spare(client):
+            elif not self._cut_off(client):
                 unconfirmed += 1
                 client.close("the leader has not confirmed the session")
         if unconfirmed:
             self._metrics.unconfirmed.value += unconfirmed
             self._log.warning("session.unconfirmed", connections=unconfirmed)
-        self._arm()
+        self._set_timer()
 
-    def _arm(self) -> None:
+    def _set_timer(self) -> None:
+        """Copy the leases' next deadlines into the grant, and set the timer for the earliest
+        one."""
         leases = self._leases
         self._grant.leases_due = leases.due_ms / 1000
         self._grant.replies_due = leases.replies_due_ms / 1000
@@ -192,9 +200,11 @@ class Renewals:
             if self._timer is not None:
                 self._timer.cancel()
             self._timer_ms = at_ms
-            self._timer = self._loop.call_later(max(0.0, at_ms / 1000 - monotonic()), self._due)
+            self._timer = self._loop.call_later(
+                max(0.0, at_ms / 1000 - monotonic()), self._on_timer
+            )
 
-    def _due(self) -> None:
+    def _on_timer(self) -> None:
         self._timer, self._timer_ms = None, NEVER
         now, peer = monotonic(), self._to_peer.peer
         now_ms = int(now * 1000)

@@ -16,7 +16,7 @@ import asyncio
 import socket
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus.messages import (
     CLIENT_SESSION,
@@ -34,46 +34,47 @@ from zkd.base.bus.messages import (
 from zkd.base.bus.txns import BODY, ERR, LAUNCH, ZXID
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.txn import HEADER
+from zkd.config import Config
 from zkd.config.derived import staleness_s
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.client import Client
-from zkd.server.frontend.connections.clients import Clients
+from zkd.server.frontend.connections.client import ClientConnection, Clients
+from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.server.frontend.writing.from_peer import NO_LIMIT
-from zkd.server.frontend.writing.grant import Grant
 from zkd.server.frontend.writing.renewals import Renewals
 from zkd.server.frontend.writing.to_peer import ToPeer
+from zkd.server.frontend.writing.write_queue import WriteQueue
+from zkd.telemetry.logs import Log
 from zkd.zab.sessions import resumption as rules
 from zkd.zab.sessions.local_sessions import makes_ephemeral
 
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.telemetry.logs import Log
-
 monotonic: Final = time.monotonic
 PING_AFTER_S: Final = 0.25
-"""A request that is older may be waiting for a new leader: pings do not wait behind it."""
+"""The age from which a request may be waiting for a new leader. Pings then overtake it."""
 TCP_STATE: Final = 0
 TCP_RETRANSMITS: Final = 2
-"""Offsets in Linux's `struct tcp_info`."""
+"""TCP_STATE and this are offsets in Linux's `struct tcp_info`."""
 ESTABLISHED: Final = 1
 DEPARTED_MAX: Final = 10_000
+"""The maximum number of unanswered writes of closed connections that are remembered."""
 DEPARTED_S: Final = 5.0
-"""How long after the beginning of a role the writes of closed connections are recognized."""
+"""The time after the beginning of a role for which the writes of closed connections are
+recognized."""
 
 
-class Kept:
-    """A connection that is not LIVE."""
+class KeptConnection:
+    """The state of a connection whose session is WAITING or CUT_OFF."""
 
     def __init__(self, term: TermMessage, *, local: bool) -> None:
         self.term = term
-        """The role in which its requests were last forwarded."""
+        """The role in which the connection's requests were last forwarded."""
         self.local = local
-        self.doubts = 0
-        """How many writes were in flight when that role ended, and have no transaction yet."""
+        self.writes_in_doubt = 0
+        """The number of writes that were in flight when that role ended, and have no transaction
+        yet."""
         self.claimed_as: object = None
-        """The identities in the last claim."""
+        """The connection's identities at the last claim of its session."""
 
 
 class Resumption:
@@ -89,16 +90,17 @@ class Resumption:
         grant: Grant,
         replica: Replica,
         to_peer: ToPeer,
+        writes: WriteQueue,
         renewals: Renewals,
         metrics: FrontEndMetrics,
     ) -> None:
-        self.kept: dict[Client, Kept] = {}
+        self.kept: dict[ClientConnection, KeptConnection] = {}
         self.term: TermMessage | None = None
-        """None without a role, and in read-only mode."""
+        """The member's present role; None without a role, and in read-only mode."""
         self._ended_at = 0.0
-        """The end of the last role."""
+        """The time at which the last role ended."""
         self._last_term: TermMessage | None = None
-        """The present role; the last one, as long as connections may wait for the next one."""
+        """The present role, or the last role as long as connections may wait for the next one."""
         self._config = config
         self._launch = launch
         self._loop = loop
@@ -107,49 +109,53 @@ class Resumption:
         self._grant = grant
         self._replica = replica
         self._to_peer = to_peer
+        self._writes = writes
         self._renewals = renewals
         self._metrics = metrics
         self._since = 0.0
-        """When the oldest WAITING connection began to wait."""
+        """The time at which the oldest WAITING connection began to wait."""
         self._timer: asyncio.TimerHandle | None = None
-        """Ends the wait."""
-        self._unclaimed: list[Client] = []
-        self._claims: dict[int, tuple[float, list[tuple[Client, int]]]] = {}
-        """By tag: when it was sent; its connections, with their standing at that time."""
+        """The timer that ends the wait of WAITING connections after election.wait."""
+        self._unclaimed: list[ClientConnection] = []
+        self._claims: dict[int, tuple[float, list[tuple[ClientConnection, int]]]] = {}
+        """By the tag of each CLAIM: the time it was sent, and its connections with their session
+        states then."""
         self._last_tag = 0
         self.departed: dict[tuple[int, int], int] = {}
-        """By session and xid of a write that an earlier role may have executed: the number of its
-        closed connection. The audit log and the history name the caller by that number."""
+        """The number of the closed connection that sent a write, by the write's session and xid, if
+        an earlier role may have executed it. The audit log and the history name the caller by that
+        number."""
         self._departing: dict[tuple[int, int], int] = {}
-        """The same, for the next role."""
+        """The entries that become `departed` when the next role begins."""
 
     @property
     def waits(self) -> bool:
-        """Whether connections may be kept without a role."""
+        """Whether the member has no role, and connections may wait for the next one."""
         return self.term is None and self._last_term is not None
 
     def wait_ends(self, timeout_ms: int) -> float:
-        """Until when a handshake may wait for the next role. Half of the session's timeout is left
-        for finding the majority."""
+        """Return the time until which a handshake may wait for the next role. Half of the session's
+        timeout is left for the client to find the majority."""
         return self._ended_at + min(self._config.election_wait, timeout_ms / 2) / 1000
 
-    def remove(self, client: Client) -> None:
-        """The client's connection has ended."""
-        if client.standing == states.CUT_OFF and not self._owns_ephemerals(client):
-            self._spare(client)
+    def remove(self, client: ClientConnection) -> None:
+        """Forget a closed connection, but remember its writes in doubt and a session to spare."""
+        if client.session_state == states.CUT_OFF and not self.owns_ephemerals(client.session):
+            self._spare_session(client)
         if self.kept.pop(client, None) is not None:
             self._note_writes(client)
             if not self.kept:
                 self._stop_timer()
 
-    def _note_writes(self, client: Client) -> None:
-        for entry in _sent(client)[: DEPARTED_MAX - len(self._departing)]:
-            self._departing[client.session, entry[states.XID]] = client.number
+    def _note_writes(self, client: ClientConnection) -> None:
+        for request in client.forwarded()[: DEPARTED_MAX - len(self._departing)]:
+            self._departing[client.session, request.xid] = client.number
 
     # -- the end of a role ---------------------------------------------------------------------
 
     def role_over(self, *, keep: bool) -> None:
-        """Nothing that was sent to the peer will be answered. `keep`: another role may follow."""
+        """Handle the end of a role, after which the peer answers no earlier request. With `keep`,
+        connections wait for the next role if they can. All other connections are closed."""
         term, self.term = self.term, None
         if not keep:
             self._last_term = None
@@ -158,9 +164,8 @@ class Resumption:
         self._renewals.role_ended()
         self._claims.clear()
         self._unclaimed.clear()
-        self._to_peer.forget_requests()
-        self._to_peer.in_flight = 0
-        self._to_peer.opening.clear()
+        self._writes.forget_unsent()
+        self._to_peer.forget_in_flight()
         self._metrics.interrupted()
         closing = []
         for client in list(self._clients.connections.values()):
@@ -168,33 +173,37 @@ class Resumption:
                 closing.append(client)
         self._close(closing)
         if self._timer is None and self.kept:
-            self._to_peer.waiting_bytes = 0
+            self._writes.begin_wait_for_role()
             self._since = monotonic()
             self._timer = self._loop.call_later(self._config.election_wait / 1000, self._give_up)
-        self.look(monotonic())
+        self.end_overdue(monotonic())
 
-    def _keep(self, client: Client, term: TermMessage | None) -> bool:
-        """Let a connection wait for the next role, if it can. A handshake waits in newcomers.py."""
+    def _keep(self, client: ClientConnection, term: TermMessage | None) -> bool:
+        """Let a connection wait for the next role, or return False if it cannot. A handshake waits
+        in handshake.py."""
         if not client.session:
             return self.waits
-        sent = _sent(client)
+        sent = client.forwarded()
         kept = self.kept.get(client)
-        if any(entry[states.OP] == CLIENT_SESSION for entry in sent):
+        if any(request.op == CLIENT_SESSION for request in sent):
             return False
         if kept is None:
             if term is None:
                 return False
-            if any(len(entry) <= states.BODY for entry in sent):
+            if any(request.body is None for request in sent):
                 return False  # election.wait was 0 when the request came
-            kept = self.kept[client] = Kept(term, local=not client.trusted and not client.leased)
-            client.standing = states.WAITING
+            kept = self.kept[client] = KeptConnection(
+                term, local=not client.trusted and not client.leased
+            )
+            client.session_state = states.WAITING
         if kept.term is term:
-            kept.doubts = len([entry for entry in sent if entry[states.OP] != Op.SYNC])
-        self._to_peer.in_flight += len(sent)
+            kept.writes_in_doubt = len([request for request in sent if request.op != Op.SYNC])
+        self._to_peer.add_in_flight(len(sent))
         return True
 
-    def _close(self, clients: list[Client]) -> None:
-        """Send clients to other servers."""
+    def _close(self, clients: list[ClientConnection]) -> None:
+        """Close connections because the server is not serving, so that their clients try
+        another."""
         if clients:
             self._metrics.not_serving.value += len(clients)
             self._log.warning("role.over", connections=len(clients))
@@ -203,19 +212,20 @@ class Resumption:
 
     # -- time ----------------------------------------------------------------------------------
 
-    def look(self, now: float) -> None:
-        """End what has lasted too long. Without a role, set the grant to the next such time."""
+    def end_overdue(self, now: float) -> None:
+        """Close the kept connections that have waited or been silent for too long, or whose data is
+        too old. Without a role, let the grant last until the next such deadline."""
         ends_at = self._since + self._config.election_wait / 1000
         if self._timer is not None and now >= ends_at:
             self._end_wait()
         stale_at = self.stale_at()
         if now >= stale_at:
             self._close(list(self.kept))
-        cut_off = [client for client in self.kept if client.standing == states.CUT_OFF]
+        cut_off = [client for client in self.kept if client.session_state == states.CUT_OFF]
         if stale_at == NO_LIMIT:  # a reload has removed the key
             self._close(cut_off)
         for client in cut_off:
-            if now - client.heard > client.timeout_ms / 1000:
+            if now - client.heard_at > client.timeout_ms / 1000:
                 client.close("the client stopped responding")
         if self.term is None:
             until = stale_at if self._timer is None else min(stale_at, ends_at)
@@ -225,23 +235,24 @@ class Resumption:
         """Send a ping reply to clients whose requests have waited for so long that they would give
         up. A client does not ping while it sends requests."""
         for client in list(self._clients.sessions.values()):
-            if not client.pending or client.pending[0][states.STATE] != states.SENT:
+            oldest = client.pending[0] if client.pending else None
+            if not isinstance(oldest, states.Forwarded):
                 continue
-            due_ms = rules.reassure_at(int(client.answered * 1000), client.timeout_ms)
-            waited_ms = (now - client.pending[0][states.ARRIVED]) * 1000
+            due_ms = rules.reassure_at(int(client.answered_at * 1000), client.timeout_ms)
+            waited_ms = (now - oldest.arrived) * 1000
             if now * 1000 >= due_ms and PING_AFTER_S * 1000 < waited_ms < client.timeout_ms:
                 client.reply(-2, 0)
                 client.flush()
 
     def _give_up(self) -> None:
         self._end_wait()
-        self.look(monotonic())
+        self.end_overdue(monotonic())
 
     def _end_wait(self) -> None:
         self._stop_timer()
-        waiting = [client for client in self.kept if client.standing == states.WAITING]
+        waiting = [client for client in self.kept if client.session_state == states.WAITING]
         self._close([client for client in waiting if not self.cut_off(client)])
-        self._to_peer.let_go()
+        self._writes.release()
 
     def _stop_timer(self) -> None:
         if self._timer is not None:
@@ -251,78 +262,84 @@ class Resumption:
     # -- old data ------------------------------------------------------------------------------
 
     def stale_at(self) -> float:
-        """When the data reach `observer.maxStaleness`; infinity if there is no such limit."""
+        """Return the time at which the data reach `observer.maxStaleness`; infinity without that
+        limit."""
         term, limit_s = self._last_term, staleness_s(self._config)
         return self._grant.fresh + limit_s if term and term.observes and limit_s else NO_LIMIT
 
     def serves_old_data(self) -> bool:
-        """Whether sessions without ephemerals may read although the leader does not hear them."""
+        """Return whether sessions without ephemerals may read while the leader does not hear
+        them."""
         return monotonic() < self.stale_at() < NO_LIMIT
 
-    def cut_off(self, client: Client) -> bool:
-        """Go on with a connection's reads although its session may expire. False if the caller has
-        to close the connection."""
+    def cut_off(self, client: ClientConnection) -> bool:
+        """Let a connection continue to read although its session may expire. Return False if it
+        cannot: the caller must then close the connection."""
         if self._renewals.is_withheld(client) or not self._may_be_stale(client):
             return False
-        if _sent(client):
-            self._spare(client)
+        if client.forwarded():
+            self._spare_session(client)
             self._note_writes(client)
             return False
         self._renewals.remove(client)
         if client in self.kept:
             self._metrics.cut_off.value += 1
-            client.standing = states.CUT_OFF
+            client.session_state = states.CUT_OFF
         else:
             self.admit(client, local=False)
         return True
 
-    def admit(self, client: Client, *, local: bool) -> None:
+    def admit(self, client: ClientConnection, *, local: bool) -> None:
         """Let a connection without a lease read old data, until a leader takes its session."""
         assert self._last_term is not None
         self._metrics.cut_off.value += 1
-        self.kept[client] = Kept(self._last_term, local=local)
-        client.standing = states.CUT_OFF
+        self.kept[client] = KeptConnection(self._last_term, local=local)
+        client.session_state = states.CUT_OFF
         if self.term is not None:
             self._claim_soon(client)
         elif self._timer is None:
             self._grant.deadline = self.stale_at()
 
-    def _may_be_stale(self, client: Client) -> bool:
-        """Whether nothing is lost if the client's session expires."""
+    def _may_be_stale(self, client: ClientConnection) -> bool:
+        """Return whether the client may read old data, because the end of its session would lose
+        nothing."""
         if not self.serves_old_data() or client.trusted or client.state >= states.CLOSING:
             return False
-        for entry in _sent(client):
-            if len(entry) <= states.BODY or makes_ephemeral(entry[states.OP], entry[states.BODY]):
+        for request in client.forwarded():
+            if request.body is None or makes_ephemeral(request.op, request.body):
                 return False
-        return not self._owns_ephemerals(client)
+        return not self.owns_ephemerals(client.session)
 
-    def _owns_ephemerals(self, client: Client) -> bool:
-        return self._replica.view.may_own_ephemerals(client.session)
+    def owns_ephemerals(self, session: int) -> bool:
+        return self._replica.view.may_own_ephemerals(session)
 
     def applied(self, txn: tuple[Any, ...]) -> None:
-        """A transaction is applied while connections are kept."""
+        """Check the session of a transaction that was applied while connections are kept."""
         client = self._clients.sessions.get(HEADER.unpack_from(txn[BODY])[0])
         if client is not None:
-            self._keep_from_locks(client)
+            self._drop_if_holding_locks(client)
 
-    def _keep_from_locks(self, client: Client) -> None:
-        """A write of an earlier connection may have created an ephemeral. A client without a lease
-        must not find it."""
-        if client.standing == states.CUT_OFF and self._owns_ephemerals(client):
+    def _drop_if_holding_locks(self, client: ClientConnection) -> None:
+        """Close a CUT_OFF connection whose session owns an ephemeral, which a write of an earlier
+        connection may have created. A client without a lease must not find that znode."""
+        if client.session_state == states.CUT_OFF and self.owns_ephemerals(client.session):
             self._drop(client, "the session owns an ephemeral znode and has no lease")
 
-    def _spare(self, client: Client) -> None:
-        """The cut may end before the client has connected again. A session that takes a lock on
+    def _spare_session(self, client: ClientConnection) -> None:
+        """Ask the peer to revive this session if its client returns within its timeout.
+
+        The partition may end before the client has reconnected. A session that takes a lock on
         another member expires later than one timeout after it was heard here."""
         if self._to_peer.peer is not None:
             self._to_peer.peer.send(
-                SpareMessage(client.session, client.heard + client.timeout_ms / 1000)
+                SpareMessage(client.session, client.heard_at + client.timeout_ms / 1000)
             )
 
     # -- the next role -------------------------------------------------------------------------
 
     def begin(self, term: TermMessage | None) -> None:
-        """A role begins, and none of its transactions is applied yet."""
+        """Claim the kept sessions in a new role, before any of its transactions is applied. `term`
+        is None in read-only mode, which closes the kept connections."""
         self.term = self._last_term = term
         if term is None:
             self._close(list(self.kept))
@@ -334,20 +351,22 @@ class Resumption:
         self._claim()
 
     def jumped(self, *, back: bool) -> None:
-        """The tree has changed without transactions, so writes in flight have no known result."""
+        """Close the kept connections that are affected by a change of the tree without
+        transactions: their writes in doubt have no known result. If the tree went `back`, close all
+        of them."""
         for client, kept in list(self.kept.items()):
             if back:
                 self._drop(client, "the client has seen a later zxid")
-            elif kept.doubts:
+            elif kept.writes_in_doubt:
                 self._drop(client, "a write may or may not have been applied")
             else:
-                self._keep_from_locks(client)
+                self._drop_if_holding_locks(client)
 
-    def _drop(self, client: Client, reason: str) -> None:
+    def _drop(self, client: ClientConnection, reason: str) -> None:
         self._metrics.not_resumed.value += 1
         client.close(reason)
 
-    def _claim_soon(self, client: Client) -> None:
+    def _claim_soon(self, client: ClientConnection) -> None:
         if not self._unclaimed:
             self._loop.call_soon(self._claim)
         self._unclaimed.append(client)
@@ -359,49 +378,50 @@ class Resumption:
         if term is None or peer is None:
             return
         claimed, claims = [], []
-        for client in [one for one in clients if one in self.kept]:
+        for client in [c for c in clients if c in self.kept]:
             kept = self.kept[client]
             if not self._is_present(client, now):
                 self._drop(client, "the client may have moved to another server")
                 continue
             how = LOCAL if kept.local else 0
-            if client.standing == states.CUT_OFF:
+            if client.session_state == states.CUT_OFF:
                 how |= REVALIDATE | REVIVE
             elif rules.must_revalidate(kept.term.epoch, term.epoch):
-                how |= REVALIDATE | (UNFENCED if kept.local and kept.doubts else 0)
+                how |= REVALIDATE | (UNFENCED if kept.local and kept.writes_in_doubt else 0)
             kept.claimed_as = client.identities
-            claimed.append((client, client.standing))
+            claimed.append((client, client.session_state))
             claims.append(
                 (client.number, client.session, client.timeout_ms, client.identities, how)
             )
         if claims:
             self._last_tag += 1
             self._claims[self._last_tag] = (now, claimed)
-            self._to_peer.send_requests()
+            self._to_peer.flush()
             peer.send(ClaimMessage(self._launch, term.serial, self._last_tag, claims))
 
     def addressed(
         self, txn: tuple[Any, ...], answer: Callable[[tuple[Any, ...]], None]
     ) -> tuple[Any, ...]:
-        """The transaction, addressed to the request of a kept connection that it answers. `answer`
-        gets the answers to the syncs before that request."""
+        """Return the transaction, addressed to the request of a kept connection that it answers, if
+        any. Call `answer` for each sync before that request."""
         session, cxid, _, _, kind = HEADER.unpack_from(txn[BODY])
         client = self._clients.sessions.get(session)
         kept = None if client is None else self.kept.get(client)
-        if client is None or kept is None or kept.term is self.term or not kept.doubts:
+        if client is None or kept is None or kept.term is self.term or not kept.writes_in_doubt:
             number = 0 if txn[LAUNCH] else self.departed.pop((session, cxid), 0)
             return (txn[ZXID], self._launch, number, cxid, *txn[ERR:]) if number else txn
         addressed = (txn[ZXID], self._launch, client.number, cxid, *txn[ERR:])
-        oldest = [(entry[states.XID], entry[states.OP]) for entry in client.pending[:1]]
+        first = client.pending[0] if client.pending else None
         position = rules.NO_REQUEST
-        if oldest and client.pending[0][states.STATE] == states.SENT:
+        if isinstance(first, states.Forwarded):  # the usual case, without a list of all requests
+            oldest = [(first.xid, first.op)]
             position = rules.answered(oldest, cxid, kind)
         if position < 0:
-            oldest = [(entry[states.XID], entry[states.OP]) for entry in _sent(client)]
+            oldest = [(request.xid, request.op) for request in client.forwarded()]
             position = rules.answered(oldest, cxid, kind)
         if position == rules.NO_REQUEST:
             return txn
-        kept.doubts -= 1
+        kept.writes_in_doubt -= 1
         if position == rules.UNKNOWN:
             self._drop(client, "the result of a write is unknown")
         for xid, _ in oldest[: max(position, 0)]:
@@ -409,32 +429,33 @@ class Resumption:
         return addressed
 
     def claimed(self, tag: int, results: list[int]) -> None:
-        """The answer to a claim: all that the earlier roles have left is applied."""
+        """Resume or close the connections of a CLAIM. By now all transactions of earlier roles are
+        applied."""
         term, claim = self.term, self._claims.pop(tag, None)
         if term is None or claim is None:
             return
         asked, claimed = claim
         waited = self._timer is not None
         resumed = 0
-        for (client, standing), created_with_ms in zip(claimed, results, strict=True):
+        for (client, session_state), created_with_ms in zip(claimed, results, strict=True):
             if client not in self.kept:
                 continue
-            if client.standing != standing:
+            if client.session_state != session_state:
                 self._claim_soon(client)
             elif reason := self._obstacle(client, term, created_with_ms):
                 self._drop(client, reason)
             else:
                 self._resume(client, asked, created_with_ms)
                 resumed += 1
-        if not any(client.standing == states.WAITING for client in self.kept):
+        if not any(client.session_state == states.WAITING for client in self.kept):
             self._stop_timer()
         self._metrics.resumed.value += resumed
         if resumed and waited:
             waited_ms = int((monotonic() - self._since) * 1000)
             self._log.info("role.resumed", connections=resumed, waited_ms=waited_ms)
 
-    def _obstacle(self, client: Client, term: TermMessage, result: int) -> str:
-        """Why the connection cannot go on; empty if it can."""
+    def _obstacle(self, client: ClientConnection, term: TermMessage, result: int) -> str:
+        """Return why a claimed connection cannot be resumed, or "" if it can."""
         kept = self.kept[client]
         if result < 0:
             return "session moved or expired"
@@ -443,10 +464,10 @@ class Resumption:
         relayed = kept.term.relayed or term.relayed
         local = kept.local or not result
         fenced = rules.is_fenced(kept.term.epoch, term.epoch, local=local, relayed=relayed)
-        return "a write may still be applied" if kept.doubts and not fenced else ""
+        return "a write may still be applied" if kept.writes_in_doubt and not fenced else ""
 
-    def _is_present(self, client: Client, now: float) -> bool:
-        """Whether the client has not given up its connection. The kernel knows of the end of a
+    def _is_present(self, client: ClientConnection, now: float) -> bool:
+        """Return whether the client still uses its connection. The kernel knows about the end of a
         connection that is not being read."""
         retransmitting = False
         if not client.trusted:
@@ -454,29 +475,25 @@ class Resumption:
             if not info or info[TCP_STATE] != ESTABLISHED:
                 return False
             retransmitting = info[TCP_RETRANSMITS] > 0
-        if retransmitting and client in self._to_peer.paused:
+        if retransmitting and client.is_paused(states.WRITES_WAIT):
             return False  # it counts as heard only because it is not read
-        heard_ms, answered_ms = int(client.heard * 1000), int(client.answered * 1000)
+        heard_ms, answered_ms = int(client.heard_at * 1000), int(client.answered_at * 1000)
         return rules.is_present(
             int(now * 1000), heard_ms, answered_ms, client.timeout_ms, retransmitting=retransmitting
         )
 
-    def _resume(self, client: Client, asked: float, created_with_ms: int) -> None:
+    def _resume(self, client: ClientConnection, asked: float, created_with_ms: int) -> None:
         if self.kept.pop(client).claimed_as is not client.identities:
             self._to_peer.ask(client, 0, IDENTITIES, client.identities)
-        standing, client.standing = client.standing, states.LIVE
-        if standing == states.WAITING:
-            self._to_peer.send_again(client)
+        session_state, client.session_state = client.session_state, states.LIVE
+        if session_state == states.WAITING:
+            self._writes.send_again(client)
         elif created_with_ms:
             self._renewals.begin(client, asked, created_with_ms)
 
 
-def _sent(client: Client) -> list[tuple[Any, ...]]:
-    return [entry for entry in client.pending if entry[states.STATE] == states.SENT]
-
-
-def _tcp_info(client: Client) -> bytes:
-    """The beginning of the kernel's `struct tcp_info`; empty if the socket is closed."""
+def _tcp_info(client: ClientConnection) -> bytes:
+    """Return the beginning of the kernel's `struct tcp_info`, or b"" if the socket is closed."""
     sock = client.transport.get_extra_info("socket")
     if sock is None:
         return b""

@@ -1,8 +1,7 @@
 """The logins of a front-end's connections over time: renewal, recheck, end and revocation.
 
-Requests never look at a login. They see `Client.identities` and `Client.login_ends`, which this
-module sets. The rules and their arguments are in docs/development/logins.md.
-"""
+Requests never look at a login. They see the `identities` and `login_ends` of their connection,
+which this module sets. The rules and their reasons are in docs/development/logins.md."""
 
 from __future__ import annotations
 
@@ -13,37 +12,35 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus.messages import IDENTITIES
 from zkd.base.defects import DEFECTS
 from zkd.base.units import hexadecimal
+from zkd.config import Config
 from zkd.plugins import logins as calls
 from zkd.plugins.api import AuthFailed, Disconnect, Expired, Identity, Login, Unavailable
+from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections import states
-from zkd.server.frontend.connections.client import Client
+from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.flow.tenants import Tenants
 from zkd.server.frontend.logins import login_book
-from zkd.server.frontend.logins.login_book import Book, Entry, Retry
-from zkd.server.frontend.logins.login_queue import Call, CallQueue
+from zkd.server.frontend.logins.login_book import LoginBook, LoginEntry, Retry
+from zkd.server.frontend.logins.login_queue import CallQueue, ProviderCall
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.server.frontend.writing.to_peer import ToPeer
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.plugins.auth import AuthRegistry
-    from zkd.telemetry.logs import Log
+from zkd.telemetry.logs import Log
 
 BACKGROUND_THREADS: Final = {"recheck": 8, "retry": 1}
-"""The concurrent calls per scheme for which no client waits. Anyone can cause retries, so they must
-not delay a recheck."""
+"""The maximum number of concurrent calls per scheme for which no client waits. Anyone can cause
+retries, so they must not delay a recheck."""
 TIMER_MAX_S: Final = 86_400.0
-"""A timer for a later end is set again after this time."""
+"""The maximum delay of a timer. The timer for a later end is set again after this time."""
 TIMER_MIN_S: Final = 0.001
-Owner = Client | Entry | Retry
+Owner = ClientConnection | LoginEntry | Retry
 
 
-class Logins:
+class ClientLogins:
     """The calls to auth providers and the logins of all connections of one front-end."""
 
     def __init__(
@@ -58,9 +55,9 @@ class Logins:
         required: frozenset[str],
     ) -> None:
         """`required` are the schemes of which a client needs one."""
-        self.expired: dict[Client, bool] = {}
+        self.expired: dict[ClientConnection, bool] = {}
         """The connections that have sent expired credentials, and whether their watches have been
-        refused since (login_required.py)."""
+        refused since (authenticator.py)."""
         self._config = config
         self._loop = loop
         self._log = log
@@ -68,15 +65,16 @@ class Logins:
         self._to_peer = to_peer
         self._tenants = tenants
         self._metrics = metrics
-        self._required = required
-        self._books: dict[Client, Book] = {}
+        self.required = required
+        self._books: dict[ClientConnection, LoginBook] = {}
         self._queues: dict[tuple[str, str], CallQueue] = {}
-        self._retries: dict[Client, list[Retry]] = {}
+        self._retries: dict[ClientConnection, list[Retry]] = {}
         self._next: dict[Owner, Callable[[], None]] = {}
-        """Cancels the call that a connection waits for, the next recheck, or the next retry."""
-        self._end_timers: dict[Client, asyncio.TimerHandle] = {}
+        """The function that cancels a connection's call, a login's next recheck, or the next
+        retry."""
+        self._end_timers: dict[ClientConnection, asyncio.TimerHandle] = {}
 
-    def remove(self, client: Client) -> None:
+    def remove(self, client: ClientConnection) -> None:
         """Forget a connection that has ended, with its timers and its queued calls."""
         self._cancel(client)
         self.expired.pop(client, None)
@@ -91,20 +89,26 @@ class Logins:
     # -- calls ---------------------------------------------------------------------------------
 
     def ask(
-        self, client: Client, scheme: str, work: Callable[[], object], done: Callable[[Any], None]
+        self,
+        client: ClientConnection,
+        scheme: str,
+        work: Callable[[], object],
+        done: Callable[[Any], None],
     ) -> None:
         """Run `work` in a thread of the scheme. `done` gets its result, AuthFailed or Disconnect,
         unless the connection has ended."""
         self._call(client, client, self._queue(scheme, "authenticate"), work, done)
 
-    def waits(self, client: Client) -> bool:
+    def waits(self, client: ClientConnection) -> bool:
         """Return whether the connection waits for the result of `ask`."""
         return client in self._next
 
-    def count_unavailable(self, client: Client, scheme: str, why: Unavailable) -> None:
+    def count_unavailable(self, client: ClientConnection, scheme: str, why: Unavailable) -> None:
         """Log and count a call in which the back end has not answered."""
         self._metrics.auth_unavailable.add(scheme if self._auth.knows(scheme) else "unknown")
-        self._log.warning("auth.unavailable", client=client.peer, scheme=scheme, reason=str(why))
+        self._log.warning(
+            "auth.unavailable", client=client.host_port, scheme=scheme, reason=str(why)
+        )
 
     def _queue(self, scheme: str, method: str) -> CallQueue:
         auth = self._auth
@@ -123,7 +127,7 @@ class Logins:
 
     def _call(
         self,
-        client: Client,
+        client: ClientConnection,
         owner: Owner,
         queue: CallQueue,
         work: Callable[[], object],
@@ -144,7 +148,7 @@ class Logins:
                 client.fail(defect)
 
         self._cancel(owner)
-        call = Call(work, returned, self._config.auth_timeout / 1000)
+        call = ProviderCall(work, returned, self._config.auth_timeout / 1000)
         self._next[owner] = partial(queue.drop, call)
         queue.add(call)
 
@@ -154,30 +158,30 @@ class Logins:
 
     # -- identities ----------------------------------------------------------------------------
 
-    def proven(self, client: Client) -> bool:
+    def is_proven(self, client: ClientConnection) -> bool:
         """Return whether the client has an identity of a scheme that the server requires."""
-        return any(scheme in self._required for scheme, _ in client.identities)
+        return any(scheme in self.required for scheme, _ in client.identities)
 
-    def lasting(self, client: Client) -> tuple[Identity, ...]:
-        """Return the identities that the client has for the life of its connection."""
+    def lasting(self, client: ClientConnection) -> tuple[Identity, ...]:
+        """Return the client's identities that last as long as its connection."""
         book = self._books.get(client)
         return client.identities if book is None else book.lasting
 
-    def set_lasting(self, client: Client, identities: tuple[Identity, ...]) -> None:
-        """Replace the result of `lasting`. May close the connection."""
+    def set_lasting(self, client: ClientConnection, identities: tuple[Identity, ...]) -> None:
+        """Replace the identities that last as long as the connection. May close the connection."""
         if book := self._books.get(client):
             book.lasting = identities
             identities = book.identities()
         self._identify(client, identities)
 
-    def grant(self, client: Client, scheme: str, login: Login, asked: float) -> None:
+    def grant(self, client: ClientConnection, scheme: str, login: Login, asked: float) -> None:
         """Give the client a login that it asked for at `asked`. May close the connection."""
         if login.state is calls.PLAIN:
             lasting = dict.fromkeys((*self.lasting(client), *login.identities))
             self.set_lasting(client, tuple(lasting))
             return
-        book = self._books.setdefault(client, Book(client.identities))
-        entry = book.add(Entry(scheme, self._user(login), login, _end_of(login)))
+        book = self._books.setdefault(client, LoginBook(client.identities))
+        entry = book.add(LoginEntry(scheme, self._user(login), login, _end_of(login)))
         if len(book.entries) > login_book.LOGINS_MAX:
             client.refuse("auth.too_many", logins=len(book.entries), limit=login_book.LOGINS_MAX)
         elif entry is not None:
@@ -187,13 +191,13 @@ class Logins:
         users = self._auth.without_groups(login.identities[:1])
         return users[0] if users else None
 
-    def _follow(self, client: Client, entry: Entry, asked: float) -> None:
+    def _follow(self, client: ClientConnection, entry: LoginEntry, asked: float) -> None:
         """Set the timers and the identities after a login has changed."""
         self._plan_recheck(client, entry, asked)
         self._plan_end(client)
         self._identify(client, self._books[client].identities())
 
-    def _identify(self, client: Client, identities: tuple[Identity, ...]) -> None:
+    def _identify(self, client: ClientConnection, identities: tuple[Identity, ...]) -> None:
         if identities == client.identities:
             return
         if login_book.too_long(identities):
@@ -201,12 +205,12 @@ class Logins:
             return
         client.identities = identities
         self._to_peer.ask(client, 0, IDENTITIES, identities)
-        if self._tenants.on and not self._tenants.identify(client, len(self._config.servers)):
+        if self._tenants.on and not self._tenants.identify(client):
             client.refuse("tenant.watches")
 
     # -- the end -------------------------------------------------------------------------------
 
-    def _plan_end(self, client: Client) -> None:
+    def _plan_end(self, client: ClientConnection) -> None:
         if timer := self._end_timers.pop(client, None):
             timer.cancel()
         first = self._books[client].first_to_end()
@@ -217,16 +221,16 @@ class Logins:
                 delay_s, self._end_is_due, client, first
             )
 
-    def _end_is_due(self, client: Client, entry: Entry) -> None:
+    def _end_is_due(self, client: ClientConnection, entry: LoginEntry) -> None:
         if client.login_is_over():
             self._end(client, entry)
         else:
             self._plan_end(client)
 
-    def _end(self, client: Client, entry: Entry, revoked: str | None = None) -> None:
+    def _end(self, client: ClientConnection, entry: LoginEntry, revoked: str | None = None) -> None:
         """Close the connection of a login that has expired, or that is revoked for a reason."""
         who: dict[str, Any] = {
-            "client": client.peer,
+            "client": client.host_port,
             "session": hexadecimal(client.session),
             "scheme": entry.scheme,
             "user": self._auth.users(entry.login.identities[:1]) or "",
@@ -242,7 +246,7 @@ class Logins:
 
     # -- rechecks ------------------------------------------------------------------------------
 
-    def _plan_recheck(self, client: Client, entry: Entry, since: float) -> None:
+    def _plan_recheck(self, client: ClientConnection, entry: LoginEntry, since: float) -> None:
         self._cancel(entry)
         if entry.login.recheck_s is not None:
             due = login_book.recheck_at(since, entry.login.recheck_s, random.random())
@@ -250,14 +254,18 @@ class Logins:
             timer = self._loop.call_later(delay_s, self._recheck, client, entry)
             self._next[entry] = timer.cancel
 
-    def _recheck(self, client: Client, entry: Entry) -> None:
+    def _recheck(self, client: ClientConnection, entry: LoginEntry) -> None:
         timeout_s = self._config.auth_timeout / 1000
         work = partial(self._auth.recheck, entry.scheme, entry.login, timeout_s)
         done = partial(self._rechecked, client, entry, time.monotonic())
         self._call(client, entry, self._queue(entry.scheme, "recheck"), work, done)
 
     def _rechecked(
-        self, client: Client, entry: Entry, asked: float, result: Login | AuthFailed | Disconnect
+        self,
+        client: ClientConnection,
+        entry: LoginEntry,
+        asked: float,
+        result: Login | AuthFailed | Disconnect,
     ) -> None:
         if isinstance(result, Unavailable):
             self.count_unavailable(client, entry.scheme, result)
@@ -269,28 +277,30 @@ class Logins:
         elif self._user(result) != entry.user:
             self._end(client, entry, revoked="the recheck returned another user")
         else:
-            was_proven = self.proven(client)
+            was_proven = self.is_proven(client)
             entry.update(result, _end_of(result))
             self._follow(client, entry, asked)
-            if client.state != states.CLOSED and self.proven(client) != was_proven:
+            if client.state != states.CLOSED and self.is_proven(client) != was_proven:
                 self._end(client, entry, revoked="the recheck changed a required identity")
 
     # -- retries -------------------------------------------------------------------------------
 
-    def retry_later(self, client: Client, scheme: str, data: bytes, interval_s: float) -> None:
+    def retry_later(
+        self, client: ClientConnection, scheme: str, data: bytes, interval_s: float
+    ) -> None:
         """Try credentials again that have given the client no identity."""
         retries = self._retries.setdefault(client, [])
-        is_known = any((one.scheme, one.data) == (scheme, data) for one in retries)
+        is_known = any((retry.scheme, retry.data) == (scheme, data) for retry in retries)
         if not is_known and len(retries) < login_book.RETRIES_MAX:
             retries.append(Retry(scheme, data))
             self._plan_retry(client, retries[-1], interval_s)
 
-    def _plan_retry(self, client: Client, retry: Retry, interval_s: float) -> None:
+    def _plan_retry(self, client: ClientConnection, retry: Retry, interval_s: float) -> None:
         delay_s = max(login_book.recheck_at(0.0, interval_s, random.random()), TIMER_MIN_S)
         timer = self._loop.call_later(delay_s, self._retry, client, retry, interval_s)
         self._next[retry] = timer.cancel
 
-    def _retry(self, client: Client, retry: Retry, interval_s: float) -> None:
+    def _retry(self, client: ClientConnection, retry: Retry, interval_s: float) -> None:
         timeout_s = self._config.auth_timeout / 1000
         origin = replace(client.origin, is_retry=True)
         work = partial(self._auth.login, retry.scheme, retry.data, origin, timeout_s)
@@ -299,7 +309,7 @@ class Logins:
 
     def _retried(
         self,
-        client: Client,
+        client: ClientConnection,
         retry: Retry,
         interval_s: float,
         asked: float,
@@ -310,7 +320,7 @@ class Logins:
         elif isinstance(result, Expired) and result.retry_s is not None:
             self._plan_retry(client, retry, result.retry_s)
         elif isinstance(result, Login) and not set(result.identities) <= set(client.identities):
-            self._log.info("login.valid", client=client.peer, scheme=retry.scheme)
+            self._log.info("login.valid", client=client.host_port, scheme=retry.scheme)
             client.close("the client has to log in again")
         else:
             self._retries[client].remove(retry)

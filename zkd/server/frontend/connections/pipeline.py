@@ -1,0 +1,556 @@
+"""The way of a request from the bytes of a socket to its handler, in the order of its connection.
+
+    receive -> _feed -> _handle -> _handle_frames -> _route -> WriteQueue.submit, or Reads.run
+
+Replies leave in the order of the requests. A write goes to the peer at once, and keeps its place in
+the connection's `pending`. A read behind an unanswered write waits there too, so that it sees the
+write. While `pending` is empty a read is answered at once, and is not even parsed if the cache has
+its reply (cache.py). commits.py replies to the writes, and then runs the reads that have waited.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from librt.strings import BytesWriter, read_i32_be
+
+from zkd.base.bus.messages import CLIENT_SESSION, READ_ONLY
+from zkd.base.defects import DEFECTS
+from zkd.base.jute.names import OP_LABELS
+from zkd.base.jute.protocol import Op
+from zkd.config import Config
+from zkd.server.frontend.connections import replies, states
+from zkd.server.frontend.connections.client import ClientConnection, Clients
+from zkd.server.frontend.connections.frames import (
+    INVALID,
+    PIECE_BYTES,
+    PING_BYTES,
+    Backlog,
+    frame_end,
+    pieces_of,
+)
+from zkd.server.frontend.connections.states import Deferred, Forwarded, Running
+from zkd.server.frontend.flow.tenants import Tenants
+from zkd.server.frontend.grant import Grant
+from zkd.server.frontend.logins.authenticator import Authenticator
+from zkd.server.frontend.other_frontends import OtherFrontEnds
+from zkd.server.frontend.reading.cache import may_be_prepared
+from zkd.server.frontend.reading.reads import WRITES, Reads
+from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.reporting.reporters import Reporters
+from zkd.server.frontend.reporting.request_metrics import path_of
+from zkd.server.frontend.writing.resumption import PING_AFTER_S
+from zkd.server.frontend.writing.write_queue import WriteQueue
+
+monotonic: Final = time.monotonic
+TURN_BYTES: Final = 1 << 20
+"""The maximum size of the replies to one client before other clients are served."""
+TURN_S: Final = 0.001
+"""The maximum time for the requests of one client before other clients are served."""
+COPIED_BYTES: Final = 4096
+"""Cached replies that are shorter than this are copied into one buffer. Longer replies are left for
+`flush` to join, which saves 0.4 us at 10 kB and 2 ms at 1 MB."""
+REFUSED_HEAD_BYTES: Final = 4096
+"""The number of bytes of an overlong request that are searched for its path."""
+
+
+class Pipeline:
+    """Handles the requests of all connections of a front-end that have sent a ConnectRequest."""
+
+    def __init__(
+        self,
+        config: Config,
+        loop: asyncio.AbstractEventLoop,
+        clients: Clients,
+        grant: Grant,
+        replica: Replica,
+        other_frontends: OtherFrontEnds,
+        tenants: Tenants,
+        authenticator: Authenticator,
+        reads: Reads,
+        writes: WriteQueue,
+        reporters: Reporters,
+        *,
+        grant_lapsed: Callable[[], bool],
+        act_for: Callable[[ClientConnection, bytes], None],
+    ) -> None:
+        """`grant_lapsed` is `FrontEndProcess.grant_lapsed`; `act_for` is
+        `ClientAcceptor.act_for`."""
+        self._frame_max: int = config.jute_maxbuffer
+        self._loop = loop
+        self._clients = clients
+        self._grant = grant
+        self._replica = replica
+        self._other_frontends = other_frontends
+        self._tenants = tenants
+        self._authenticator = authenticator
+        self._requires_login = bool(authenticator.required)
+        self._reads = reads
+        self._writes = writes
+        self._reporters = reporters
+        self._counters = reporters.counters
+        self._grant_lapsed = grant_lapsed
+        self._act_for = act_for
+
+    # -- from bytes to frames ------------------------------------------------------------------
+
+    def receive(self, client: ClientConnection, data: bytes) -> None:
+        """Handle bytes from a client's socket, or buffer them if the connection is not OPEN."""
+        if client.state != states.OPEN:
+            self._buffer(client, data)
+            return
+        now = monotonic()
+        if self._grant.needs_check(now):
+            if not self._grant_lapsed():
+                self.receive(client, data)
+            return
+        self._clients.touch(client, now)
+        size = len(data)
+        if size > PIECE_BYTES and not client.missing_bytes and read_i32_be(data, 0) < size - 4:
+            self._feed_pieces(client, [data])
+        else:
+            self._feed(client, data)
+
+    def _buffer(self, client: ClientConnection, data: bytes) -> None:
+        """Keep the bytes of a connection that is not OPEN, or drop them if it is closing."""
+        if client.state >= states.CLOSING:
+            return
+        client.buffer.append(data)
+        if client.state == states.UNPROVEN:
+            self._handle_unproven(client)
+            return
+        if client.state == states.HELD:
+            self._clients.touch(client, monotonic())
+        client.buffered_bytes += len(data)
+        if client.buffered_bytes > self._frame_max:
+            client.pause_reading(states.BUFFER_FULL)
+
+    def _feed_pieces(self, client: ClientConnection, arrived: list[bytes]) -> None:
+        """Handle many bytes until the client's turn is over, or too many of its requests are
+        pending. The rest stays in the connection's buffer for `resume`."""
+        pieces = pieces_of(arrived)
+        until = monotonic() + TURN_S
+        limit = self._writes.in_flight_max
+        done = 0
+        while done < len(pieces) and client.state == states.OPEN:
+            if done and len(client.pending) > limit:
+                client.resume_at = limit // 2
+                client.hold_until_drained()
+            elif done and not client.pending and monotonic() > until:
+                self._end_turn(client)
+            else:
+                self._feed(client, pieces[done])
+                done += 1
+        if client.state == states.HELD:
+            client.buffer += pieces[done:]
+            client.buffered_bytes = sum([len(piece) for piece in client.buffer])
+            if client.buffered_bytes > self._frame_max:
+                client.pause_reading(states.BUFFER_FULL)
+                self._clients.touch(client, monotonic())  # its pings are not read now
+
+    def _feed(self, client: ClientConnection, data: bytes) -> None:
+        """Handle bytes that may continue an incomplete frame in the connection's buffer."""
+        if client.missing_bytes:
+            client.buffer.append(data)
+            client.missing_bytes -= len(data)
+            if client.missing_bytes > 0:
+                return
+            data = b"".join(client.buffer)
+            client.buffer.clear()
+            client.missing_bytes = 0
+        self._handle(client, data)
+
+    def _handle(self, client: ClientConnection, data: bytes) -> None:
+        """Handle bytes that begin with a frame, once no other front-end is ahead of this one."""
+        others = self._other_frontends
+        is_behind = others.are_ahead()
+        if client.state != states.OPEN:  # `are_ahead` has handled messages of the peer
+            self._buffer(client, data)
+        elif client.backlog is not None:
+            self._postpone(client, client.backlog, data)
+        elif is_behind:
+            client.hold()
+            client.buffer = [data]
+            others.wait_for_all(partial(self.resume_held, client))
+        else:
+            self._handle_frames(client, data)
+
+    def _handle_frames(self, client: ClientConnection, data: bytes) -> None:
+        """Handle the whole frames in `data`, and keep the rest. This loop is the fast path: a read
+        whose reply is cached costs one lookup and one copy."""
+        cache = self._replica.cache
+        prepared = cache.young
+        applied = self._replica.applied
+        out = client.out
+        ready: BytesWriter | None = None
+        pending = client.pending
+        frame_max = self._frame_max
+        metered = self._tenants.on
+        pos = 0
+        end = len(data)
+        count = slow = last = 0
+        turn_is_over = beyond_rate = False
+        room = TURN_BYTES
+        until = 0.0
+        while end - pos >= 12:
+            length: int = read_i32_be(data, pos)
+            xid = read_i32_be(data, pos + 4)
+            stop = pos + 4 + length
+            if length > frame_max or length < 8 or stop > end:
+                break
+            frame = data[pos + 8 : stop]
+            if metered and not self._tenants.admits(client, frame):
+                beyond_rate = True
+                break
+            body: bytes | None = None
+            if not pending and may_be_prepared(read_i32_be(frame, 0)):
+                body = prepared.get(frame)
+                if body is None:
+                    body = cache.older(frame)
+                    prepared = cache.young
+            if body is not None:
+                if ready is None:
+                    ready = BytesWriter()
+                replies.write_header(ready, len(body), xid, applied, 0)
+                if len(body) < COPIED_BYTES:
+                    ready.write(body)
+                else:
+                    out += (ready.getvalue(), body)
+                    ready = BytesWriter()
+                last = pos
+                room -= len(body)
+            else:
+                slow += 1
+                if ready is not None:
+                    self._queue_prepared(client, ready, data, last)
+                    ready = None
+                self._handle_request(client, xid, frame)
+                prepared = cache.young
+                if client.state != states.OPEN:
+                    pos = stop
+                    count += 1
+                    break
+                if out:
+                    room -= len(out[-1])
+                if slow == 1:
+                    until = monotonic() + TURN_S
+                elif not pending and monotonic() > until:
+                    room = -1
+            count += 1
+            pos = stop
+            if room < 0 and not pending:
+                turn_is_over = True
+                break
+        if ready is not None:
+            self._queue_prepared(client, ready, data, last)
+        if turn_is_over:
+            self._end_turn(client)
+        if count:
+            self._count(client, data, count, count - slow, pos)
+        if client.state == states.CLOSED:
+            return
+        if beyond_rate:
+            client.backlog = Backlog(frame_max)
+            self._postpone(client, client.backlog, data[pos:])
+        elif pos < end:
+            if client.state == states.OPEN:
+                self._keep_incomplete(client, data, pos)
+            elif client.state == states.HELD:
+                client.buffer = [data[pos:]]
+        client.flush()
+
+    def _queue_prepared(
+        self, client: ClientConnection, ready: BytesWriter, data: bytes, last: int
+    ) -> None:
+        """Queue cached replies. The last reply answers the frame at the offset `last` of `data`."""
+        client.out.append(ready.getvalue())
+        op, xid = read_i32_be(data, last + 8), read_i32_be(data, last + 4)
+        client.record_prepared(op, xid, self._replica.applied)
+
+    def _count(
+        self, client: ClientConnection, data: bytes, count: int, prepared: int, size: int
+    ) -> None:
+        """Count the requests in the first `size` bytes of `data`, and perhaps sample them."""
+        client.count_received(count, size)
+        client.count_prepared(prepared)
+        counters = self._counters
+        if counters.packets_received >= counters.sample_at:
+            self._reporters.request_metrics.sample(client, data, count)
+        if counters.traces:
+            self._reporters.traces.choose(client, data)
+
+    def _keep_incomplete(self, client: ClientConnection, data: bytes, start: int) -> None:
+        """Buffer the incomplete frame at `start`. Its length is checked as soon as it is known."""
+        have = len(data) - start
+        if have < 4:
+            client.buffer = [data[start:]]
+            client.missing_bytes = 4 - have
+            return
+        length: int = read_i32_be(data, start)
+        if length < 0 or length > self._frame_max:
+            self._refuse_length(client, data, start)
+        elif not self._writes.could_admit(length):
+            client.refuse("request.large", bytes=length)
+        elif have >= length + 4:  # shorter than a RequestHeader
+            client.refuse("frame.short", length=length)
+        else:
+            client.buffer = [data[start:]]
+            client.missing_bytes = length + 4 - have
+            self._reporters.metrics.queued_buffer.add(length + 4)
+
+    def _refuse_length(self, client: ClientConnection, data: bytes, start: int) -> None:
+        """Close a connection because of the length of the frame at `start`. For an overlong frame
+        the log names the operation and the path, if they have arrived."""
+        length: int = read_i32_be(data, start)
+        fields: dict[str, Any] = {}
+        if length > self._frame_max:
+            fields = {"limit": self._frame_max, "key": "jute.maxbuffer"}
+            head = data[start + 8 : start + REFUSED_HEAD_BYTES]
+            if len(head) >= 4:
+                op: int = read_i32_be(head, 0)
+                fields["op"] = OP_LABELS.get(op, "NA")
+                if path := path_of(op, head):
+                    fields["path"] = path
+        client.refuse("frame.length", length=length, **fields)
+
+    def _handle_unproven(self, client: ClientConnection) -> None:
+        """Handle the buffered requests of a client that must log in, up to its first login."""
+        now = monotonic()
+        if self._grant.needs_check(now):
+            if not self._grant_lapsed() and client.state == states.UNPROVEN:
+                self._handle_unproven(client)
+            return
+        self._clients.touch(client, now)
+        data, start = b"".join(client.buffer), 0
+        while client.state == states.UNPROVEN:
+            end = frame_end(data, start, self._frame_max)
+            if end == INVALID:
+                self._refuse_length(client, data, start)
+                return
+            if end > len(data):
+                break
+            client.count_received(1, end - start)
+            xid: int = read_i32_be(data, start + 4)
+            op: int = read_i32_be(data, start + 8)
+            if op in (Op.AUTH, Op.SASL):  # both hold the connection until the provider answers
+                self._reads.run(client, xid, op, data[start + 8 : end])
+            else:
+                self._authenticator.answer_unproven(client, xid, op)
+            start = end
+        if client.state < states.CLOSING:
+            client.buffer = [data[start:]]
+            client.flush()
+
+    # -- one request ---------------------------------------------------------------------------
+
+    def _handle_request(self, client: ClientConnection, xid: int, frame: bytes) -> None:
+        """Route a request, given from its opcode on. A mistake in zkd closes this connection."""
+        try:
+            self._route(client, xid, frame)
+        except DEFECTS as defect:
+            client.fail(defect)
+
+    def _route(self, client: ClientConnection, xid: int, frame: bytes) -> None:
+        """Send a request to the peer, defer it behind earlier requests, or answer it now."""
+        op: int = read_i32_be(frame, 0)
+        if op == Op.CREATE_SESSION:
+            op = CLIENT_SESSION
+        if (op in WRITES or op == CLIENT_SESSION) and (
+            self._grant.writes != READ_ONLY or op == Op.CLOSE_SESSION
+        ):
+            if client.session_state == states.CUT_OFF:
+                client.flush()
+                client.close("a write or sync cannot reach the leader")
+            else:
+                self._writes.submit(client, xid, op, frame[4:])
+        elif client.trusted and op == Op.REWRITE:
+            self._writes.submit(client, xid, op, frame[4:])
+        elif client.trusted and op == Op.AUTH:
+            self._act_for(client, frame[4:])
+        elif client.pending and not (op == Op.PING and self._may_wait_for_leader(client)):
+            self._defer(client, xid, op, frame)
+        else:
+            self._reads.run(client, xid, op, frame)
+
+    def _defer(self, client: ClientConnection, xid: int, op: int, frame: bytes) -> None:
+        """Let a read wait for the earlier requests. Later requests are held behind a login, because
+        they have another identity, and behind a long read, whose reply must precede theirs."""
+        if op in (Op.AUTH, Op.SASL) or (
+            self._reads.takes_long(op, frame)
+            and all(isinstance(request, Forwarded) for request in client.pending)
+        ):
+            client.hold_until_drained()
+        client.pending.append(Deferred(xid, op, frame))
+        self._writes.pause_if_overloaded(client)
+
+    def _may_wait_for_leader(self, client: ClientConnection) -> bool:
+        """Return whether the client's oldest request may be waiting for a new leader. A client
+        whose pings waited behind that request would give up the connection."""
+        oldest = client.pending[0]
+        if not self._writes.outlasts_roles or not isinstance(oldest, Forwarded):
+            return False
+        return PING_AFTER_S < client.heard_at - oldest.arrived < client.timeout_ms / 1000
+
+    # -- requests that have waited -------------------------------------------------------------
+
+    def run_deferred(self, client: ClientConnection) -> None:
+        """Answer the reads that no longer wait for a write, for at most one turn. Resume the
+        connection if it was held for its pending requests. The caller must flush."""
+        pending = client.pending
+        room = TURN_BYTES
+        until = monotonic() + TURN_S
+        while pending:
+            request = pending[0]
+            if not isinstance(request, Deferred):
+                break
+            if not states.OPEN <= client.state < states.CLOSED:
+                return
+            pending.pop(0)
+            self._reads.run(client, request.xid, request.op, request.frame)
+            if client.out:
+                room -= len(client.out[-1])
+            if room < 0 or monotonic() > until:
+                self._end_turn(client)
+                return
+        if client.drains and len(pending) <= client.resume_at and client.state == states.HELD:
+            if pending and isinstance(pending[0], Running):
+                return
+            client.drains = False
+            self.resume(client)
+
+    def finish_reads(self, client: ClientConnection) -> None:
+        """Answer all reads before the oldest forwarded request, whose answer has arrived."""
+        pending = client.pending
+        while pending:
+            request = pending[0]
+            if isinstance(request, Forwarded):
+                return
+            if isinstance(request, Running):
+                request.finish()
+            else:
+                pending.pop(0)
+                self._reads.run(client, request.xid, request.op, request.frame)
+                client.flush()
+
+    def long_read_ended(self, client: ClientConnection, has_held: bool) -> None:
+        """Continue after a long read. `has_held`: the read has put the connection on hold."""
+        if client.state != states.CLOSED:
+            client.pending.pop(0)
+            self.run_deferred(client)
+            client.flush()
+        if has_held:
+            self.resume_held(client)
+
+    def _end_turn(self, client: ClientConnection) -> None:
+        """Send the client's replies, and serve other clients before its remaining requests."""
+        client.flush()
+        client.yielded = True
+        if not client.pending and client.state == states.OPEN:
+            client.hold_until_drained()
+        if not client.is_blocked():
+            self._loop.call_soon(self.continue_reads, client)
+
+    def continue_reads(self, client: ClientConnection) -> None:
+        """Give a client its next turn, unless its replies are blocked."""
+        if client.yielded and not client.is_blocked() and client.state != states.CLOSED:
+            client.yielded = False
+            self.run_deferred(client)
+            client.flush()
+
+    def resume_writing(self, client: ClientConnection) -> None:
+        """Continue after the transport's write buffer has drained."""
+        client.write_paused = False
+        client.send_stored()
+        self.continue_reads(client)
+
+    def release_replies(self, client: ClientConnection) -> None:
+        """Send the replies that have waited for a confirmation of the session, and continue."""
+        client.withheld = False
+        client.answered_at = monotonic()
+        client.send_stored()
+        self.continue_reads(client)
+
+    def resume_held(self, client: ClientConnection) -> None:
+        """Resume and flush a connection, if it is still HELD."""
+        if client.state == states.HELD:
+            self.resume(client)
+            client.flush()
+
+    def resume(self, client: ClientConnection) -> None:
+        """Handle the requests that have arrived while the connection was STARTING or HELD. The
+        caller must flush."""
+        client.resume_at = 0
+        if client.is_blocked():  # `continue_reads` tries again
+            client.hold_until_drained()
+            return
+        client.buffered_bytes = client.missing_bytes = 0
+        client.resume_reading(states.BUFFER_FULL)
+        if self._tenants.on and not self._tenants.identify(client):
+            client.refuse("tenant.watches")
+            return
+        if self._requires_login and not self._authenticator.is_proven(client):
+            client.state = states.UNPROVEN
+            self._handle_unproven(client)
+            return
+        client.state = states.OPEN
+        rest = client.buffer.copy()
+        client.buffer.clear()
+        self.run_deferred(client)
+        if rest:
+            self._feed_pieces(client, rest)
+
+    # -- requests that wait for a tenant's rate ------------------------------------------------
+
+    def _postpone(self, client: ClientConnection, backlog: Backlog, data: bytes) -> None:
+        """Add bytes to a client's backlog, and answer the pings among them."""
+        pings = backlog.add(data)
+        if backlog.full:
+            client.pause_reading(states.TENANT_RATE)
+        if pings:
+            client.count_received(pings, PING_BYTES * pings)
+            for _ in range(pings):
+                self._reads.run(client, -2, Op.PING, b"")
+            client.flush()
+
+    def serve_backlog(self, client: ClientConnection, limit: int) -> bool:
+        """Handle up to `limit` requests of a client's backlog. Return False if no request is left,
+        or if the client has joined a tenant's queue again."""
+        backlog = client.backlog
+        if backlog is None or (self._grant.needs_check(monotonic()) and self._grant_lapsed()):
+            return False
+        if self._other_frontends.are_ahead() or client.is_paused(states.WRITES_WAIT):
+            return True
+        admitted = True
+        for _ in range(limit):
+            if client.state != states.OPEN or client.yielded or not backlog.requests:
+                break
+            frame = backlog.requests[0][4:]
+            admitted = self._tenants.admits(client, frame)
+            if not admitted:
+                break
+            xid: int = read_i32_be(backlog.pop(), 0)
+            client.count_received(1, len(frame) + 8)
+            heard_at, client.heard_at = client.heard_at, monotonic()  # the wait is no latency
+            self._handle_request(client, xid, frame)
+            client.heard_at = heard_at
+        client.flush()
+        if client.state >= states.CLOSING:
+            client.backlog = None
+            return False
+        if not backlog.requests or not backlog.full:
+            client.resume_reading(states.TENANT_RATE)
+        if not backlog.requests:
+            self._end_backlog(client, backlog.rest())
+        return admitted and client.backlog is backlog
+
+    def _end_backlog(self, client: ClientConnection, rest: bytes) -> None:
+        """Return a client to the ordinary path. `rest` is the beginning of its next frame."""
+        client.backlog = None
+        if client.state != states.OPEN:
+            client.buffer.insert(0, rest)
+        elif rest:
+            self._handle(client, rest)

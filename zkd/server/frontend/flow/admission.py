@@ -1,0 +1,147 @@
+"""Admission of connections and sessions: descriptors, limits per address, throttle and memory."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from zkd.base.system.cgroup import Memory
+from zkd.base.system.heap import return_free_memory
+from zkd.config import Config
+from zkd.config.memory import ENOUGH, FULL, LOW
+from zkd.server.frontend.connections.client import Clients
+from zkd.server.frontend.flow.limits import ConnectionCounter, ConnectionThrottle, SessionKind
+from zkd.server.frontend.flow.rate_limits import RateLimits
+from zkd.server.frontend.reading.replica import Replica
+from zkd.telemetry.logs import Log
+from zkd.telemetry.metrics.descriptors import Reserve
+
+UNLIMITED_EVERY_S: Final = 5.0
+"""The interval at which a cgroup without a limit is read: it may get one while the server runs."""
+EMPTY_EVERY_S: Final = 10.0
+"""The minimum time between two emptyings of the cache."""
+SECURE: Final = "tls "
+"""The prefix of an address in the counts of connections to the secure port."""
+
+
+def _now_ms() -> int:
+    return int(time.monotonic() * 1000)
+
+
+class Admission:
+    """Decides whether a front-end accepts a new connection, and a ConnectRequest."""
+
+    def __init__(
+        self, config: Config, loop: asyncio.AbstractEventLoop, clients: Clients, reserve: Reserve
+    ) -> None:
+        self.counter = ConnectionCounter(config)
+        self.secure_counter = ConnectionCounter(config)
+        """Counts the connections to the secure port separately, as Apache ZooKeeper does."""
+        self.throttle = ConnectionThrottle(config, _now_ms(), random.random, share=config.frontends)
+        self.rates = RateLimits(config, self.counter, loop, clients)
+        self._reserve = reserve
+        self._others: dict[str, Mapping[str, int]] = {}
+        """The connections per address of each other front-end, by its name."""
+        self._announced: dict[str, int] = {}
+        """The last result of `changed_counts`."""
+        self.is_memory_full = False
+        """Whether new sessions are refused for lack of memory. `MemoryGuard` sets it."""
+
+    def configure(self, config: Config) -> None:
+        self.counter.configure(config)
+        self.secure_counter.configure(config)
+        self.rates.configure(config)
+        self.throttle.configure(config, share=config.frontends)
+
+    def connect(self, address: str, descriptor: int, *, secure: bool = False) -> str:
+        """Count a new connection and return "", or return the reason for refusing it."""
+        return (
+            self._reserve.refusal(descriptor)
+            or self.rates.refusal(address)
+            or (self.secure_counter if secure else self.counter).admit(address)
+        )
+
+    def disconnect(self, address: str, *, secure: bool = False) -> None:
+        """Stop counting a connection that `connect` has accepted."""
+        (self.secure_counter if secure else self.counter).remove(address)
+
+    def admits_session(self, session: int) -> bool:
+        """Return whether the throttle lets a ConnectRequest pass. `session` is 0 for a new
+        session."""
+        kind = SessionKind.RENEW if session else SessionKind.GLOBAL
+        return self.throttle.admits(kind, _now_ms())
+
+    def own_counts(self) -> dict[str, int]:
+        """Return this front-end's connections per address, for the other front-ends."""
+        secure = {SECURE + address: count for address, count in self.secure_counter.own().items()}
+        return {**self.counter.own(), **secure}
+
+    def changed_counts(self) -> dict[str, int] | None:
+        """Return `own_counts`, or None if they have not changed since the last call."""
+        own = self.own_counts()
+        if own == self._announced:
+            return None
+        self._announced = own
+        return own
+
+    def set_counts_of(self, name: str, counts: Mapping[str, int]) -> None:
+        """Store the connections per address that the front-end `name` has reported."""
+        self._others[name] = counts
+        plain: dict[str, int] = {}
+        secure: dict[str, int] = {}
+        for theirs in self._others.values():
+            for key, count in theirs.items():
+                total = secure if key.startswith(SECURE) else plain
+                address = key.removeprefix(SECURE)
+                total[address] = total.get(address, 0) + count
+        self.counter.set_others(plain)
+        self.secure_counter.set_others(secure)
+
+
+class MemoryGuard:
+    """Keeps a front-end within the memory limit of its cgroup.
+
+    The cache grows only into free memory. Near the limit the cache is emptied, and finally new
+    sessions are refused. A client with a session may still connect, so no session ends."""
+
+    def __init__(
+        self,
+        config: Config,
+        log: Log,
+        replica: Replica,
+        admission: Admission,
+        read: Callable[[], Memory | None],
+    ) -> None:
+        """`read` returns the cgroup's limit and use, or None if it has no limit."""
+        self._config = config
+        self._log = log
+        self._replica = replica
+        self._admission = admission
+        self._read = read
+        self._check_at = self._empty_at = 0.0
+
+    def check(self, now: float) -> None:
+        """Fit the cache and the admission to the free memory. Call this at each tick."""
+        replica = self._replica
+        if not self._config.memory_shed or now < self._check_at or not replica.started:
+            return
+        memory = self._read()
+        if memory is None:
+            self._check_at = now + UNLIMITED_EVERY_S
+            self._admission.is_memory_full = False
+            replica.view.limit_cache(replica.cache_bytes)
+            return
+        if memory.share >= LOW and now >= self._empty_at and replica.cache.bytes:
+            self._empty_at = now + EMPTY_EVERY_S
+            self._log.warning("memory.cache_emptied", bytes=replica.cache.bytes)
+            replica.cache.clear()
+            return_free_memory()
+            memory = self._read() or memory
+        # Half of the room, because the peer's cache and buffers grow at the same time.
+        room = max(0, int(memory.limit * ENOUGH) - memory.used) // (2 * self._config.frontends)
+        replica.view.limit_cache(replica.cache.bytes + room)
+        was_full = self._admission.is_memory_full
+        self._admission.is_memory_full = memory.share >= (LOW if was_full else FULL)

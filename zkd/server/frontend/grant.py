@@ -1,0 +1,63 @@
+"""The two conditions for answering a client: the peer's grant, and one order for all clients.
+
+The peer lets a front-end serve until an instant of the monotonic clock, and renews this grant long
+before then. A front-end without a grant closes its connections: the server may have lost its
+quorum, or the peer may hang.
+
+The board is shared memory with one zxid for each front-end: the last zxid that its replies have
+shown. A front-end applies transactions up to the highest of these zxids before it serves a request.
+So all clients of a server see one order, and no write waits for another front-end.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from zkd.base.bus.messages import REFUSE
+
+
+class Grant:
+    """The peer's latest permission to serve clients. Times are seconds of the monotonic clock."""
+
+    def __init__(self) -> None:
+        self.serving = False
+        """Whether this front-end gives sessions to new connections."""
+        self.deadline = 0.0
+        """The time until which this front-end may answer clients."""
+        self.fresh = 0.0
+        """On an observer, the last time at which it had every transaction that was committed."""
+        self.replies_due = float("inf")
+        """The earliest time at which a reply may have to wait for a confirmation (renewals.py)."""
+        self.leases_due = float("inf")
+        """The earliest time at which the lease of a session may end (renewals.py)."""
+        self.writes: int = REFUSE
+        """How writes are treated: ACCEPT, HOLD_MULTIS, HOLD, REFUSE or READ_ONLY."""
+
+    def lapsed(self) -> bool:
+        """Return whether the deadline has passed."""
+        return time.monotonic() > self.deadline
+
+    def needs_check(self, now: float) -> bool:
+        """Return whether the grant or a lease may have ended, so that no request may be served
+        before `FrontEndProcess.grant_lapsed` has been called."""
+        return now > self.deadline or now > self.leases_due
+
+
+class AppliedZxid:
+    """The last zxid that this front-end has applied, and the front-end's slot on the board."""
+
+    def __init__(self, board: Any, slot: int) -> None:
+        self.zxid = 0
+        """Only the `Replica` changes this zxid."""
+        self._board = board
+        self._slot = slot
+
+    def publish(self) -> None:
+        """Write the zxid to the board. Call this before a client can see the zxid."""
+        self._board[self._slot] = self.zxid
+
+    def highest(self) -> int:
+        """Return the highest zxid that any front-end of the server has published."""
+        highest: int = max(self._board)
+        return highest

@@ -1,0 +1,350 @@
+"""Auth packets, SASL packets, and the connections that lack an identity.
+
+A provider is called outside the event loop, with a time limit, and only its client waits. An auth
+packet is one call. A login by SASL has as many calls as its mechanism needs
+(`ZooKeeperServer.java`: processPacket, processSasl).
+
+With `enforce.auth.*` or `sessionRequireClientSASLAuth`, a connection is UNPROVEN until it has an
+identity of a required scheme. Any request but a login ends it with -124
+(`AuthenticationHelper.java`). If it has sent expired credentials, its requests get NOAUTH instead,
+until the application adds valid ones. Proven connections pay nothing for this.
+
+A connection is *undecided* if an auth plugin has not answered `on_connect` in time. It has the
+identity `undecided:SCHEME`, and is served. Where an ACL would refuse it, it gets OPERATIONTIMEOUT
+(zkd/tree/acl.py). The plugin is asked again at the front-end's ticks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from time import monotonic
+from typing import Any
+
+from zkd.base.errors import OperatorError
+from zkd.base.jute.names import OP_LABELS
+from zkd.base.jute.protocol import Err, Op
+from zkd.config import Config
+from zkd.plugins.api import (
+    AuthExchange,
+    AuthFailed,
+    Disconnect,
+    Expired,
+    Login,
+    Origin,
+    Unavailable,
+)
+from zkd.plugins.auth import OFF_S, AuthRegistry
+from zkd.plugins.logins import PLAIN, SASL
+from zkd.server.frontend.connections import replies, states
+from zkd.server.frontend.connections.client import ClientConnection
+from zkd.server.frontend.connections.frames import PING_BYTES, without_pings
+from zkd.server.frontend.logins.client_logins import ClientLogins
+from zkd.server.frontend.reporting.audit import Audit
+from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.writing.write_queue import WriteQueue
+from zkd.telemetry.logs import Log
+from zkd.tree.acl import UNDECIDED, undecided_schemes
+
+DIGEST = "digest"
+"""The scheme whose credential must not be null."""
+ENSEMBLE = "ensemble"
+"""The scheme by which a client names the ensemble that it expects. It gives no identity."""
+RESTORE_WATCHES = (Op.SET_WATCHES, Op.SET_WATCHES2)
+ASKED_MAX = 100
+"""The maximum number of undecided connections about which the plugins are asked at one tick."""
+PINGS_EVERY_S = 0.25
+"""The interval at which the pings of a client that waits for a provider are answered."""
+
+
+class Authenticator:
+    """Handles the auth packets and SASL packets of all connections of a front-end."""
+
+    def __init__(
+        self,
+        config: Config,
+        loop: asyncio.AbstractEventLoop,
+        log: Log,
+        auth: AuthRegistry,
+        logins: ClientLogins,
+        writes: WriteQueue,
+        metrics: FrontEndMetrics,
+        audit: Audit | None,
+        resume: Callable[[ClientConnection], None],
+    ) -> None:
+        """`resume` is `Pipeline.resume`."""
+        self._config = config
+        self._loop = loop
+        self._log = log
+        self._auth = auth
+        self._logins = logins
+        self._writes = writes
+        self._metrics = metrics
+        self._audit = audit
+        self._resume = resume
+        self.required = logins.required
+        self.undecided: dict[ClientConnection, float] = {}
+        """The connections that lack an answer of `on_connect`, and when to ask again for each."""
+        self._ping_timers: dict[ClientConnection, asyncio.TimerHandle] = {}
+
+    def remove(self, client: ClientConnection) -> None:
+        """Forget a closed connection, with its logins and its calls to providers."""
+        self.undecided.pop(client, None)
+        self._stop_pings(client)
+        self._logins.remove(client)
+
+    def start(self, client: ClientConnection, xid: int, scheme: str, data: bytes | None) -> None:
+        """Pass an auth packet to its provider. The client's later requests wait for the result."""
+        origin, timeout_s = client.origin, self._config.auth_timeout / 1000
+
+        def work() -> Login:
+            if (
+                data is None and scheme == DIGEST
+            ):  # null and empty are the same to all other schemes
+                raise AuthFailed("the credential is null")
+            return self._auth.login(scheme, data or b"", origin, timeout_s)
+
+        named = scheme == ENSEMBLE and bool(data and self._config.ensemble_auth_names)
+        asked = monotonic()
+
+        def done(result: Login | AuthFailed | Disconnect) -> None:
+            if isinstance(result, Expired) and result.retry_s is not None:
+                self._logins.retry_later(client, scheme, data or b"", result.retry_s)
+            self._authenticated(client, xid, scheme, asked, result, named=named)
+
+        self._begin(client, scheme, work, done)
+
+    def step(self, client: ClientConnection, xid: int, token: bytes) -> None:
+        """Pass a SASL token to its provider. The client's later requests wait for the result."""
+        work = partial(self._auth.step, client.login, token, client.origin)
+        self._begin(client, SASL, work, partial(self._stepped, client, xid))
+
+    def _begin(
+        self,
+        client: ClientConnection,
+        scheme: str,
+        work: Callable[[], object],
+        done: Callable[[Any], None],
+    ) -> None:
+        """Hold a connection, run `work` in a provider's thread, and call `done` with its result."""
+        self._stop_pings(client)
+        self._ping_timers[client] = self._loop.call_later(
+            PINGS_EVERY_S, self._on_ping_timer, client
+        )
+
+        def returned(result: object) -> None:
+            self._stop_pings(client)
+            done(result)
+
+        client.drains = False  # the end of the login resumes it
+        client.hold()
+        self._logins.ask(client, scheme, work, returned)
+
+    def _on_ping_timer(self, client: ClientConnection) -> None:
+        del self._ping_timers[client]
+        if self._logins.waits(client):
+            self._ping_timers[client] = self._loop.call_later(
+                PINGS_EVERY_S, self._on_ping_timer, client
+            )
+            self._answer_pings(client)
+
+    def _stop_pings(self, client: ClientConnection) -> None:
+        if timer := self._ping_timers.pop(client, None):
+            timer.cancel()
+
+    def _answer_pings(self, client: ClientConnection) -> None:
+        """Answer the pings among the requests that wait, so that the client does not give up.
+
+        A reply without a ping would be fatal to kazoo while it sends its credentials again.
+        """
+        if client.state != states.HELD or client.backlog is not None:
+            return
+        rest, pings = without_pings(b"".join(client.buffer))
+        if pings:
+            client.buffer = [rest]
+            client.count_received(pings, PING_BYTES * pings)
+            for _ in range(pings):
+                client.reply(-2, 0)
+            client.flush()
+
+    def _authenticated(
+        self,
+        client: ClientConnection,
+        xid: int,
+        scheme: str,
+        asked: float,
+        result: Login | AuthFailed | Disconnect,
+        *,
+        named: bool,
+    ) -> None:
+        if isinstance(result, Expired):
+            self._log.info(
+                "auth.expired", client=client.host_port, scheme=scheme, reason=str(result)
+            )
+            self._metrics.auth_expired.add(scheme)
+            if self._audit is not None:
+                self._audit.login_failed(client, scheme)
+            self._logins.expired.setdefault(client, False)
+            self._answer(client, xid, b"")
+        elif isinstance(result, AuthFailed):
+            self._count_failed(client, scheme, str(result))
+            self._end(client, xid, Err.AUTH_FAILED)
+        elif isinstance(result, Disconnect):
+            if named and not isinstance(result, Unavailable):
+                self._metrics.ensemble_auth["fail"].value += 1
+            self._disconnect(client, scheme, result)
+        else:
+            if scheme == ENSEMBLE:
+                self._metrics.ensemble_auth["success" if named else "skip"].value += 1
+            self._logins.grant(client, scheme, result, asked)
+            if self._logins.expired.get(client) and self._logins.is_proven(client):
+                self._end(client, xid, 0, reason="the client has to set its watches again")
+            else:
+                self._answer(client, xid, b"")
+
+    def _stepped(
+        self,
+        client: ClientConnection,
+        xid: int,
+        result: tuple[AuthExchange | None, bytes | None] | AuthFailed | Disconnect,
+    ) -> None:
+        if isinstance(result, AuthFailed):
+            self._count_failed(client, SASL, str(result))
+            client.login = None
+            if SASL in self.required:
+                self._end(client, xid, Err.SESSION_CLOSED_REQUIRE_SASL_AUTH, replies.NULL)
+            elif self._config.allow_sasl_failed_clients:
+                self._answer(client, xid, replies.NULL)
+            else:
+                self._end(client, xid, Err.AUTH_FAILED, replies.NULL)
+        elif isinstance(result, Disconnect):
+            self._disconnect(client, SASL, result)
+        else:
+            exchange, answer = result
+            identities = exchange.identities if exchange is not None else None
+            client.login = exchange if identities is None else None
+            self._logins.grant(client, SASL, Login(identities or (), state=PLAIN), monotonic())
+            self._answer(client, xid, replies.buffer(answer))
+
+    def _answer(self, client: ClientConnection, xid: int, body: bytes) -> None:
+        """Reply to a login, and resume the requests that have arrived meanwhile."""
+        if client.state != states.HELD:
+            return
+        client.sent += 1
+        client.out += (replies.header(len(body), xid, 0, 0), body)
+        self._resume(client)
+        client.flush()
+
+    def _disconnect(self, client: ClientConnection, scheme: str, why: Disconnect) -> None:
+        """Close the connection without a reply, so that the client tries again."""
+        if isinstance(why, Unavailable):
+            self._logins.count_unavailable(client, scheme, why)
+            client.close("the auth provider is unavailable")
+        else:
+            client.refuse("auth.disconnect", scheme=scheme)
+
+    def _count_failed(self, client: ClientConnection, scheme: str, why: str) -> None:
+        self._log.warning("auth.failed", client=client.host_port, scheme=scheme, reason=why)
+        self._metrics.auth_failed.value += 1
+        self._metrics.auth_failed_by.add(scheme if scheme in self._auth.schemes else "unknown")
+        if self._audit is not None:
+            self._audit.login_failed(client, scheme)
+
+    def _end(
+        self,
+        client: ClientConnection,
+        xid: int,
+        err: int,
+        body: bytes = b"",
+        reason: str = "authentication failed",
+    ) -> None:
+        """Reply to a login, and close the connection."""
+        if client.state == states.HELD:
+            client.out += (replies.header(len(body), xid, 0, err), body)
+            client.flush()
+            client.close(reason)
+
+    # -- clients that must log in ------------------------------------------------------------------
+
+    def is_proven(self, client: ClientConnection) -> bool:
+        """Return whether the client has an identity of a required scheme, or needs none."""
+        return client.trusted or self._logins.is_proven(client)
+
+    def answer_unproven(self, client: ClientConnection, xid: int, op: int) -> None:
+        """Answer a request, other than a login, of a client that must log in first."""
+        if client in self.undecided:  # clients give up after -124, and it may have the identity
+            client.refuse("auth.undecided")
+        elif client not in self._logins.expired:
+            client.out.append(replies.header(0, xid, 0, Err.SESSION_CLOSED_REQUIRE_SASL_AUTH))
+            client.flush()
+            client.refuse("login.required", schemes=",".join(sorted(self.required)))
+        elif op == Op.PING:
+            client.reply(-2, 0)
+        elif op == Op.CLOSE_SESSION and client.session_state != states.CUT_OFF:
+            self._writes.submit(client, xid, op, b"")
+        else:
+            self._logins.expired[client] |= op in RESTORE_WATCHES
+            self._metrics.denied.add(OP_LABELS.get(op, "NA"))
+            client.reply(xid, Err.NO_AUTH)
+
+    # -- undecided connections ---------------------------------------------------------------------
+
+    def identify(self, client: ClientConnection, origin: Origin) -> bool:
+        """Give a new connection its identities from `on_connect`. Return False if it must be
+        refused: an undecided scheme might assign it to a tenant, whose limits it would evade."""
+        client.identities = self._auth.on_connect(origin)
+        schemes = undecided_schemes(client.identities)
+        if not schemes:
+            return True
+        if any(
+            scheme in schemes for tenant in self._config.tenants for scheme, _ in tenant.identities
+        ):
+            return False
+        self.undecided[client] = 0.0
+        return True
+
+    def retry_undecided(self, now: float) -> None:
+        """Ask the plugins again about the undecided connections that are due. If a plugin is late
+        again, that connection waits OFF_S, so that one connection cannot keep the plugin off."""
+        if not self.undecided or not self._auth.asks_on_connect():
+            return
+        due = [
+            client
+            for client, at in self.undecided.items()
+            if at <= now and client.state == states.OPEN
+        ]
+        for client in due[:ASKED_MAX]:
+            identities = self._auth.on_connect(client.origin)
+            if undecided_schemes(identities):
+                self.undecided[client] = now + OFF_S
+                return
+            del self.undecided[client]
+            lasting = self._logins.lasting(client)
+            others = [
+                identity
+                for identity in lasting
+                if identity[0] != UNDECIDED and identity not in identities
+            ]
+            self._logins.set_lasting(client, (*identities, *others))
+
+
+def required_schemes(config: Config, auth: AuthRegistry) -> frozenset[str]:
+    """Return the schemes of which a client needs one; empty if no login is required. Raise
+    OperatorError for a scheme that this server does not have."""
+    wanted: tuple[str, ...]
+    if config.session_require_client_sasl_auth:
+        key, wanted = "sessionRequireClientSASLAuth", (SASL,)
+    elif config.enforce_auth_enabled:
+        key, wanted = "enforce.auth.schemes", config.enforce_auth_schemes
+    else:
+        return frozenset()
+    for scheme in wanted:
+        if scheme not in auth.schemes:
+            raise OperatorError(
+                f"clients must authenticate with the scheme {scheme}, which this server does not "
+                "provide",
+                key,
+                f"the available schemes are {', '.join(auth.schemes)}; sasl requires sasl.users "
+                "or another source of users",
+            )
+    return frozenset(wanted)

@@ -1,0 +1,91 @@
+"""The parts of a front-end that only observe its requests: metrics, audit, history and traces.
+
+None of them changes how a request is answered. For each request only the numbers and lists of
+`Counters` change; they become metrics four times a second. Everything else is sampled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from zkd.base.bus.messages import Txn
+from zkd.plugins.auth import AuthRegistry
+from zkd.plugins.loader import PluginSet
+from zkd.server.child import Child
+from zkd.server.frontend.connections.client import ClientConnection, Clients
+from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.reporting.audit import Audit, open_audit
+from zkd.server.frontend.reporting.callers import CallerReports
+from zkd.server.frontend.reporting.counters import CommitMetrics, Counters
+from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.server.frontend.reporting.request_metrics import RequestMetrics
+from zkd.server.frontend.reporting.slow_requests import Gather, SlowRequestLog
+from zkd.server.frontend.reporting.traces import Traces
+from zkd.server.frontend.writing.to_peer import ToPeer
+from zkd.telemetry.logs import Log
+from zkd.telemetry.logs.malformed import MalformedRequests
+
+
+class Reporters:
+    """Builds the observers of one front-end, and passes on the events that concern several."""
+
+    def __init__(
+        self,
+        child: Child,
+        loop: asyncio.AbstractEventLoop,
+        log: Log,
+        plugins: PluginSet,
+        auth: AuthRegistry,
+        metrics: FrontEndMetrics,
+        clients: Clients,
+        replica: Replica,
+        to_peer: ToPeer,
+        gather: Gather,
+    ) -> None:
+        """`gather` is `QueryHandler.gather`."""
+        config, registry = child.config, metrics.registry
+        metrics.count_faults(plugins.faults)
+        child.plugins.metrics.register(registry.read_set)
+        self.metrics = metrics
+        self.counters = counters = Counters()
+        self.commit_metrics = CommitMetrics(registry, sampling=config.metrics_sampling)
+        self.audit: Audit | None = open_audit(child, log, registry, auth, plugins)
+        self.callers = callers = CallerReports(config, child.launch, loop, auth)
+        self.request_metrics = RequestMetrics(
+            config, log, registry, counters, auth, clients, replica
+        )
+        self.slow_requests = SlowRequestLog(log, loop, to_peer, gather)
+        self.traces = Traces(config, loop, counters, auth, registry, lambda: callers.admin)
+        self.malformed = MalformedRequests(log)
+        self._config = config
+        self._clients = clients
+        self._replica = replica
+        self._to_peer = to_peer
+
+    def configure(self) -> None:
+        slow_ms = self._config.slow_request
+        self.counters.slow_ms = float(slow_ms) if slow_ms >= 0 else float("inf")
+        self.callers.configure(self._clients.connections.values())
+
+    def remove(self, client: ClientConnection) -> None:
+        """Report the end of a connection, whose pending writes may still be applied."""
+        if self.audit is not None:
+            self.audit.disconnected(client)
+        if client.reported is not None or client.pending:
+            self.callers.disconnected(client, self._replica.applied)
+        self.request_metrics.disconnected(client)
+
+    def applied_after_close(self, txn: Txn) -> None:
+        """Report a transaction of this front-end whose connection has closed."""
+        self.metrics.stale_replies.value += 1
+        self.callers.wrote_later(txn)
+        if self.audit is not None:
+            self.audit.completed_later(txn)
+
+    def tick(self, now: float, late_s: float, lag: int) -> None:
+        """Turn the counters into metrics. The tick is `late_s` seconds late, and another front-end
+        has applied `lag` more transactions."""
+        self.request_metrics.tick(late_s)
+        self.traces.tick(now)
+        self.metrics.tick(late_s, lag)
+        self.commit_metrics.tick(self._to_peer.in_flight, self._clients.queue_lengths())
