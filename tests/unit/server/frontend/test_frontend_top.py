@@ -1,4 +1,4 @@
-"""The top lists of a front-end under loads that its sample could misjudge."""
+"""The top lists of a front-end, and the users that they name."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ from one_process import Client, InOneProcess
 
 from tests.harness import wire
 from zkd.base.bus.queries import Statistics
+from zkd.plugins.api import Identity
+from zkd.server.frontend.reporting.request_metrics import user_of
 from zkd.telemetry.status.top import TopLists, top_lists
 
 TICKS = 8
@@ -97,3 +99,32 @@ def test_a_few_reads_are_counted_exactly(front: InOneProcess) -> None:
     read(client, ["/b/c"])
     found = [(row.name, row.count, row.subtree) for row in lists(front).reads]
     assert found == [("/a", 2, False), ("/b", 1, False), ("/b/c", 1, False)]
+
+
+ADDRESS = ("ip", "10.0.0.7")
+APP = ("x509", "CN=app,O=acme")
+
+
+@pytest.mark.parametrize(
+    ("identities", "user"),
+    [
+        ([ADDRESS], "10.0.0.7"),
+        ([ADDRESS, ("digest", "ann:h")], "ann"),
+        ([ADDRESS, ("digest", "ann:h"), ("digest", "bob:h")], "bob"),
+        ([ADDRESS, APP], "CN=app,O=acme"),
+        ([ADDRESS, APP, ("digest", "CN=boss:h")], "CN=app,O=acme"),
+        ([("digest", "x:h"), ("sasl", "ann@ACME"), ADDRESS], "ann@ACME"),
+        ([ADDRESS, ("digest", "CN=boss:h")], "digest:CN=boss"),
+        ([("super", ""), ("digest", "super:h")], "super"),
+        ([("super", "")], None),
+    ],
+)
+def test_requests_count_for_the_identity_that_was_proved(
+    identities: list[Identity], user: str | None
+) -> None:
+    def name(scheme: str, own_id: str) -> str | None:
+        if scheme == "super":
+            return None
+        return own_id.partition(":")[0] if scheme == "digest" else own_id
+
+    assert user_of(identities, name) == user
