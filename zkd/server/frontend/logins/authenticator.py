@@ -98,9 +98,7 @@ class Authenticator:
         origin, timeout_s = client.origin, self._config.auth_timeout / 1000
 
         def work() -> Login:
-            if (
-                data is None and scheme == DIGEST
-            ):  # null and empty are the same to all other schemes
+            if data is None and scheme == DIGEST:  # other schemes take null for empty
                 raise AuthFailed("the credential is null")
             return self._auth.login(scheme, data or b"", origin, timeout_s)
 

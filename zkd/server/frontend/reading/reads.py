@@ -67,7 +67,7 @@ Handler = Callable[[ClientConnection, int, bytes], None]
 
 
 class Reads:
-    """Answers the requests of all connections that do not go to the peer."""
+    """Answers, for all connections, the requests that do not go to the peer."""
 
     def __init__(
         self,
