@@ -128,3 +128,10 @@ def test_requests_count_for_the_identity_that_was_proved(
         return own_id.partition(":")[0] if scheme == "digest" else own_id
 
     assert user_of(identities, name) == user
+
+
+def test_clients_without_a_user_are_not_named_after_the_first_of_them(front: InOneProcess) -> None:
+    first, second = front.client("10.0.0.1").connection, front.client("10.0.0.2").connection
+    first.identities = second.identities = ()
+    owners = front.frontend.reporters.request_metrics.owners([first.session, second.session])
+    assert [user for _, user in owners.values()] == ["", ""]

@@ -12,6 +12,7 @@ import contextlib
 import time
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from itertools import compress
 from operator import mul
 from random import random
@@ -107,7 +108,6 @@ class RequestMetrics:
         replica: Replica,
     ) -> None:
         self._counters = counters
-        self._auth = auth
         self._clients = clients
         self._replica = replica
         self._samples_all = config.message_tracker_enabled
@@ -139,7 +139,9 @@ class RequestMetrics:
         self.paths, self.sessions, self.users = TopKeys(config), TopKeys(config), TopKeys(config)
         self._path_shares = Shares(self.paths)
         self._session_shares, self._user_shares = Shares(self.sessions, 1), Shares(self.users, 1)
-        self._users: dict[Any, str] = {}
+        self._user_of = lru_cache(USERS_MAX)(
+            lambda identities: user_of(auth.without_groups(identities), auth.user_name)
+        )
         self._read = registry.summary("readlatency")
         self._read_final = registry.summary("read_final_proc_time_ms")
         self._issued = registry.summary("reads_issued_from_session_queue")
@@ -411,15 +413,7 @@ class RequestMetrics:
 
     def _user(self, client: ClientConnection) -> str:
         """Return the name under which a connection's requests are counted (`user_of`)."""
-        identities = client.identities
-        name = self._users.get(identities)
-        if name is None:
-            if len(self._users) > USERS_MAX:
-                self._users.clear()
-            users = self._auth.without_groups(identities)
-            name = user_of(users, self._auth.user_name) or client.address[0]
-            self._users[identities] = name
-        return name
+        return self._user_of(client.identities) or client.address[0]
 
     def _size(self, op: int, path: str) -> int:
         """Return the size of a read's result, as `DataTree.updateReadStat` counts it."""
