@@ -13,6 +13,7 @@ import json
 import re
 import ssl
 import sys
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
@@ -226,6 +227,74 @@ def interrupted(server: Server, request: Callable[[], Answer]) -> Iterator[Run]:
         run = Run(server, thread.submit(request))
         run.until_waiting(1)
         yield run
+
+
+STREAM = ON | {"plugin.observer.change_stream.enabled": "true"}
+
+
+class Listener:
+    """Reads a stream as a browser's EventSource does: comes back with the last id."""
+
+    def __init__(self, port: int, path: str = "/changes", **headers: str) -> None:
+        self.port = port
+        self.path = path
+        self.headers = headers
+        self.last = ""
+
+    def events(self) -> Iterator[tuple[str, Any]]:
+        """(name, data) until the connection ends."""
+        headers = dict(self.headers)
+        if self.last:
+            headers["Last-Event-ID"] = self.last
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
+        try:
+            connection.request("GET", self.path, headers=headers)
+            answer = connection.getresponse()
+            assert answer.status == 200
+            assert answer.headers["Content-Type"] == "text/event-stream"
+            name, data, ident = "", "", self.last
+            while line := answer.readline().decode():
+                field, _, value = line.rstrip("\n").partition(": ")
+                if field == "event":
+                    name = value
+                elif field == "id":
+                    ident = value
+                elif field == "data":
+                    data = value
+                elif not line.strip():
+                    self.last = ident  # an event that was cut off has not been read
+                    if data:
+                        yield name, json.loads(data)
+                    name = data = ""
+        finally:
+            connection.close()
+
+    def paths(self, until_path: str) -> list[str]:
+        """The znodes that are told of, up to this one; over as many connections as it takes."""
+        found: list[str] = []
+        end = time.monotonic() + 90
+        while time.monotonic() < end:
+            try:
+                for name, data in self.events():
+                    assert name == "change", data
+                    found += [change["path"] for change in data["changes"]]
+                    if found[-1] == until_path:
+                        return found
+            except (ConnectionError, http.client.HTTPException, TimeoutError):
+                time.sleep(0.05)  # as EventSource, which waits before it comes back
+        raise AssertionError(f"{until_path} was not told of, {len(found)} others were")
+
+
+def began(one: Server) -> int:
+    """The admin server's port, when the stream has begun: what came before that is a gap."""
+    port = port_of(one)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+    try:
+        connection.request("GET", "/changes")
+        assert connection.getresponse().readline() == b"retry: 1000\n"
+    finally:
+        connection.close()
+    return port
 
 
 if __name__ == "__main__":

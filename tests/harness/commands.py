@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import pty
 import re
+import sys
 import termios
 import threading
 from collections.abc import Callable, Iterator
@@ -72,3 +73,21 @@ def by(folder: Path, writes: str = "true") -> str:
     file = f"{folder}/{{id}}"
     begin = f"{writes} > {file}.new && mv {file}.new {file}"
     return f"{begin} && while [ -e {file} ]; do sleep 0.05; done"
+
+
+COMMAND = ["env", "--default-signal=INT", sys.executable, "-m", "zkd"]
+"""A background job inherits SIGINT as ignored."""
+
+
+NOBODY = 65534
+
+
+@contextmanager
+def as_nobody() -> Iterator[None]:
+    os.setegid(NOBODY)
+    os.seteuid(NOBODY)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(0)

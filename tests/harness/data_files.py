@@ -5,6 +5,7 @@ from __future__ import annotations
 import gzip
 from collections.abc import Iterable
 from pathlib import Path
+from typing import Any
 
 import apsw
 
@@ -16,6 +17,7 @@ from zkd.storage.engine import Engine
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots.snapshot import opened
 from zkd.storage.treefile.generation import GenerationWriter, NodeRow
+from zkd.storage.treefile.sums import stat_sum
 from zkd.storage.txnlog.replay import replayer
 from zkd.tree.settings import TreeSettings
 
@@ -65,3 +67,18 @@ def verify(path: Path, scratch: Path, settings: TreeSettings) -> list[str]:
     except (OperatorError, apsw.Error, ValueError) as error:
         return [str(error)]
     return []
+
+
+def preset(tree: Path, path: str, counter: int) -> None:
+    """Give a node this counter of creates."""
+    db = apsw.Connection(str(tree))
+    parent, _, name = path.rpartition("/")
+    find = "SELECT stat FROM node WHERE parent = ? AND name = ?"
+    row: Any = db.execute(find, (parent, name)).fetchone()
+    stat = row[0][:36] + counter.to_bytes(4, "big") + row[0][40:]
+    db.execute(
+        "UPDATE node SET stat = ?, stat_sum = ? WHERE parent = ? AND name = ?",
+        (stat, stat_sum(path, stat), parent, name),
+    )
+    db.execute("DELETE FROM meta WHERE key = 'counters'")  # the scan finds it again
+    db.close()

@@ -309,3 +309,19 @@ def wired(
         ensemble.start(1, *sids[3:])
         ensemble.all_serve()
         yield ensemble, proxies
+
+
+def configured(ensemble: Ensemble, sid: int) -> Path:
+    """A file of the settings of one member."""
+    server = ensemble.servers[sid]
+    settings = {
+        "dataDir": server.data_dir,
+        "runtime.dir": server.folder / "run",
+        "clientPort": server.port,
+        "initLimit": 100,
+        "syncLimit": 25,
+        **{f"server.{other}": line for other, line in ensemble.lines.items()},
+    }
+    file = server.folder / "zoo.cfg"
+    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+    return file

@@ -240,3 +240,32 @@ def parsed(text: str) -> dict[str, float]:
     lines = (line for line in text.splitlines() if not line.startswith("#"))
     pairs = (line.rpartition(" ") for line in lines)
     return {name: float(value) for name, _, value in pairs}
+
+
+AUDIT = {"audit.enable": "true"}
+AUDIT_PREFIX = re.compile(r".*?(INFO|ERROR) \S*audit\.Slf4jAuditLogger(?: -|:) ")
+
+
+def normalized_audit(text: str) -> list[str]:
+    """The audit lines of a log: level and fields, sessions numbered, secrets taken out."""
+    found = []
+    sessions: dict[str, str] = {}
+    for line in text.splitlines():
+        if match := AUDIT_PREFIX.match(line):
+            fields = line[match.end() :]
+            for session in re.findall(r"session=(0x[0-9a-f]+)", fields):
+                sessions.setdefault(session, f"S{len(sessions) + 1}")
+                fields = fields.replace(session, sessions[session])
+            found.append(match[1] + "\t" + re.sub(r":[A-Za-z0-9+/]{27}=:", ":x:", fields))
+    return found
+
+
+def audit_lines(server: Server) -> list[str]:
+    path = server.data_dir / "zookeeper_audit.log"
+    return normalized_audit(path.read_text()) if path.exists() else []
+
+
+def audited(one: Server, **wanted: object) -> list[dict[str, Any]]:
+    path = one.data_dir / "zookeeper_audit.json"
+    lines = path.read_text().split("\n")[:-1] if path.exists() else []
+    return [event for event in map(json.loads, lines) if wanted.items() <= event.items()]

@@ -227,3 +227,17 @@ class Group:
         with suppress(OSError):  # a kernel without swap has no such file
             (self._folders[0] / swap).write_text("0")
         (self._folders[0] / limit).write_text(str(size))
+
+
+def frontend_bytes(server: Server) -> int:
+    """Resident bytes of all front-ends."""
+    total = 0
+    for name, pid in server.pids().items():
+        if name.startswith("frontend"):
+            line = next(
+                line
+                for line in Path(f"/proc/{pid}/status").read_text().splitlines()
+                if line.startswith("VmRSS:")
+            )
+            total += int(line.split()[1]) * 1024
+    return total

@@ -64,12 +64,6 @@ def stored_tree(data_dir: Path) -> dict[str, Any]:
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def is_known(release: str) -> bool:
-    """Whether the history has this commit."""
-    command = ["git", "-C", str(ROOT), "cat-file", "-e", f"{release}^{{commit}}"]
-    return subprocess.run(command, capture_output=True, check=False).returncode == 0
-
-
 def unpack_sources(release: str, folder: Path) -> Path:
     """The sources of an earlier release."""
     folder.mkdir()
@@ -93,3 +87,13 @@ def _register_plugins(sources: Path) -> None:
         for group, entries in project["entry-points"].items():
             file.write(f"[{group}]\n")
             file.writelines(f"{name} = {module}\n" for name, module in entries.items())
+
+
+FIRST_RELEASE = "4caec1a"
+"""The first version of storage format 1: docs/operations.md."""
+
+
+def lacks_history() -> bool:
+    """Whether the repository's history lacks the first release."""
+    command = ["git", "-C", str(ROOT), "cat-file", "-e", f"{FIRST_RELEASE}^{{commit}}"]
+    return subprocess.run(command, capture_output=True, check=False).returncode != 0

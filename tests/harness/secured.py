@@ -1,6 +1,7 @@
 """Presets with TLS and logins.
 
 - `tls_server`: one server with a TLS port for clients.
+- `between_members`: the settings for TLS and SASL between members.
 - `guarded`: servers with one way to log in, for the plants of plants.py.
 - `secured`: the ensemble of `zkd ensemble create`, in which server N is 127.0.0.N.
   `python -m tests.harness.secured DIRECTORY N` restarts a member, for `zkd ensemble restart --run`.
@@ -380,6 +381,26 @@ def guarded(
             stack.callback(process.terminate)
             servers.pids.append(process.pid)
         yield servers
+
+
+def between_members(directory: Path) -> dict[str, str]:
+    """The settings for TLS and SASL between members."""
+    ca = Authority(directory)
+    jaas = directory / "jaas.conf"
+    module = "org.apache.zookeeper.server.auth.DigestLoginModule required"
+    jaas.write_text(
+        f'QuorumServer {{ {module} user_member="secret"; }};\n'
+        f'QuorumLearner {{ {module} username="member" password="secret"; }};\n'
+    )
+    return {
+        "sslQuorum": "true",
+        "ssl.quorum.keyStore.location": str(ca.issue("server")),
+        "ssl.quorum.trustStore.location": str(ca.trusted),
+        "java.security.auth.login.config": str(jaas),
+        "quorum.auth.enableSasl": "true",
+        "quorum.auth.learnerRequireSasl": "true",
+        "quorum.auth.serverRequireSasl": "true",
+    }
 
 
 if __name__ == "__main__":

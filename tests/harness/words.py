@@ -6,7 +6,10 @@ import asyncio
 import contextlib
 import re
 import socket
-from collections.abc import Callable
+import socketserver
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TypeVar
 
 from tests.harness.process_tree import held_ports
@@ -96,3 +99,36 @@ def metric(port: int, name: str) -> float:
 def last_zxid(port: int) -> int:
     """The last zxid that the peer has given, whoever does not answer."""
     return int(served(port, "srvr").partition("Zxid: ")[2].split()[0], 16)
+
+
+SRVR = """Zookeeper version: 3.9.5-zkd-0.1.0, built on 2026-11-22 18:12 UTC
+Latency min/avg/max: 0/0.8714/7
+Received: 83
+Sent: 86
+Connections: 1
+Outstanding: 0
+Zxid: 0x19
+Mode: standalone
+Node count: 6
+"""
+
+
+@contextmanager
+def answering(answers: dict[str, str]) -> Iterator[str]:
+    """A port that answers these words and closes the connection for others; its address."""
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            word = self.request.recv(4).decode("latin-1")
+            self.request.sendall(answers.get(word, "").encode())
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        try:
+            yield f"127.0.0.1:{server.server_address[1]}"
+        finally:
+            server.shutdown()
+
+
+NOT_ALLOWED = {word: f"{word} is not executed because it is not in the whitelist.\n"
+               for word in ("srvr", "mntr", "conf", "isro")}  # fmt: skip

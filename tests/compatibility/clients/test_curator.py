@@ -10,8 +10,8 @@ import pytest
 
 from tests.compatibility.clients import builds
 from tests.harness.servers import Server
+from tests.integration.ensembles.changing import Changing, Growing
 from tests.integration.ensembles.scenes import need
-from tests.integration.ensembles.test_reconfiguration import Changing, Growing, with_members
 
 NAMES = re.findall(r'parts\.put\("(\w+)"', (builds.HERE / "curator" / "Recipes.java").read_text())
 
@@ -40,17 +40,18 @@ def test_a_server_of_a_mixed_ensemble_leaves_and_comes_back(kinds: str) -> None:
     """Server 3 is the leader, of either kind."""
     need(kinds)
 
-    async def work(members: Growing) -> None:
-        await members.start_led_by(3)
-        hosts = ",".join(f"{host}:{port}" for host, port in members.addresses())
-        done = await asyncio.to_thread(run, "Reconfig", hosts, *members.lines())
-        assert "ok" in done
-        await members.serving()
-        for sid in members.places:
-            found = {line for line in members.shown(sid)[0] if line.startswith("server.")}
-            assert found == set(members.lines()), sid
+    async def work() -> None:
+        async with Growing(kinds) as members:
+            await members.start_led_by(3)
+            hosts = ",".join(f"{host}:{port}" for host, port in members.addresses())
+            done = await asyncio.to_thread(run, "Reconfig", hosts, *members.lines())
+            assert "ok" in done
+            await members.serving()
+            for sid in members.places:
+                found = {line for line in members.shown(sid)[0] if line.startswith("server.")}
+                assert found == set(members.lines()), sid
 
-    asyncio.run(with_members(kinds, work))
+    asyncio.run(work())
 
 
 def run(program: str, *arguments: str) -> str:

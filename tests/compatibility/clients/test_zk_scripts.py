@@ -21,11 +21,11 @@ from pathlib import Path
 import pytest
 
 from tests.harness import apache, certificates, kerberos
+from tests.harness.commands import NOBODY, as_nobody
 from tests.harness.process_tree import descendants, lives, wait_gone
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, mode
-from tests.integration.security.test_file_ownership import NOBODY, as_nobody
 from zkd.base.errors import OperatorError
 from zkd.ops.client.access import Access
 from zkd.ops.client.java_client import JavaClient

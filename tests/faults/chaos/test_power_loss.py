@@ -31,8 +31,17 @@ from tests.harness.servers import ROOT, Server
 from tests.harness.trees import furnish, read_tree
 from tests.harness.waiting import until, until_async
 from tests.harness.words import four_letters_async
-from tests.integration.ensembles.scenes import SNAP, TRUNC, Rejoin, same_trees
-from tests.integration.ensembles.test_rejoin import BEHIND, LONG, SHORT, go_ahead, log_alone
+from tests.integration.ensembles.scenes import (
+    BEHIND,
+    LONG,
+    SHORT,
+    SNAP,
+    TRUNC,
+    Rejoin,
+    go_ahead,
+    log_alone,
+    same_trees,
+)
 from zkd import cli
 from zkd.storage.files import find_log
 from zkd.storage.txnlog.log import LogReader

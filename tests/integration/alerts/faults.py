@@ -23,6 +23,7 @@ import apsw
 
 from tests.harness import wire
 from tests.harness.certificates import Authority
+from tests.harness.data_files import preset
 from tests.harness.disks import fill
 from tests.harness.ensemble import Ensemble, go_back
 from tests.harness.plugins import installed
@@ -30,7 +31,6 @@ from tests.harness.process_tree import Group, still
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.alerts.lab import PATIENT, Lab
-from tests.integration.commands.test_operator_commands import preset
 from zkd.testing.throwaway import Server
 
 Cause = Callable[[Lab], None]

@@ -16,7 +16,7 @@ from kazoo.client import KazooClient
 
 from tests.harness import apache, wire
 from tests.harness.admin import ON, Answer, Logging, ask_all, port_of
-from tests.harness.ensemble import APACHE, ZKD, Ensemble
+from tests.harness.ensemble import APACHE, ZKD, Ensemble, configured
 from tests.harness.trees import CONFIG, Tree, differences, furnish, read_tree
 from tests.harness.waiting import until
 from tests.harness.words import monitor
@@ -169,22 +169,6 @@ def test_the_way_back_has_what_another_member_acknowledged_last(
     ensemble.client(sid).create("/acknowledged")
     assert main(["snapshot", str(configured(ensemble, sid)), "--output", str(output)]) == 0
     assert "/acknowledged" in paths(output)
-
-
-def configured(ensemble: Ensemble, sid: int) -> Path:
-    """A file of the settings of one member."""
-    server = ensemble.servers[sid]
-    settings = {
-        "dataDir": server.data_dir,
-        "runtime.dir": server.folder / "run",
-        "clientPort": server.port,
-        "initLimit": 100,
-        "syncLimit": 25,
-        **{f"server.{other}": line for other, line in ensemble.lines.items()},
-    }
-    file = server.folder / "zoo.cfg"
-    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-    return file
 
 
 def paths(taken: Path) -> set[str]:

@@ -14,9 +14,8 @@ import pytest
 import zkd.testing
 from tests.harness import apache, wire
 from tests.harness.admin import ON, ask_all, port_of
-from tests.harness.ensemble import Ensemble
+from tests.harness.ensemble import Ensemble, configured
 from tests.harness.waiting import until
-from tests.integration.backups.test_ensemble_restore import configured
 from tests.integration.conftest import RunZkd
 from zkd.storage import identity
 from zkd.storage.files import LOG_NAME

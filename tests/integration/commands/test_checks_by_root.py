@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.commands import NOBODY, as_nobody
 from tests.harness.variants import slow
 from tests.integration.conftest import RunZkd
-from tests.integration.logins.test_settings import Site
-from tests.integration.security.test_file_ownership import NOBODY, as_nobody
+from tests.integration.logins.club import Site
 from zkd.base.errors import OperatorError
 from zkd.base.system import service_user, textfiles
 from zkd.base.system.service_user import User

@@ -22,14 +22,13 @@ from pathlib import Path
 import pytest
 
 import zkd.testing
+from tests.harness.commands import COMMAND
 from tests.harness.disks import fill, mounted
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import cli
 from zkd.testing import Server
 
-COMMAND = ["env", "--default-signal=INT", sys.executable, "-m", "zkd"]
-"""A background job inherits SIGINT as ignored."""
 PRICE = "5 € é \U0001f4b6"
 ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from tests.harness.ensemble import Ensemble, copy_data
 from tests.harness.servers import Server
 from tests.harness.waiting import until
-from tests.integration.commands.test_ensemble_changes import members
+from tests.integration.commands.members import members
 from tests.integration.conftest import RunZkd
 from zkd import testing
 

@@ -10,7 +10,7 @@ from kazoo.client import KazooClient
 from tests.harness.servers import Server
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, role
-from tests.integration.commands.test_ensemble_changes import Members, members
+from tests.integration.commands.members import Members, members
 from tests.integration.conftest import RunZkd
 
 

@@ -8,9 +8,8 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.harness.commands import by, operator
+from tests.harness.commands import COMMAND, by, operator
 from tests.harness.ensemble import Ensemble, Writer, lines, member
-from tests.integration.commands.test_command_endings import COMMAND
 from tests.integration.conftest import RunZkd
 
 

@@ -6,10 +6,10 @@ import json
 from pathlib import Path
 from typing import Any
 
-import apsw
 import pytest
 
 from tests.harness import wire
+from tests.harness.data_files import preset
 from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
@@ -17,7 +17,6 @@ from zkd.base.bus.queries import Statistics
 from zkd.config import load
 from zkd.ops.local.processes import ask
 from zkd.server.storage.warnings import EarlyWarnings, low_water
-from zkd.storage.treefile.sums import stat_sum
 from zkd.testing.throwaway import Server
 
 ROOT = Path(__file__).parents[3]
@@ -174,21 +173,6 @@ def test_a_counter_near_its_end_is_told_with_its_path_and_then_wraps(tmp_path: P
             "2147483647",
             "-2147483648",
         ]
-
-
-def preset(tree: Path, path: str, counter: int) -> None:
-    """Give a node this counter of creates."""
-    db = apsw.Connection(str(tree))
-    parent, _, name = path.rpartition("/")
-    find = "SELECT stat FROM node WHERE parent = ? AND name = ?"
-    row: Any = db.execute(find, (parent, name)).fetchone()
-    stat = row[0][:36] + counter.to_bytes(4, "big") + row[0][40:]
-    db.execute(
-        "UPDATE node SET stat = ?, stat_sum = ? WHERE parent = ? AND name = ?",
-        (stat, stat_sum(path, stat), parent, name),
-    )
-    db.execute("DELETE FROM meta WHERE key = 'counters'")  # the scan finds it again
-    db.close()
 
 
 class Heard:

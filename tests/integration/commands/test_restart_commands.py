@@ -12,7 +12,7 @@ import pytest
 
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
-from tests.unit.cli.test_status import NOT_ALLOWED, SRVR, answering
+from tests.harness.words import NOT_ALLOWED, SRVR, answering
 from zkd.ops.client.access import Access
 from zkd.ops.client.server_status import ServerStatus
 from zkd.ops.ensemble import rolling

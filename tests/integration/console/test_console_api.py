@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import gzip
-import json
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,6 +16,7 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 from openapi_spec_validator import validate
 
 from tests.harness.admin import ON, Api, ask, port_of
+from tests.harness.monitoring import audited
 from tests.harness.servers import later_states
 from tests.harness.waiting import until
 from zkd.config.gate import CONSOLE_WRITES, Need
@@ -35,12 +35,6 @@ READABLE = make_acl("world", "anyone", read=True)
 
 def encoded(data: bytes) -> str:
     return base64.b64encode(data).decode()
-
-
-def audited(one: Server, **wanted: object) -> list[dict[str, Any]]:
-    path = one.data_dir / "zookeeper_audit.json"
-    lines = path.read_text().split("\n")[:-1] if path.exists() else []
-    return [event for event in map(json.loads, lines) if wanted.items() <= event.items()]
 
 
 @pytest.fixture(scope="module")

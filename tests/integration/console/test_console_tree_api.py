@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import subprocess
 import sys
 from collections.abc import Callable, Iterable, Iterator
@@ -13,6 +12,7 @@ from kazoo.client import KazooClient
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 
 from tests.harness.admin import ON, Answer, Api, interrupted, port_of
+from tests.harness.monitoring import audited
 from tests.harness.passes import Passes
 from tests.harness.waiting import until
 from zkd.ops.client.subtree.writing import BATCH
@@ -63,11 +63,6 @@ def create_all(client: KazooClient, top: str, names: Iterable[object]) -> None:
     with client.transaction() as multi:
         for name in names:
             multi.create(f"{top}/{name}", b"x" * (len(str(name)) % 3))
-
-
-def audited(one: Server, **wanted: object) -> list[dict[str, Any]]:
-    lines = (one.data_dir / "zookeeper_audit.json").read_text().split("\n")[:-1]
-    return [event for event in map(json.loads, lines) if wanted.items() <= event.items()]
 
 
 def entry(scheme: str, id_: str, perms: str = "cdrwa", **more: str) -> dict[str, str]:

@@ -14,10 +14,11 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 import pytest
 from click.testing import CliRunner, Result
 
-from tests.harness import apache
-from tests.harness.async_ensemble import AsyncEnsemble
+from tests.harness import apache, wire
+from tests.harness.async_ensemble import SERVES_WITHIN_S, AsyncEnsemble
 from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.trees import Tree, differences, tree_of
+from tests.harness.waiting import until_async
 from tests.harness.wire import ServerSilent
 from zkd.cli.leader import leader
 
@@ -135,3 +136,38 @@ class Rejoin:
         apache = self.members.kinds[self.learner] == APACHE
         found = (_OF_APACHE if apache else _OF_ZKD).search(text)
         return _WAYS.get(found.group(1), found.group(1)) if found else None
+
+
+LONG = {"commitLogCount": "1000000"}
+SHORT = {"commitLogCount": "500", "snapshotSizeFactor": "-1"}
+BEHIND = 700
+"""Transactions; more than the least of commitLogCount."""
+
+
+async def go_ahead(members: AsyncEnsemble, sid: int, count: int) -> None:
+    """Make so many transactions at a member, beside those of the load, which takes its time."""
+
+    def write() -> None:
+        host, port = members.address(sid)
+        client = wire.Client(port, SERVES_WITHIN_S, host)
+        body = wire.set_data("/furnished", b"", -1)
+        client.send(*[wire.request(xid, wire.SET_DATA, body) for xid in range(1, count + 1)])
+        for _ in range(count):
+            assert client.receive()
+        client.close()
+
+    await asyncio.to_thread(write)
+
+
+async def log_alone(members: AsyncEnsemble, sid: int) -> None:
+    """Let this leader log a transaction that no other member ever reads; all others are killed."""
+    name = "logged-by-one-alone"
+    host, port = members.address(sid)
+    client = await asyncio.to_thread(wire.Client, port, SERVES_WITHIN_S, host)
+    others = [other for other in members.places if other != sid]
+    for other in others:
+        members.freeze(other)
+    client.send(wire.request(1, wire.CREATE, wire.create(f"/{name}", b"", wire.OPEN, 0)))
+    await until_async(lambda: members.servers[sid].has_logged(name.encode()), why=members.tails)
+    members.kill(*others)
+    client.drop()

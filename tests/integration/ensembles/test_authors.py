@@ -26,9 +26,8 @@ from tests.harness.authors import (
 )
 from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import still
-from tests.harness.releases import unpack_sources
+from tests.harness.releases import lacks_history, unpack_sources
 from tests.harness.waiting import until
-from tests.integration.ensembles.test_rolling_upgrade import pytestmark
 from zkd import cli
 from zkd.config import load
 from zkd.ops.archive.filed_callers import segment_files
@@ -38,7 +37,10 @@ from zkd.ops.local import members as questions
 from zkd.server.admin.author_collector import distant
 from zkd.storage.txnlog.log import MAX_ZXID
 
-__all__ = ["pytestmark"]
+pytestmark = [
+    pytest.mark.slow("ensembles"),
+    pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
+]
 
 
 def run(kinds: str, work: Callable[[AsyncEnsemble], Awaitable[None]], *observers, **more) -> None:

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import subprocess
-from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 
 from tests.harness import wire
 from tests.harness.async_ensemble import QUICK, AsyncEnsemble
-from tests.harness.network import Hosts, Network
-from tests.harness.servers import ROOT, Server, folder_for, free_port
+from tests.harness.network import Network
+from tests.harness.servers import ROOT, Server, free_port
 from tests.harness.trees import CONFIG
 
 pytestmark = pytest.mark.slow("ensembles")
@@ -69,19 +67,6 @@ class Templated(AsyncEnsemble):
             assert "process.died" not in self.log_from(sid)
 
 
-@contextlib.asynccontextmanager
-async def templated(count: int, hosts: Hosts | None = None) -> AsyncIterator[Templated]:
-    with folder_for("templated") as folder:
-        members = Templated("Z" * count, folder=folder, settings=SETTINGS, hosts=hosts)
-        try:
-            yield members
-        except BaseException:
-            print(members.tails())
-            raise
-        finally:
-            await members.close()
-
-
 def unreadable() -> dict[str, str]:
     """Lines of observers that release 0.2 has committed, by their numbers."""
     ports = f"{free_port()}:{free_port()}"
@@ -94,7 +79,7 @@ def unreadable() -> dict[str, str]:
 
 def test_a_list_that_a_member_could_not_use_is_refused_and_the_leader_stays() -> None:
     async def work() -> None:
-        async with templated(3) as members:
+        async with Templated("ZZZ", settings=SETTINGS) as members:
             await members.start_led_by(3)
             before = members.shown(1)
             whole = ",".join(map(members.line, (1, 2, 3)))
@@ -116,7 +101,7 @@ def test_members_start_with_what_an_earlier_release_has_committed(tmp_path: Path
     subprocess.run(["tar", "x", "-C", tmp_path], input=sources, check=True)
 
     async def work() -> None:
-        async with templated(3) as members:
+        async with Templated("ZZZ", settings=SETTINGS) as members:
             members.sources = dict.fromkeys(members.places, tmp_path)
             await members.start_led_by(3)
             lines = unreadable()
@@ -136,7 +121,7 @@ def test_members_start_with_what_an_earlier_release_has_committed(tmp_path: Path
 
 def test_a_rolling_restart_from_templates_keeps_the_members() -> None:
     async def work() -> None:
-        async with templated(4) as members:
+        async with Templated("ZZZZ", settings=SETTINGS) as members:
             await members.start(1, 2)
             await members.start(3, 4)
             assert members.reconfig(1, members.line(4), "3") == 0
@@ -157,7 +142,7 @@ def test_the_second_voter_joins_without_an_election() -> None:
     """It is added as an observer, removed, and added as a voter."""
 
     async def work() -> None:
-        async with templated(2) as members:
+        async with Templated("ZZ", settings=SETTINGS) as members:
             members.first = 1
             await members.start(1)
             await members.start(2)
@@ -178,7 +163,7 @@ def test_members_on_three_hosts_with_their_own_lines_as_wildcards(network: Netwo
     """All store the first leader's 0.0.0.0, and still find that server after a restart."""
 
     async def work() -> None:
-        async with templated(3, network) as members:
+        async with Templated("ZZZ", settings=SETTINGS, hosts=network) as members:
             members.own_wildcard = True
             await members.start_led_by(3)
             assert "server.3=0.0.0.0:" in members.shown(1)

@@ -6,19 +6,23 @@ import asyncio
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.compatibility.contract import record
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.ensemble import Ensemble, copy_data
-from tests.harness.releases import unpack_sources
+from tests.harness.releases import lacks_history, unpack_sources
 from tests.harness.secured import secured, zkd
 from tests.harness.waiting import WITHIN_S, until
 from tests.integration.ensembles.scenes import need
-from tests.integration.ensembles.test_rolling_upgrade import pytestmark
 from zkd.config import load
 from zkd.ops.local.members import Replies, ask
 from zkd.ops.local.processes import folder_of_server
 
-__all__ = ["pytestmark"]
+pytestmark = [
+    pytest.mark.slow("ensembles"),
+    pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
+]
 
 
 def asked(data: Path) -> Replies:

@@ -8,16 +8,21 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.compatibility.contract import record
 from tests.harness import wire
 from tests.harness.admin import Api, port_of
 from tests.harness.async_ensemble import QUICK, AsyncEnsemble
-from tests.harness.releases import unpack_sources
+from tests.harness.releases import lacks_history, unpack_sources
 from tests.harness.waiting import until
 from tests.integration.ensembles.scenes import need
-from tests.integration.ensembles.test_rolling_upgrade import pytestmark
 
-__all__ = ["pytestmark"]
+pytestmark = [
+    pytest.mark.slow("ensembles"),
+    pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
+]
+
 
 SETTINGS = QUICK | {"4lw.commands.whitelist": "*"}
 CONSOLE = {"admin.enableServer": "true", "admin.serverPort": "0", "console.write": "true"}

@@ -12,13 +12,16 @@ from kazoo.client import KazooClient
 
 from tests.compatibility.contract import record
 from tests.harness.async_ensemble import AsyncEnsemble
-from tests.harness.releases import unpack_sources
-from tests.integration.ensembles.test_rolling_upgrade import pytestmark
+from tests.harness.releases import lacks_history, unpack_sources
 from zkd import config as configuration
 from zkd.base.bus.queries import Statistics
 from zkd.ops.local.processes import ask, committed_of
 
-__all__ = ["pytestmark"]
+pytestmark = [
+    pytest.mark.slow("ensembles"),
+    pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
+]
+
 
 RELEASES = {version: commit for version, commit in record.RELEASES.items() if version != "0.1.0"}
 

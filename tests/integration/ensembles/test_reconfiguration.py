@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Iterator
-from pathlib import Path
+from collections.abc import Iterator
 
 import pytest
 from kazoo.client import KazooClient
@@ -18,46 +17,15 @@ from kazoo.exceptions import (
 )
 
 from tests.harness import apache
-from tests.harness.ensemble import RETRY, Ensemble, Writer, lines, member
-from tests.harness.servers import folder_for, free_port
+from tests.harness.ensemble import Ensemble, Writer
+from tests.harness.servers import free_port
 from tests.harness.trees import CONFIG
 from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import mode
+from tests.integration.ensembles.changing import SUPER, Changing, Growing
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, need, same_trees
-from tests.integration.ensembles.test_dynamic_file import Dynamic
-
-SUPER = [("digest", "super:test")]
-SETTINGS = {
-    "reconfigEnabled": "true",
-    "DigestAuthenticationProvider.superDigest": "super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
-}
-
-
-class Changing(Ensemble):
-    """An ensemble that gets new members, and loses some."""
-
-    def __init__(self, voters: int = 3, observers: int = 0, **settings: object) -> None:
-        self.settings = {**SETTINGS, **settings}
-        super().__init__(voters, observers, **self.settings)
-
-    def add(self, sid: int, role: str = "participant") -> str:
-        """Start a further server, which knows the present members; its line."""
-        self.lines |= lines(
-            [] if role == "observer" else [sid], [sid] if role == "observer" else []
-        )
-        self.servers[sid] = member(sid, self.lines, self.settings)
-        self.servers[sid].start()
-        self.all_serve()
-        return self.line(sid)
-
-    def line(self, sid: int, role: str | None = None) -> str:
-        """The line of a server with its client port, perhaps in another role."""
-        line = self.lines[sid]
-        if role is not None:
-            line = line.rpartition(":")[0] + f":{role}"
-        return f"server.{sid}={line};127.0.0.1:{self.servers[sid].port}"
 
 
 def members(client: KazooClient) -> dict[int, str]:
@@ -211,79 +179,40 @@ def test_what_cannot_be_done_is_refused_and_changes_nothing() -> None:
         assert client.get(CONFIG)[0] == before
 
 
-class Growing(Dynamic):
-    """Members 1 to 3 know each other at the start; the fourth also knows itself. Each has a dynamic
-    file of its own, which reconfigurations replace."""
-
-    version = None
-    known = 3
-
-    @property
-    def file(self) -> Path:
-        return self.folder / f"members-{self.known}.dynamic"
-
-    def lines(self) -> list[str]:
-        return super().lines()[: self.known]
-
-    def membership(self) -> dict[str, str]:
-        return super().membership() | SETTINGS
-
-    def line(self, sid: int) -> str:
-        return Dynamic.lines(self)[sid - 1]
-
-    async def change(self, joining: str | None, leaving: str | None, *sids: int) -> None:
-        """Send a reconfig to one of these members. Its answer may be lost with the leader."""
-        hosts = ",".join(f"{host}:{port}" for host, port in self.addresses(*sids))
-        client = KazooClient(hosts, auth_data=SUPER, connection_retry=RETRY)
-        await asyncio.to_thread(client.start, 60)
-        with contextlib.suppress(ConnectionLoss):
-            await asyncio.to_thread(client.reconfig, joining, leaving, None)
-        await asyncio.to_thread(client.stop)
-        client.close()
-
-    async def begin(self) -> int:
-        """Three members serve, and the fourth follows them without being one; who leads."""
-        await self.start(1, 2)
-        await self.start(3)
-        leader = await self.leader(1, 2, 3)
-        self.known = 4
-        await self.start(4)
-        return leader
-
-
 @cases("ZAZA", "AZAZ", "AAAA", slow=["ZAZA", "AZAZ"])
 def test_apaches_shell_changes_mixed_ensembles(kinds: str) -> None:
     """Typed at a follower of either kind, under a leader of either kind."""
     need(kinds)
 
-    async def work(members: Growing) -> None:
-        leader = await members.begin()
+    async def work() -> None:
+        async with Growing(kinds) as members:
+            leader = await members.begin()
 
-        async def typed(at: int, *lines: str) -> str:
-            """What the shell prints; each line is a change that is made."""
-            text = "\n".join(("addauth digest super:test", *lines, "quit\n"))
-            server = members.servers[at]
-            _, printed, errors = await asyncio.to_thread(apache.shell, server, stdin=text)
-            assert printed.count("Committed new configuration") == len(lines), printed + errors
-            return printed
+            async def typed(at: int, *lines: str) -> str:
+                """What the shell prints; each line is a change that is made."""
+                text = "\n".join(("addauth digest super:test", *lines, "quit\n"))
+                server = members.servers[at]
+                _, printed, errors = await asyncio.to_thread(apache.shell, server, stdin=text)
+                assert printed.count("Committed new configuration") == len(lines), printed + errors
+                return printed
 
-        one, other = (sid for sid in (1, 2, 3) if sid != leader)
-        as_observer = members.line(4).replace(":participant;", ":observer;")
-        printed = await typed(
-            one, f"reconfig -add {members.line(4)}", f"reconfig -add {as_observer}"
-        )
-        assert as_observer in printed.split("\n")
-        await members.mode_is(4, "observer")
-        assert members.line(4) not in await typed(other, "reconfig -remove 4")
-        whole = ",".join(members.lines())
-        assert members.line(4) in await typed(other, f"reconfig -members {whole}")
-        await members.mode_is(4, "follower")
-        await members.serving()
-        for sid in members.places:
-            found = {line for line in members.shown(sid)[0] if line.startswith("server.")}
-            assert found == set(members.lines()), sid
+            one, other = (sid for sid in (1, 2, 3) if sid != leader)
+            as_observer = members.line(4).replace(":participant;", ":observer;")
+            printed = await typed(
+                one, f"reconfig -add {members.line(4)}", f"reconfig -add {as_observer}"
+            )
+            assert as_observer in printed.split("\n")
+            await members.mode_is(4, "observer")
+            assert members.line(4) not in await typed(other, "reconfig -remove 4")
+            whole = ",".join(members.lines())
+            assert members.line(4) in await typed(other, f"reconfig -members {whole}")
+            await members.mode_is(4, "follower")
+            await members.serving()
+            for sid in members.places:
+                found = {line for line in members.shown(sid)[0] if line.startswith("server.")}
+                assert found == set(members.lines()), sid
 
-    asyncio.run(with_members(kinds, work))
+    asyncio.run(work())
 
 
 @cases("ZAZA", "ZZAZ", "AZZZ", "AAAA", slow=["ZZAZ", "AZZZ"])
@@ -291,65 +220,54 @@ def test_ensembles_with_apache_zookeeper_change_as_well(kinds: str) -> None:
     """Under a leader of either kind a server joins, and the leader leaves."""
     need(kinds)
 
-    async def work(members: Growing) -> None:
-        leader = await members.begin()
+    async def work() -> None:
+        async with Growing(kinds) as members:
+            leader = await members.begin()
 
-        def shown(sid: int) -> set[str]:
-            return {line for line in members.shown(sid)[0] if line.startswith("server.")}
+            def shown(sid: int) -> set[str]:
+                return {line for line in members.shown(sid)[0] if line.startswith("server.")}
 
-        await members.change(members.line(4), None, 1, 2, 3)
-        await members.serving()
-        for sid in members.places:
-            assert shown(sid) == set(members.lines()), sid
-        rest = [sid for sid in members.places if sid != leader]
-        await members.change(None, str(leader), *rest)
-        await members.leader(*rest)
-        await members.stop(leader)
-        await members.serving(*rest)
-        async with clients(members, at=rest) as load:
-            await load.served()
-            await load.come_to_rest()
-            await same_trees(members, *rest)
-        for sid in rest:
-            assert shown(sid) == {members.line(other) for other in rest}, sid
+            await members.change(members.line(4), None, 1, 2, 3)
+            await members.serving()
+            for sid in members.places:
+                assert shown(sid) == set(members.lines()), sid
+            rest = [sid for sid in members.places if sid != leader]
+            await members.change(None, str(leader), *rest)
+            await members.leader(*rest)
+            await members.stop(leader)
+            await members.serving(*rest)
+            async with clients(members, at=rest) as load:
+                await load.served()
+                await load.come_to_rest()
+                await same_trees(members, *rest)
+            for sid in rest:
+                assert shown(sid) == {members.line(other) for other in rest}, sid
 
-    asyncio.run(with_members(kinds, work))
-
-
-async def with_members(kinds: str, work: Callable[[Growing], Awaitable[None]]) -> None:
-    """Do this with members that do not run yet; the ends of their logs are printed if it fails."""
-    with folder_for("growing") as folder:
-        members = Growing(kinds, folder=folder)
-        try:
-            await work(members)
-        except BaseException:
-            print(members.tails())
-            raise
-        finally:
-            await members.close()
+    asyncio.run(work())
 
 
 @pytest.mark.parametrize("size", [3, slow(5, suite="ensembles")])
 def test_an_ensemble_of_one_grows_and_shrinks_again(size: int) -> None:
     """Under load: what its clients see is checked from the first to the last member."""
 
-    async def work(members: Growing) -> None:
-        members.known = 1
-        await members.start(1)
-        async with clients(members, at=[1]) as load:
-            for sid in range(2, size + 1):
-                members.known = sid
-                await members.start(sid)
-                await members.change(members.line(sid), None, 1)
-                load.note(f"{sid} has joined")
-                await load.served()
-            for sid in range(size, 1, -1):
-                await members.change(None, str(sid), 1)
-                load.note(f"{sid} has left")
-                await members.stop(sid)
-                await load.served()
-            await load.come_to_rest()
-        lines = [line for line in members.shown(1)[0] if line.startswith("server.")]
-        assert lines == [members.line(1)]
+    async def work() -> None:
+        async with Growing("Z" * size) as members:
+            members.known = 1
+            await members.start(1)
+            async with clients(members, at=[1]) as load:
+                for sid in range(2, size + 1):
+                    members.known = sid
+                    await members.start(sid)
+                    await members.change(members.line(sid), None, 1)
+                    load.note(f"{sid} has joined")
+                    await load.served()
+                for sid in range(size, 1, -1):
+                    await members.change(None, str(sid), 1)
+                    load.note(f"{sid} has left")
+                    await members.stop(sid)
+                    await load.served()
+                await load.come_to_rest()
+            lines = [line for line in members.shown(1)[0] if line.startswith("server.")]
+            assert lines == [members.line(1)]
 
-    asyncio.run(with_members("Z" * size, work))
+    asyncio.run(work())

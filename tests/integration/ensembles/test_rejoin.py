@@ -11,49 +11,26 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 
-from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.trees import furnish
-from tests.harness.waiting import until_async
 from tests.integration.ensembles.load import SHAPE, clients
-from tests.integration.ensembles.scenes import DIFF, SNAP, TRUNC, Rejoin, cases, need, same_trees
+from tests.integration.ensembles.scenes import (
+    BEHIND,
+    DIFF,
+    LONG,
+    SHORT,
+    SNAP,
+    TRUNC,
+    Rejoin,
+    cases,
+    go_ahead,
+    log_alone,
+    need,
+    same_trees,
+)
 
-LONG = {"commitLogCount": "1000000"}
-SHORT = {"commitLogCount": "500", "snapshotSizeFactor": "-1"}
 STAYING = dataclasses.replace(SHAPE, timeout_ms=30_000)
 """Clients whose sessions live on while nobody may connect: the end of one is a transaction."""
-BEHIND = 700
-"""Transactions; more than the least of commitLogCount."""
-WITHIN_S = 60.0
-
-
-async def go_ahead(members: AsyncEnsemble, sid: int, count: int) -> None:
-    """Make so many transactions at a member, beside those of the load, which takes its time."""
-
-    def write() -> None:
-        host, port = members.address(sid)
-        client = wire.Client(port, WITHIN_S, host)
-        body = wire.set_data("/furnished", b"", -1)
-        client.send(*[wire.request(xid, wire.SET_DATA, body) for xid in range(1, count + 1)])
-        for _ in range(count):
-            assert client.receive()
-        client.close()
-
-    await asyncio.to_thread(write)
-
-
-async def log_alone(members: AsyncEnsemble, sid: int) -> None:
-    """Let this leader log a transaction that no other member ever reads; all others are killed."""
-    name = "logged-by-one-alone"
-    host, port = members.address(sid)
-    client = await asyncio.to_thread(wire.Client, port, WITHIN_S, host)
-    others = [other for other in members.places if other != sid]
-    for other in others:
-        members.freeze(other)
-    client.send(wire.request(1, wire.CREATE, wire.create(f"/{name}", b"", wire.OPEN, 0)))
-    await until_async(lambda: members.servers[sid].has_logged(name.encode()), why=members.tails)
-    members.kill(*others)
-    client.drop()
 
 
 @cases("AAA", "ZAA", "AAZ", "ZAZ", "ZZZ", slow=("ZAA", "ZAZ", "ZZZ"))

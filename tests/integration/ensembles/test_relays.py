@@ -14,11 +14,11 @@ from tests.harness import wire
 from tests.harness.admin import ON, Api, ask, port_of
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.certificates import Authority
+from tests.harness.secured import between_members
 from tests.harness.waiting import until, until_async
 from tests.harness.words import four_letters_async
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import SNAP, Rejoin, cases, moved, need, same_trees
-from tests.integration.ensembles.test_remote_members import secured
 from zkd.base.jute.neighbors import RELAYED_VERSION
 from zkd.base.jute.quorum import Kind, LearnerInfo, encode
 from zkd.ops.client.addresses import joined
@@ -120,7 +120,7 @@ def test_a_frozen_relay_and_an_election_at_home(kinds: str) -> None:
 
 @pytest.mark.slow("ensembles")
 def test_a_follower_feeds_its_region_under_tls_and_sasl_and_can_lead(tmp_path: Path) -> None:
-    settings = secured(tmp_path) | {"region.east": "1,4,5"}
+    settings = between_members(tmp_path) | {"region.east": "1,4,5"}
 
     async def work() -> None:
         async with AsyncEnsemble("ZZZZZ", observers=(4, 5), settings=settings) as members:

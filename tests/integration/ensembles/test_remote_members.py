@@ -10,9 +10,9 @@ import pytest
 
 from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
-from tests.harness.certificates import Authority
 from tests.harness.ensemble import ZKD
 from tests.harness.releases import unpack_sources
+from tests.harness.secured import between_members
 from tests.harness.waiting import until_async
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, need, same_trees
@@ -42,30 +42,10 @@ async def rejoins_under_load(members: AsyncEnsemble) -> None:
         await same_trees(members)
 
 
-def secured(directory: Path) -> dict[str, str]:
-    """The settings for TLS and SASL between members."""
-    ca = Authority(directory)
-    jaas = directory / "jaas.conf"
-    module = "org.apache.zookeeper.server.auth.DigestLoginModule required"
-    jaas.write_text(
-        f'QuorumServer {{ {module} user_member="secret"; }};\n'
-        f'QuorumLearner {{ {module} username="member" password="secret"; }};\n'
-    )
-    return {
-        "sslQuorum": "true",
-        "ssl.quorum.keyStore.location": str(ca.issue("server")),
-        "ssl.quorum.trustStore.location": str(ca.trusted),
-        "java.security.auth.login.config": str(jaas),
-        "quorum.auth.enableSasl": "true",
-        "quorum.auth.learnerRequireSasl": "true",
-        "quorum.auth.serverRequireSasl": "true",
-    }
-
-
 @pytest.mark.slow("ensembles")
 def test_only_the_connection_between_regions_is_compressed(tmp_path: Path) -> None:
     async def work() -> None:
-        async with AsyncEnsemble("ZZZ", settings=APART | secured(tmp_path)) as members:
+        async with AsyncEnsemble("ZZZ", settings=APART | between_members(tmp_path)) as members:
             await members.start_led_by(3)
             await rejoins_under_load(members)
             assert [compressed_with(members, sid) for sid in (1, 2, 3)] == [{3}, set(), {1}]

@@ -17,7 +17,7 @@ from click.testing import CliRunner
 from tests.faults.chaos.load import Shape
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.commands import by, operator
-from tests.harness.releases import is_known, unpack_sources
+from tests.harness.releases import FIRST_RELEASE, lacks_history, unpack_sources
 from tests.harness.servers import free_port
 from tests.harness.waiting import until, until_async
 from tests.harness.words import four_letters
@@ -27,14 +27,12 @@ from zkd import cli
 from zkd.cli.ensemble.command import ensemble as command
 from zkd.storage import identity
 
-FIRST = "4caec1a"
-"""The first version of storage format 1: docs/operations.md."""
 PREVIOUS = "b080f3f"
 """The last release without ensemble IDs. It has the present storage format."""
 
 pytestmark = [
     pytest.mark.slow("ensembles"),
-    pytest.mark.skipif(not is_known(FIRST), reason=f"the history lacks {FIRST}"),
+    pytest.mark.skipif(lacks_history(), reason="the history lacks the first release"),
 ]
 
 
@@ -70,7 +68,7 @@ def settled_id(members: AsyncEnsemble) -> str:
     return found.pop() if len(found) == 1 else ""
 
 
-@pytest.mark.parametrize("release", [FIRST, PREVIOUS])
+@pytest.mark.parametrize("release", [FIRST_RELEASE, PREVIOUS])
 def test_members_get_this_version_one_by_one_and_go_back(release: str, tmp_path: Path) -> None:
     """No session ends and no acknowledged write is lost. The storage format has changed since the
     first release, so a member that goes back to that one gets its data from the others."""
@@ -89,7 +87,7 @@ def test_members_get_this_version_one_by_one_and_go_back(release: str, tmp_path:
 
             async def go_back(sid: int) -> None:
                 await members.stop(sid)
-                if release == FIRST:
+                if release == FIRST_RELEASE:
                     members.drop_data(sid)
                 members.sources[sid] = first
                 await members.start(sid)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import hashlib
+import importlib
 import json
 import secrets
 import ssl
@@ -21,7 +22,12 @@ from typing import Any, Self
 from urllib.parse import parse_qsl, unquote_plus, urlencode, urlsplit
 
 import jwt
+import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+from kazoo.exceptions import ConnectionLoss, NoAuthError
+
+from tests.harness.plugins import installed
+from zkd.plugins.api import AuthFailed, Origin, Unavailable
 
 AUDIENCE = "zkd"
 CLIENT = "zkd-console"
@@ -210,3 +216,59 @@ class _Handler(BaseHTTPRequestHandler):
 
     def log_message(self, *arguments: Any) -> None:
         pass
+
+
+ORIGIN = Origin("127.0.0.1", 50000)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def plugin():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(installed("zkd-auth-oidc"))
+        patch.setenv("PYTHONPATH", str(installed("zkd-auth-oidc")))
+        yield importlib.import_module("zkd_auth_oidc")
+
+
+@pytest.fixture
+def idp():
+    with IdentityProvider() as provider:
+        yield provider
+
+
+@pytest.fixture
+def load(plugin):
+    with contextlib.ExitStack() as stack:
+
+        def load(idp, **settings):
+            (provider,) = plugin.zkd_auth_providers(idp.settings(**settings))
+            stack.callback(provider.close)
+            return provider
+
+        yield load
+
+
+def log_in(provider, token):
+    return provider.authenticate(token.encode(), ORIGIN)
+
+
+def outcome(call, *arguments):
+    """The class of the exception, or None."""
+    try:
+        call(*arguments)
+    except (AuthFailed, Unavailable) as error:
+        return type(error)
+    return None
+
+
+def count(provider, name, label=""):
+    return next(one for one in provider.metrics() if one.name == f"zkd_oidc_{name}").samples[label]
+
+
+def reads(client, path):
+    """Whether the client may read the znode; None while it is not connected."""
+    try:
+        return bool(client.get(path))
+    except NoAuthError:
+        return False
+    except ConnectionLoss:
+        return None

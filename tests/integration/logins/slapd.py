@@ -25,6 +25,7 @@ from tests.harness.certificates import root
 from tests.harness.process_tree import die_with_parent
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
+from zkd.plugins.api import AuthFailed, Origin, Unavailable
 
 BASE = "dc=example,dc=org"
 PEOPLE = f"ou=people,{BASE}"
@@ -201,3 +202,27 @@ def user_dn(name: str) -> str:
 
 def _values(value: str | list[str]) -> list[bytes]:
     return [one.encode() for one in ([value] if isinstance(value, str) else value)]
+
+
+ANN = "ann:ann's: pässword"
+TEMPLATE = {"user_base": None, "user_dn": f"uid={{user}},{PEOPLE}"}
+NO_SERVICE = {"service_dn": None, "service_password_file": None}
+
+
+def login(provider, credential=ANN):
+    return provider.authenticate(credential.encode(), Origin("127.0.0.1", 50000))
+
+
+def ids(login):
+    return [one for _, one in login.identities]
+
+
+def metric(provider, name):
+    return next(one.samples for one in provider.metrics() if one.name == f"zkd_ldap_{name}")
+
+
+def outcome(provider, credential=ANN):
+    try:
+        return ids(login(provider, credential))
+    except (AuthFailed, Unavailable) as error:
+        return type(error)

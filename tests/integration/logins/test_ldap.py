@@ -13,22 +13,26 @@ from tests.harness.plugins import installed
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.logins.slapd import (
+    ANN,
     BASE,
     GROUPS,
+    NO_SERVICE,
     PEOPLE,
     SERVICE,
     SERVICE_PASSWORD,
+    TEMPLATE,
     Slapd,
+    ids,
+    login,
+    metric,
+    outcome,
     user_dn,
 )
-from zkd.plugins.api import AuthFailed, Expired, Origin, SettingError, Unavailable
+from zkd.plugins.api import AuthFailed, Expired, SettingError, Unavailable
 from zkd.testing import AuthCase, AuthProviderContract
 
 pytestmark = pytest.mark.heavy
 
-ANN = "ann:ann's: pässword"
-TEMPLATE = {"user_base": None, "user_dn": f"uid={{user}},{PEOPLE}"}
-NO_SERVICE = {"service_dn": None, "service_password_file": None}
 MODES = [{}, TEMPLATE | NO_SERVICE, {"group_source": "memberOf"}]
 
 
@@ -65,25 +69,6 @@ def make(package, slapd):
     yield provider
     for one in made:
         one.close()
-
-
-def login(provider, credential=ANN):
-    return provider.authenticate(credential.encode(), Origin("127.0.0.1", 50000))
-
-
-def ids(login):
-    return [one for _, one in login.identities]
-
-
-def metric(provider, name):
-    return next(one.samples for one in provider.metrics() if one.name == f"zkd_ldap_{name}")
-
-
-def outcome(provider, credential=ANN):
-    try:
-        return ids(login(provider, credential))
-    except (AuthFailed, Unavailable) as error:
-        return type(error)
 
 
 class TestContract(AuthProviderContract):

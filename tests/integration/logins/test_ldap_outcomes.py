@@ -17,13 +17,18 @@ from tests.integration.logins.slapd import (
     BASE,
     FAILURES_TO_LOCK,
     GROUPS,
+    NO_SERVICE,
     PEOPLE,
     POLICY,
     SERVICE,
+    TEMPLATE,
     Slapd,
+    ids,
+    login,
+    metric,
+    outcome,
     user_dn,
 )
-from tests.integration.logins.test_ldap import NO_SERVICE, TEMPLATE, ids, login, metric, outcome
 from zkd.plugins.api import AuthFailed, Expired, Origin, Unavailable
 
 pytestmark = pytest.mark.heavy

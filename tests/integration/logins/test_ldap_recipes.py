@@ -26,8 +26,7 @@ from tests.harness.plugins import PLUGINS, installed
 from tests.harness.servers import Server, folder_for
 from tests.harness.waiting import until
 from tests.integration.logins import samba as sambas
-from tests.integration.logins.slapd import Slapd, user_dn
-from tests.integration.logins.test_ldap import ids, login, outcome
+from tests.integration.logins.slapd import Slapd, ids, login, outcome, user_dn
 from zkd.plugins.api import AuthFailed, Expired
 
 pytestmark = pytest.mark.slow("logins")

@@ -12,63 +12,31 @@ from concurrent.futures import ThreadPoolExecutor
 import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import rsa
-from kazoo.exceptions import AuthFailedError, ConnectionLoss, NoAuthError
+from kazoo.exceptions import AuthFailedError, ConnectionLoss
 from kazoo.security import CREATOR_ALL_ACL, make_acl
 
 from tests.harness.certificates import Authority, root
 from tests.harness.ensemble import RETRY
-from tests.harness.plugins import installed
 from tests.harness.waiting import until
-from tests.integration.logins.identity_provider import CLIENT, IdentityProvider
-from zkd.plugins.api import AuthFailed, Expired, Origin, SettingError, Unavailable
+from tests.integration.logins.identity_provider import (
+    CLIENT,
+    ORIGIN,
+    IdentityProvider,
+    count,
+    idp,
+    load,
+    log_in,
+    outcome,
+    plugin,
+    reads,
+)
+from zkd.plugins.api import AuthFailed, Expired, SettingError, Unavailable
 from zkd.testing.auth_contract import AuthCase, AuthProviderContract
 from zkd.testing.throwaway import Server
 
-ORIGIN = Origin("127.0.0.1", 50000)
+__all__ = ["idp", "load", "plugin"]
+
 BACK = "https://zk.example/back"
-
-
-@pytest.fixture(scope="module", autouse=True)
-def plugin():
-    with pytest.MonkeyPatch.context() as patch:
-        patch.syspath_prepend(installed("zkd-auth-oidc"))
-        patch.setenv("PYTHONPATH", str(installed("zkd-auth-oidc")))
-        yield importlib.import_module("zkd_auth_oidc")
-
-
-@pytest.fixture
-def idp():
-    with IdentityProvider() as provider:
-        yield provider
-
-
-@pytest.fixture
-def load(plugin):
-    with contextlib.ExitStack() as stack:
-
-        def load(idp, **settings):
-            (provider,) = plugin.zkd_auth_providers(idp.settings(**settings))
-            stack.callback(provider.close)
-            return provider
-
-        yield load
-
-
-def log_in(provider, token):
-    return provider.authenticate(token.encode(), ORIGIN)
-
-
-def outcome(call, *arguments):
-    """The class of the exception, or None."""
-    try:
-        call(*arguments)
-    except (AuthFailed, Unavailable) as error:
-        return type(error)
-    return None
-
-
-def count(provider, name, label=""):
-    return next(one for one in provider.metrics() if one.name == f"zkd_oidc_{name}").samples[label]
 
 
 class TestContract(AuthProviderContract):
@@ -266,16 +234,6 @@ def test_a_reload_reads_the_secret_again(idp, load, tmp_path, method):
     assert provider.reload(idp.settings(**settings))
     assert not provider.reload(idp.settings(userClaim="email"))
     assert sign_in(provider, idp)
-
-
-def reads(client, path):
-    """Whether the client may read the znode; None while it is not connected."""
-    try:
-        return bool(client.get(path))
-    except NoAuthError:
-        return False
-    except ConnectionLoss:
-        return None
 
 
 def test_a_client_lives_through_outage_renewal_and_withdrawal(idp):

@@ -19,9 +19,10 @@ from kazoo.security import make_acl
 from tests.harness.certificates import Authority
 from tests.harness.ensemble import RETRY
 from tests.harness.waiting import until
-from tests.integration.logins.identity_provider import CLIENT, IdentityProvider
-from tests.integration.logins.test_oidc import (
+from tests.integration.logins.identity_provider import (
+    CLIENT,
     ORIGIN,
+    IdentityProvider,
     count,
     idp,
     load,

@@ -12,8 +12,7 @@ from kazoo.security import make_acl
 from tests.harness.admin import ON, ask, port_of
 from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium, expect
-from tests.integration.logins.identity_provider import CLIENT, IdentityProvider
-from tests.integration.logins.test_oidc import plugin
+from tests.integration.logins.identity_provider import CLIENT, IdentityProvider, plugin
 from zkd import testing
 from zkd.plugins.api import AuthFailed, Origin, Unavailable
 

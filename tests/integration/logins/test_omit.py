@@ -16,10 +16,9 @@ from kazoo.client import KazooClient
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl
 
 from tests.harness import wire
-from tests.harness.admin import ON, ask, port_of
+from tests.harness.admin import ON, Listener, ask, began, port_of
 from tests.harness.releases import unpack_sources
 from tests.harness.waiting import until
-from tests.integration.admin.test_change_stream import Listener, began
 from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401  a fixture
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing

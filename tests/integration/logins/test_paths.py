@@ -15,11 +15,10 @@ from kazoo.exceptions import InvalidACLError, NoAuthError
 from kazoo.security import ACL, OPEN_ACL_UNSAFE, Id, make_digest_acl
 
 from tests.harness import wire
-from tests.harness.admin import ON, Api, port_of
+from tests.harness.admin import ON, Api, Listener, began, port_of
 from tests.harness.ensemble import Ensemble
 from tests.harness.plugins import PluginFolder
 from tests.harness.waiting import until
-from tests.integration.admin.test_change_stream import Listener, began
 from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401  a fixture
 from zkd import testing
 from zkd.base.jute.protocol import Err, Op

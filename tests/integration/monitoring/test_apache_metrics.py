@@ -13,8 +13,14 @@ from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from tests.harness.wire import Client, watched
 from tests.harness.words import four_letters
-from tests.integration.monitoring import test_apache_metrics_ensemble as ensemble_tests
-from tests.integration.monitoring.apache_metrics import ELSEWHERE, HERE, STILL, moves, numbers
+from tests.integration.monitoring.apache_metrics import (
+    ELSEWHERE,
+    HERE,
+    MOVED_IN_ENSEMBLES,
+    STILL,
+    moves,
+    numbers,
+)
 from zkd.telemetry.metrics.table import TABLE
 from zkd.testing import server as zkd_server
 from zkd.testing.throwaway import Server
@@ -69,7 +75,7 @@ def test_every_name_is_moved_by_a_test_or_has_a_reason() -> None:
     """...and none is called unmovable that is moved."""
     moved = {name for names in ALONE.values() for name in names.split()}
     moved |= {f"op_count_{name}" for name in OPS}
-    moved |= {name for names in ensemble_tests.MOVED for name in names.split()}
+    moved |= {name for names in MOVED_IN_ENSEMBLES for name in names.split()}
     for name, file in ELSEWHERE.items():
         assert name in (HERE / file).read_text()
     known = {spec.name for spec in TABLE if not spec.own and not spec.hidden}

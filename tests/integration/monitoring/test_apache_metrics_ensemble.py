@@ -14,41 +14,18 @@ from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.harness.wire import Client
 from tests.harness.words import complete, four_letters, mode
-from tests.integration.monitoring.apache_metrics import moves, numbers, value
+from tests.integration.monitoring.apache_metrics import (
+    AT_START,
+    BY_SNAPSHOTS,
+    BY_WRITES,
+    OF_A_LEADER,
+    moves,
+    numbers,
+    value,
+)
 from zkd.testing.throwaway import Server
 
 OBSERVER = 4
-AT_START = """
-    startup_snap_load_time dbinittime election_time unavailable_time quorum_size
-    max_file_descriptor_count open_file_descriptor_count
-    """
-OF_A_LEADER = """
-    learners synced_followers leader_uptime leader_unavailable_time diff_count inflight_diff_count
-    learner_handler_qp_size learner_handler_qp_time_ms
-    """
-BY_WRITES = {
-    "leader": """
-        proposal_count commit_count quorum_ack_latency ack_latency proposal_ack_creation_latency
-        last_proposal_size max_proposal_size
-        """,
-    "follower": """
-        learner_proposal_received_count learner_commit_received_count proposal_latency
-        commit_propagation_latency learner_request_processor_queue_size
-        server_write_committed_time_ms
-        """,
-    "observer": "learner_commit_received_count commit_propagation_latency",
-}
-BY_SNAPSHOTS = "snap_count inflight_snap_count"
-MOVED = [
-    AT_START,
-    OF_A_LEADER,
-    *BY_WRITES.values(),
-    BY_SNAPSHOTS,
-    "follower_sync_time observer_sync_time min_proposal_size local_sessions",
-    "om_proposal_process_time_ms om_commit_process_time_ms synced_observers",
-    "revalidate_count connection_revalidate_count looking_count socket_closing_time",
-    "cnxn_closed_without_zk_server_running",
-]
 
 
 @pytest.fixture(scope="module")

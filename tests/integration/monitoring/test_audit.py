@@ -21,6 +21,7 @@ from kazoo.security import make_acl, make_digest_acl
 
 from tests.harness import apache, wire, words
 from tests.harness.admin import ON, ask, port_of
+from tests.harness.monitoring import AUDIT, audit_lines, normalized_audit
 from tests.harness.plugins import PluginFolder
 from tests.harness.plugins import plugins as plugins
 from tests.harness.process_tree import still
@@ -28,29 +29,8 @@ from tests.harness.waiting import until
 from zkd.testing import server as zkd_server
 from zkd.testing.throwaway import Server
 
-AUDIT = {"audit.enable": "true"}
 ENDED = "ephemeralZNodeDeletionOnSessionCloseOrExpire"
 LOGGER = "org.apache.zookeeper.audit"
-PREFIX = re.compile(r".*?(INFO|ERROR) \S*audit\.Slf4jAuditLogger(?: -|:) ")
-
-
-def lines(text: str) -> list[str]:
-    """The audit lines of a log: level and fields, sessions numbered, secrets taken out."""
-    found = []
-    sessions: dict[str, str] = {}
-    for line in text.splitlines():
-        if match := PREFIX.match(line):
-            fields = line[match.end() :]
-            for session in re.findall(r"session=(0x[0-9a-f]+)", fields):
-                sessions.setdefault(session, f"S{len(sessions) + 1}")
-                fields = fields.replace(session, sessions[session])
-            found.append(match[1] + "\t" + re.sub(r":[A-Za-z0-9+/]{27}=:", ":x:", fields))
-    return found
-
-
-def zkd_lines(server: Server) -> list[str]:
-    path = server.data_dir / "zookeeper_audit.log"
-    return lines(path.read_text()) if path.exists() else []
 
 
 def refused(request: Callable[..., Any], *arguments: Any) -> None:
@@ -110,7 +90,7 @@ def test_the_lines_are_those_of_apache(tmp_path: Path) -> None:
     with zkd_server(AUDIT) as ours:
         busy_client(ours.hosts)
         ours.stop()
-        assert zkd_lines(ours) == lines((tmp_path / "log").read_text())
+        assert audit_lines(ours) == normalized_audit((tmp_path / "log").read_text())
 
 
 def test_each_write_is_told_once_by_several_front_ends() -> None:
@@ -146,12 +126,12 @@ def test_a_client_that_has_gone_before_the_answer_is_told_of() -> None:
 
 def test_the_start_is_told_once_and_not_at_a_restart_of_the_front_end() -> None:
     with zkd_server(AUDIT) as server:
-        until(lambda: any("serverStart" in line for line in zkd_lines(server)))  # written by then
+        until(lambda: any("serverStart" in line for line in audit_lines(server)))  # written by then
         server.kill("frontend 1")
         client = server.client()
         client.create("/after")
         server.stop()
-        operations = re.findall(r"operation=(\w+)", " ".join(zkd_lines(server)))
+        operations = re.findall(r"operation=(\w+)", " ".join(audit_lines(server)))
         assert operations == ["serverStart", "create", "serverStop"]
 
 
@@ -159,7 +139,7 @@ def test_the_start_is_told_once_and_not_at_a_restart_of_the_front_end() -> None:
 def test_without_audit_nothing_is_written(zookeeper: Server) -> None:
     zookeeper.client().create("/a")
     zookeeper.stop()
-    assert zkd_lines(zookeeper) == []
+    assert audit_lines(zookeeper) == []
 
 
 def audited(server: Server) -> list[tuple[str, str, int]]:
@@ -190,7 +170,7 @@ def test_what_is_denied_is_told() -> None:
         denied = [(operation, "/a", -102) for operation in operations]
         told = audited(server)
         assert told == [("create", "/a", 0), *denied, ("authenticate", "nosuch", -115)]
-        assert len(zkd_lines(server)) == len(told) + 2
+        assert len(audit_lines(server)) == len(told) + 2
 
 
 def test_what_was_done_by_http_names_who_did_it() -> None:
@@ -252,7 +232,7 @@ def test_every_read_is_told_on_demand() -> None:
             ("getChildren", "/", 0),
             ("getData", "/none", -101),
         ]
-        assert zkd_lines(server) == []
+        assert audit_lines(server) == []
 
 
 def test_a_sink_that_blocks_and_one_that_raises_hold_up_nobody(plugins: PluginFolder) -> None:
@@ -301,4 +281,4 @@ def test_a_sink_that_is_missing_is_said_and_clients_are_served() -> None:
 def paths(server: Server, operation: str) -> list[str]:
     """The znodes of the lines of one operation, sorted."""
     pattern = rf"operation={operation}\tznode=(\S+)"
-    return sorted(re.findall(pattern, "\n".join(zkd_lines(server))))
+    return sorted(re.findall(pattern, "\n".join(audit_lines(server))))

@@ -321,3 +321,29 @@ def prepare(server: testing.Server) -> None:
     names = (wire.create(f"{LONG}/{i}", b"", wire.OPEN, 0) for i in range(LONG_CHILDREN))
     assert client.call(wire.MULTI, wire.multi((wire.CREATE, name) for name in names))[0] == 0
     client.close()
+
+
+def created(server: testing.Server, path: str) -> wire.Client:
+    """A session that has made a node."""
+    client = wire.Client(server.port)
+    err, _ = client.call(wire.CREATE, wire.create(path, b"", wire.OPEN, 0))
+    assert err == 0
+    return client
+
+
+def sets(path: str, count: int, data: bytes = b"x") -> list[bytes]:
+    """Pipelined requests with the xids 100, 101 ..."""
+    body = wire.set_data(path, data, -1)
+    return [wire.request(100 + i, wire.SET_DATA, body) for i in range(count)]
+
+
+def answers(client: wire.Client, count: int) -> list[int]:
+    """The error codes of so many replies, whose order is checked."""
+    found = []
+    for i in range(count):
+        reply = client.receive()
+        assert reply is not None
+        xid, _zxid, err = struct.unpack_from(">iqi", reply)
+        assert xid == 100 + i
+        found.append(err)
+    return found

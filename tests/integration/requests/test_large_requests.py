@@ -10,10 +10,9 @@ import pytest
 from click.testing import CliRunner
 
 from tests.harness import wire
-from tests.harness.admin import ON
+from tests.harness.admin import ON, STREAM, Listener, began
+from tests.harness.monitoring import AUDIT, audit_lines
 from tests.harness.waiting import until
-from tests.integration.admin.test_change_stream import STREAM, Listener, began
-from tests.integration.monitoring.test_audit import AUDIT, zkd_lines
 from zkd.base.jute.protocol import Err
 from zkd.cli.check import check
 from zkd.ops.diagnosis.transactions import newest
@@ -61,7 +60,7 @@ def test_what_follows_the_log_sees_large_transactions(server: Server) -> None:
     assert [len(change[0]["data"]) for change in changes] == [SIZE] * 3
 
     def audited() -> list[str]:
-        fields = [line for line in zkd_lines(server) if "znode=/large" in line]
+        fields = [line for line in audit_lines(server) if "znode=/large" in line]
         return [line.partition("operation=")[2].split("\t")[0] for line in fields]
 
     until(lambda: audited() == ["create", "setData", "setData", "delete"])

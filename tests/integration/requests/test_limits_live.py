@@ -17,6 +17,7 @@ from tests.harness import wire
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
 from tests.harness.words import last_zxid, metric
+from tests.integration.requests.pipelines import answers, created, sets
 from zkd import testing
 from zkd.base.bus.queries import Statistics
 from zkd.base.jute.protocol import Err
@@ -27,32 +28,6 @@ from zkd.server.admin.metrics import as_families
 QUICK = {"frontends": "1", "fsync.warningthresholdms": "60000"}
 HELD = {**QUICK, "tickTime": "10000"}
 """Where the peer stands still: its clients' connections are kept for one tick."""
-
-
-def created(server: testing.Server, path: str) -> wire.Client:
-    """A session that has made a node."""
-    client = wire.Client(server.port)
-    err, _ = client.call(wire.CREATE, wire.create(path, b"", wire.OPEN, 0))
-    assert err == 0
-    return client
-
-
-def sets(path: str, count: int, data: bytes = b"x") -> list[bytes]:
-    """Pipelined requests with the xids 100, 101 ..."""
-    body = wire.set_data(path, data, -1)
-    return [wire.request(100 + i, wire.SET_DATA, body) for i in range(count)]
-
-
-def answers(client: wire.Client, count: int) -> list[int]:
-    """The error codes of so many replies, whose order is checked."""
-    found = []
-    for i in range(count):
-        reply = client.receive()
-        assert reply is not None
-        xid, _zxid, err = struct.unpack_from(">iqi", reply)
-        assert xid == 100 + i
-        found.append(err)
-    return found
 
 
 def version(server: testing.Server, path: str) -> int:

@@ -12,11 +12,11 @@ import resource
 import struct
 import time
 from dataclasses import dataclass
-from pathlib import Path
 
 import pytest
 
 from tests.harness import wire
+from tests.harness.process_tree import frontend_bytes
 from zkd.testing.throwaway import Server
 
 TIMEOUT_MS = 30_000
@@ -145,20 +145,6 @@ def test_a_thousand_clients_come_back_at_once_and_none_loses_its_session() -> No
 @pytest.mark.slow("crowds")
 def test_ten_thousand_clients_come_back_at_once_and_none_loses_its_session() -> None:
     storm(10_000)
-
-
-def frontend_bytes(server: Server) -> int:
-    """Resident bytes of all front-ends."""
-    total = 0
-    for name, pid in server.pids().items():
-        if name.startswith("frontend"):
-            line = next(
-                line
-                for line in Path(f"/proc/{pid}/status").read_text().splitlines()
-                if line.startswith("VmRSS:")
-            )
-            total += int(line.split()[1]) * 1024
-    return total
 
 
 def watches(count: int) -> None:

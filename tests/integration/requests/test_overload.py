@@ -6,10 +6,9 @@ import contextlib
 from pathlib import Path
 
 from tests.harness import wire
-from tests.harness.process_tree import holder, still
+from tests.harness.process_tree import frontend_bytes, holder, still
 from tests.harness.secured import tls_server
 from tests.harness.waiting import until
-from tests.integration.requests.test_many_clients import frontend_bytes
 from zkd.testing import Server
 
 LARGE = wire.create("/large", bytes(1_000_000), wire.OPEN, 0)

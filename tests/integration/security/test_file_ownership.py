@@ -8,11 +8,12 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
+from tests.harness.commands import NOBODY, as_nobody
 from tests.harness.process_tree import hold, processes
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
@@ -23,20 +24,7 @@ from zkd.storage.engine import Engine
 from zkd.storage.settings import StorageSettings
 from zkd.storage.txnlog.replay import replayer
 
-NOBODY = 65534
-
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="files of another user need root")
-
-
-@contextmanager
-def as_nobody() -> Iterator[None]:
-    os.setegid(NOBODY)
-    os.seteuid(NOBODY)
-    try:
-        yield
-    finally:
-        os.seteuid(0)
-        os.setegid(0)
 
 
 @pytest.fixture(name="place")

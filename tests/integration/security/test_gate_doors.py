@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import http.client
-import json
 from contextlib import closing
 
 import pytest
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl
 
 from tests.harness.admin import ON, Api, ask, ask_all, port_of
+from tests.harness.monitoring import audited
 from tests.harness.waiting import until
 from zkd.base.sasl import users
 from zkd.server.admin.web.guesses import GUESSES_MAX
@@ -78,11 +78,6 @@ def statuses(port, **headers):
 def cookie_of(port, user):
     form = {"scheme": "sasl", "user": user, "password": PASSWORDS[user]}
     return Api(port).send("POST", "/login", form).headers["set-cookie"].partition(";")[0]
-
-
-def audited(running, **wanted):
-    lines = (running.data_dir / "zookeeper_audit.json").read_text().split("\n")[:-1]
-    return [event for event in map(json.loads, lines) if wanted.items() <= event.items()]
 
 
 def test_every_door_needs_the_login_of_clients_and_takes_header_and_cookie(port):

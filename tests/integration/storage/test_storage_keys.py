@@ -15,7 +15,7 @@ from tests.harness import wire
 from tests.harness.trees import furnish, zxid_on_disk
 from tests.harness.waiting import quickest, until
 from tests.harness.words import four_letters, metric
-from tests.integration.requests.test_limits_live import answers, created, sets
+from tests.integration.requests.pipelines import answers, created, sets
 from zkd import cli, testing
 from zkd.base.jute.protocol import Err
 from zkd.testing.throwaway import Server, ServerFailed

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import json
-import socketserver
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 import pytest
 
 from tests.harness.commands import on_terminal
 from tests.harness.servers import free_port
+from tests.harness.words import NOT_ALLOWED, SRVR, answering
 from zkd import cli
 from zkd.base.errors import OperatorError
 from zkd.base.units import duration
@@ -21,16 +18,6 @@ from zkd.ops.client.addresses import address_of
 from zkd.ops.client.server_status import REASON, WRITES_WAIT
 from zkd.ops.diagnosis import checkup
 
-SRVR = """Zookeeper version: 3.9.5-zkd-0.1.0, built on 2026-11-22 18:12 UTC
-Latency min/avg/max: 0/0.8714/7
-Received: 83
-Sent: 86
-Connections: 1
-Outstanding: 0
-Zxid: 0x19
-Mode: standalone
-Node count: 6
-"""
 MNTR = """zk_version\t3.9.5
 zk_uptime\t90061000
 zk_watch_count\t3
@@ -101,25 +88,6 @@ def test_durations(ms: int, text: str) -> None:
     assert duration(ms) == text
 
 
-@contextmanager
-def answering(answers: dict[str, str]) -> Iterator[str]:
-    """A port that answers these words and closes the connection for others; its address."""
-
-    class Handler(socketserver.BaseRequestHandler):
-        def handle(self) -> None:
-            word = self.request.recv(4).decode("latin-1")
-            self.request.sendall(answers.get(word, "").encode())
-
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        try:
-            yield f"127.0.0.1:{server.server_address[1]}"
-        finally:
-            server.shutdown()
-
-
-NOT_ALLOWED = {word: f"{word} is not executed because it is not in the whitelist.\n"
-               for word in ("srvr", "mntr", "conf", "isro")}  # fmt: skip
 STATES: dict[str, tuple[dict[str, str], int, str]] = {
     "all is well": ({"srvr": SRVR}, 0, "yes"),
     "writes wait": (
