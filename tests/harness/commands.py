@@ -1,20 +1,34 @@
-"""The command `zkd` on a pseudo-terminal, and an operator who restarts servers for it."""
+"""The command `zkd` in a process of its own or on a pseudo-terminal, and an operator who restarts
+servers for it."""
 
 from __future__ import annotations
 
 import os
 import pty
 import re
+import subprocess
 import sys
 import termios
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, redirect_stderr, redirect_stdout, suppress
 from pathlib import Path
+from typing import Any
 from unittest import mock
 
 from tests.harness.waiting import LOOK_AGAIN_S
 from zkd import cli
+
+
+def zkd_process(
+    *words: object, status: int | None = 0, **options: Any
+) -> subprocess.CompletedProcess[str]:
+    """Run `zkd` in a new process, which must end with `status` unless that is None. `options` are
+    for `subprocess.run`."""
+    command = [sys.executable, "-m", "zkd", *map(str, words)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False, **options)
+    assert status in (None, done.returncode), done.stdout + done.stderr
+    return done
 
 
 def on_terminal(*arguments: object, columns: int = 80) -> tuple[int, list[str]]:

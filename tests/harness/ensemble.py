@@ -22,7 +22,7 @@ from kazoo.exceptions import ConnectionClosedError, KazooException, NodeExistsEr
 from tests.harness import servers
 from tests.harness.apache import Apache
 from tests.harness.proxy import Proxy
-from tests.harness.servers import free_port
+from tests.harness.servers import free_port, write_config
 from tests.harness.trees import CONFIG, Tree, read_tree
 from tests.harness.waiting import WITHIN_S, until
 from tests.harness.words import mode, role
@@ -323,5 +323,4 @@ def configured(ensemble: Ensemble, sid: int) -> Path:
         **{f"server.{other}": line for other, line in ensemble.lines.items()},
     }
     file = server.folder / "zoo.cfg"
-    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-    return file
+    return write_config(file, settings)

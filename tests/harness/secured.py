@@ -26,6 +26,7 @@ from kazoo.client import KazooClient
 
 from tests.harness import plants
 from tests.harness.certificates import Authority
+from tests.harness.commands import zkd_process
 from tests.harness.passes import Passes
 from tests.harness.plants import PASSWORDS, Login, Session
 from tests.harness.plugins import PluginFolder
@@ -41,9 +42,7 @@ QUICK = ("frontends=1", "tickTime=250", "syncLimit=40", "initLimit=80", "maxSess
 
 def zkd(*words: object, status: int = 0) -> str:
     """All that a command prints. It has to end with this status."""
-    command = [sys.executable, "-m", "zkd", *map(str, words)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=240, check=False)
-    assert done.returncode == status, done.stdout + done.stderr
+    done = zkd_process(*words, status=status, timeout=240)
     return done.stdout + done.stderr
 
 
@@ -66,8 +65,7 @@ class Secured:
     def install(self, number: int, *options: str, host: str = "") -> str:
         """Install a member. Its server is remembered for `stop`, also after a failure."""
         source = self.directory / (host or f"127.0.0.{number}")
-        command = [sys.executable, "-m", "zkd", "ensemble", "install", str(source), *options]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=240, check=False)
+        done = zkd_process("ensemble", "install", str(source), *options, status=None, timeout=240)
         said = self.said[number] = done.stdout + done.stderr
         if pid := said.partition("started process ")[2].partition(",")[0]:
             self._pid_file(number).write_text(pid)

@@ -18,11 +18,12 @@ import time
 from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from pathlib import Path
+from typing import Any
 
 from kazoo.client import KazooClient
 
 from tests.harness import forking, process_tree, refusals
-from tests.harness.waiting import pause_s
+from tests.harness.waiting import WITHIN_S, pause_s
 from tests.harness.words import four_letters_async
 from zkd.testing import throwaway
 from zkd.testing.ports import stable_ports
@@ -80,7 +81,7 @@ class Server(throwaway.Server):
     def configure(self, settings: Mapping[str, object]) -> None:
         """Add or change settings, and write zoo.cfg again."""
         self.settings |= {key: throwaway.setting_text(value) for key, value in settings.items()}
-        self.config.write_text("".join(f"{key}={value}\n" for key, value in self.settings.items()))
+        write_config(self.config, self.settings)
 
     @property
     def host(self) -> str:
@@ -240,6 +241,24 @@ def folder_for(name: str) -> Iterator[Path]:
 def free_port() -> int:
     """A loopback port that nobody listens on, nor will any client have it for its own side."""
     return stable_ports(1)[0]
+
+
+def write_config(path: Path, settings: Mapping[str, object]) -> Path:
+    """Write a zoo.cfg or another file of Java properties, and return its path."""
+    path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+    return path
+
+
+@contextlib.contextmanager
+def connected(hosts: str, **options: Any) -> Iterator[KazooClient]:
+    """A started kazoo client, which is stopped at the end."""
+    client = KazooClient(hosts, **options)
+    try:
+        client.start(WITHIN_S)
+        yield client
+    finally:
+        client.stop()
+        client.close()
 
 
 def later_states(client: KazooClient) -> list[str]:

@@ -1,11 +1,15 @@
-"""What several test modules of this folder need."""
+"""What several test modules of this folder need. A test may be a coroutine function."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+import inspect
+from collections.abc import Callable, Iterator
 
 import pytest
 
+from tests.harness import apache
+from tests.harness.network import Network, missing
 from zkd import cli
 
 RunZkd = Callable[..., tuple[int, str]]
@@ -22,3 +26,28 @@ def run_zkd(capsys: pytest.CaptureFixture[str]) -> RunZkd:
         return status, printed.out + printed.err
 
     return command
+
+
+@pytest.fixture
+def network() -> Iterator[Network]:
+    """Three members, each in a network namespace of its own."""
+    if reason := missing():
+        pytest.skip(reason)
+    with Network(3) as network:
+        yield network
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.get_closest_marker("apache") and (reason := apache.missing()):
+        pytest.skip(reason)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
+    """Run an `async def` test in a new event loop."""
+    test = pyfuncitem.obj
+    if not inspect.iscoroutinefunction(test):
+        return None
+    names = inspect.signature(test).parameters
+    asyncio.run(test(**{name: pyfuncitem.funcargs[name] for name in names}))
+    return True

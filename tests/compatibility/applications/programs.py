@@ -1,4 +1,4 @@
-"""The processes of an application and of its load."""
+"""The processes of an application and of its load, and Hadoop's configuration files."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
+from xml.sax.saxutils import escape
 
 from tests.harness import process_tree
 
@@ -128,3 +129,24 @@ class Program:
     def tail(self, characters: int = 3000) -> str:
         """The end of the log."""
         return f"log of {self.name}: {self.log.read_text(errors='replace')[-characters:]}"
+
+
+LOG = """\
+log4j.rootLogger=INFO,stderr
+log4j.appender.stderr=org.apache.log4j.ConsoleAppender
+log4j.appender.stderr.Target=System.err
+log4j.appender.stderr.layout=org.apache.log4j.PatternLayout
+log4j.appender.stderr.layout.ConversionPattern=%d %p %c{1}: %.2000m%n
+log4j.logger.org.apache.hadoop.hdfs.server.namenode.FSNamesystem.audit=WARN
+"""
+
+
+def configure(site: Path, properties: Mapping[str, object]) -> None:
+    """Write a *-site.xml file, and the settings of the log beside it. The directory must be the
+    first entry of the class path."""
+    lines = "".join(
+        f"<property><name>{name}</name><value>{escape(str(value))}</value></property>\n"
+        for name, value in properties.items()
+    )
+    site.write_text(f"<configuration>\n{lines}</configuration>\n")
+    site.with_name("log4j.properties").write_text(LOG)

@@ -3,20 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import subprocess
+import sys
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from kazoo.client import KazooClient
 
-from tests.compatibility.applications.mix import Mix
+from tests.compatibility.applications.mix import Connection, Mix
 from tests.compatibility.applications.programs import Program
-from tests.compatibility.applications.recorder import recording
 from tests.harness.apache import Reference
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.ensemble import APACHE, RETRY, ZKD
+from tests.harness.proxy import Address, Link, Proxy
+from tests.harness.waiting import until
 from tests.performance.bench import generator, mixes
 
 SETTINGS = {"tickTime": "2000", "initLimit": "10", "syncLimit": "5", "maxClientCnxns": "60"}
@@ -194,3 +200,61 @@ def perform(run: Run, kind: str, directory: Path, mix: Mix | None = None) -> Sta
         complaints = list(members.complaints())
         assert not complaints, complaints
     return stage
+
+
+class Recorder(Proxy):
+    def __init__(self, mix: Mix) -> None:
+        super().__init__()
+        self.failures: list[Exception] = []
+        self.connections: dict[Link, Connection] = {}
+        self._mix = mix
+        self._mix_lock = threading.Lock()
+
+    def opened(self, link: Link) -> None:
+        self.connections[link] = Connection(self._mix)
+
+    def passing(self, link: Link, data: bytes, is_answer: bool) -> None:
+        connection = self.connections[link]
+        try:
+            with self._mix_lock:
+                (connection.from_server if is_answer else connection.from_client)(data)
+        except Exception as failure:  # noqa: BLE001
+            self.failures.append(failure)
+            link.reset()
+
+    def closed(self, link: Link) -> None:
+        with self._mix_lock:
+            self.connections.pop(link).close()
+
+
+@contextmanager
+def recording(mix: Mix, servers: Sequence[Address]) -> Iterator[list[Address]]:
+    """Yield an address for each server. `mix` is complete afterwards."""
+    with Recorder(mix) as recorder:
+        yield [recorder.forward(server) for server in servers]
+    until(lambda: not recorder.connections)
+    if recorder.failures:
+        raise ExceptionGroup("the recorder could not read a connection", recorder.failures)
+
+
+def shows_leader(stage: Stage, path: str, role: str, member: str, waiting: int = 0) -> None:
+    """Wait until `zkd locks -R PATH` shows `member` in `role`, with at least `waiting` waiters.
+
+    `member` may be only the first words of the name, as "nn1" is of "nn1 on host:8020".
+    """
+    hosts = stage.members.connect_string
+    command = [sys.executable, "-m", "zkd", "locks", "--json", "-R", path, hosts]
+    printed: list[Any] = []
+
+    def shown() -> bool:
+        done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+        printed[:] = done.stdout[:3000], done.stderr
+        return any(
+            lock["role"] == role
+            and f"{lock['holders'][0]['member']} ".startswith(f"{member} ")
+            and lock["holders"][0]["session"]
+            and len(lock["waiters"]) >= waiting
+            for lock in json.loads(done.stdout or "{}").get("locks", ())
+        )
+
+    until(shown, 60, lambda: f"zkd locks does not show {role}: {member}, but {printed}")

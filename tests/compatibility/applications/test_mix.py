@@ -6,12 +6,12 @@ import threading
 from collections import Counter
 
 import pytest
-from kazoo.client import KazooClient
 
 from tests.compatibility.applications import mix_table
 from tests.compatibility.applications.mix import Connection, Mix, percentiles
-from tests.compatibility.applications.recorder import recording
+from tests.compatibility.applications.stage import recording
 from tests.harness import wire
+from tests.harness.servers import connected
 from tests.harness.words import four_letters
 
 
@@ -71,16 +71,11 @@ def test_a_pipeline_is_summed_however_its_bytes_are_cut(segment):
 def test_the_proxy_passes_on_and_records_a_session_and_a_four_letter_word(zookeeper):
     mix, changed = Mix(), threading.Event()
     with recording(mix, [("127.0.0.1", zookeeper.port)]) as [(host, port)]:
-        client = KazooClient(f"{host}:{port}")
-        client.start()
-        try:
+        with connected(f"{host}:{port}") as client:
             client.get_children("/", watch=lambda event: changed.set())
             client.create("/large", bytes(500_000))
             assert client.get("/large")[0] == bytes(500_000)
             assert changed.wait(30)
-        finally:
-            client.stop()
-            client.close()
         assert "Mode: standalone" in four_letters(port, "srvr")
     found = mix.summary()
     assert found["operations"]["get_data"]["data_bytes"]["p100"] == 500_000

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compatibility.clients.scripts import drive
+from tests.compatibility.clients.builds import drive
 from tests.harness.secured import tls_server
 from tests.harness.servers import Server
 

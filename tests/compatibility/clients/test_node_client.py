@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compatibility.clients.scripts import drive
+from tests.compatibility.clients.builds import drive
 from tests.harness.servers import Server
 
 FOLDER = Path(__file__).with_name("node")

@@ -16,7 +16,6 @@ import json
 import pkgutil
 import re
 import socket
-import subprocess
 import sys
 import time
 import urllib.error
@@ -27,6 +26,8 @@ from pathlib import Path
 from typing import Any
 
 import click
+
+from tests.harness.commands import zkd_process
 
 Surface = dict[str, Any]
 
@@ -411,8 +412,7 @@ def _printed(server: Any) -> Surface:
     found = {}
     for line in JSON_COMMANDS:
         words = line.format(hosts=server.hosts, data=server.data_dir).split()
-        command = [sys.executable, "-m", "zkd", *words]
-        output = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+        output = zkd_process(*words, status=None).stdout
         value = _json(output) or list(map(_json, output.splitlines()))
         if fields := set(_fields(value)):
             found[line] = sorted(_stable(fields))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import pytest
 
@@ -27,7 +27,7 @@ from tests.faults.chaos.harness import (
 from tests.faults.chaos.load import Shape
 from tests.harness import apache
 from tests.harness.apache import Apache
-from tests.harness.servers import Server, folder_for
+from tests.harness.servers import Server
 from tests.harness.variants import slow
 
 ROUNDS = int(os.environ.get("ZKD_CHAOS_ROUNDS", "3"))
@@ -37,12 +37,8 @@ ANSWERED_MIN = 200
 
 @contextmanager
 def zkd(frontends: int = 2) -> Iterator[Server]:
-    with folder_for("zkd") as folder:
-        server = Server({"frontends": str(frontends)}, folder=folder)
-        try:
-            yield server
-        finally:
-            server.stop()
+    with closing(Server({"frontends": str(frontends)})) as server:
+        yield server
 
 
 def scenario(
@@ -68,13 +64,9 @@ def test_apache_zookeeper_keeps_its_promises_over_kills() -> None:
     """The harness itself, tried on a server that is known to be right."""
     if reason := apache.missing():
         pytest.skip(reason)
-    with folder_for("apache") as folder:
-        server = Apache(folder=folder)
-        try:
-            # A connection that comes while it starts may hang until the client gives it up.
-            outcome = scenario(server, [KillAll()] * 2, bounds=Bounds(reconnect_s=12, answer_s=20))
-        finally:
-            server.stop()
+    with closing(Apache()) as server:
+        # A connection that comes while it starts may hang until the client gives it up.
+        outcome = scenario(server, [KillAll()] * 2, bounds=Bounds(reconnect_s=12, answer_s=20))
     assert_kept(outcome, 2)
 
 
@@ -144,11 +136,7 @@ def test_stopped_front_end_holds_up_nobody_else_and_is_not_stale() -> None:
 @pytest.mark.parametrize("point", points.names())
 def test_death_at_a_fail_point(point: str) -> None:
     """Processes die in this window, under load, until the server is started afresh."""
-    with folder_for("zkd") as folder:
-        server = Server(points.SETTINGS, folder=folder)
-        try:
-            found = asyncio.run(points.kill_at(server, point, 2, seed=SEED))
-        finally:
-            server.stop()
+    with closing(Server(points.SETTINGS)) as server:
+        found = asyncio.run(points.kill_at(server, point, 2, seed=SEED))
     assert_kept(found.outcome, 1)
     assert found.deaths > 0

@@ -18,7 +18,7 @@ from tests.harness import admin, apache, words
 from tests.harness.admin import COMMANDS, ON, RECORDED, alike, all_answers, ask_all, port_of
 from tests.harness.certificates import Authority
 from tests.harness.process_tree import still
-from tests.harness.servers import free_port
+from tests.harness.servers import free_port, write_config
 from tests.harness.waiting import until
 from tests.harness.words import complete
 from zkd.server.admin.web.commands import BY_NAME
@@ -94,8 +94,6 @@ def test_the_commands_of_debians_apache_zookeeper_are_all_here(
     alone: tuple[Server, int], tmp_path: Path
 ) -> None:
     """3.8.0 lists its commands itself; what it answers has the fields that zkd answers."""
-    if (reason := apache.missing()) is not None:
-        pytest.skip(reason)
     port = free_port()
     settings = {"admin.enableServer": "true", "admin.serverPort": str(port)}
     flags = ("-Dzookeeper.admin.enableServer=true", f"-Dzookeeper.admin.serverPort={port}")
@@ -140,7 +138,7 @@ def test_no_secret_is_told(tmp_path: Path) -> None:
     digest = "super:c2VjcmV0"
     settings = {**ON, "ssl.keyStore.password": "s3cret",
                 "DigestAuthenticationProvider.superDigest": digest}  # fmt: skip
-    config.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+    write_config(config, settings)
     with server(settings) as one:
         port = port_of(one)
         properties = ask_all(port, "/commands/system_properties").json

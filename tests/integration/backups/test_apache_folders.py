@@ -163,7 +163,7 @@ def test_there_and_back(
     with started(old, zkd):
         wanted = tree_with_session(old, session)
         assert differences(wanted, tree_with_session(zkd, session)) == []
-        folders = (new.folder / "data", tmp_path / "new-log")
+        folders = (new.data_dir, tmp_path / "new-log")
         exported = report(run_zkd, "export", *folders, "--config", zkd.config)
     assert exported["properties"] == {"zookeeper.extendedTypesEnabled": "true"}
     assert exported["nodes"] == done["nodes"] == len(wanted)
@@ -187,7 +187,7 @@ def test_an_ensemble_there_and_back(kind: str, run_zkd: RunZkd, tmp_path: Path) 
     zkd = [Server(settings | {"frontends": "1"}, folder=tmp_path / f"zkd-{n}") for n in (1, 2, 3)]
     new = [KINDS[kind](settings, folder=tmp_path / f"new-{n}") for n in (1, 2, 3)]
     for number, server in enumerate(old, 1):
-        (server.folder / "data" / "myid").write_text(f"{number}\n")
+        (server.data_dir / "myid").write_text(f"{number}\n")
     with started(*old):
         furnish(old[0].address, "/first-epoch")
     with started(*old):

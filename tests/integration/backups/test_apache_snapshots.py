@@ -5,8 +5,6 @@ from __future__ import annotations
 import gzip
 import json
 import socket
-import subprocess
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -16,6 +14,7 @@ from kazoo.security import make_digest_acl
 
 from tests.harness import apache
 from tests.harness.admin import ON, Answer, ask_all, port_of
+from tests.harness.commands import zkd_process
 from tests.harness.trees import differences, furnish, read_tree
 from tests.harness.waiting import until
 from zkd.plugins.formats import ApacheFormat
@@ -27,18 +26,9 @@ ROOT = "digest root:secret"
 RESTORE = "/commands/restore"
 
 
-@pytest.fixture
-def java() -> None:
-    reason = apache.missing()
-    if reason is not None:
-        pytest.skip(reason)
-
-
 def zkd(*arguments: object) -> dict[str, object]:
     """A command of zkd's; what it prints with --json."""
-    command = [sys.executable, "-m", "zkd", *map(str, arguments), "--json"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
+    done = zkd_process(*arguments, "--json")
     found: dict[str, object] = json.loads(done.stdout)
     return found
 
@@ -51,9 +41,7 @@ def place(folder: Path, name: str) -> Path:
 
 @pytest.mark.apache
 @pytest.mark.parametrize("method", ["", "gz", "snappy"])
-def test_apache_zookeeper_starts_with_a_snapshot_of_zkd(
-    java: None, tmp_path: Path, method: str
-) -> None:
+def test_apache_zookeeper_starts_with_a_snapshot_of_zkd(tmp_path: Path, method: str) -> None:
     with server(TYPES) as one:
         furnish((one.host, one.port), "/furnished")
         mine = read_tree((one.host, one.port))
@@ -67,7 +55,7 @@ def test_apache_zookeeper_starts_with_a_snapshot_of_zkd(
 
 
 @pytest.mark.apache
-def test_zkd_starts_with_a_snapshot_of_apache_zookeeper(java: None, tmp_path: Path) -> None:
+def test_zkd_starts_with_a_snapshot_of_apache_zookeeper(tmp_path: Path) -> None:
     with apache.start(tmp_path) as other:
         furnish((other.host, other.port), "/furnished")
         its = read_tree((other.host, other.port))
@@ -86,9 +74,7 @@ def test_zkd_starts_with_a_snapshot_of_apache_zookeeper(java: None, tmp_path: Pa
 
 
 @pytest.mark.apache
-def test_what_apache_zookeeper_has_logged_since_its_snapshot_comes_along(
-    java: None, tmp_path: Path
-) -> None:
+def test_what_apache_zookeeper_has_logged_since_its_snapshot_comes_along(tmp_path: Path) -> None:
     """It writes none when it stops: of a server's first run there is only snapshot.0."""
     with apache.start(tmp_path) as other:
         furnish((other.host, other.port), "/furnished")

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from kazoo.client import KazooClient
 
-from tests.harness import apache, wire
+from tests.harness import wire
 from tests.harness.admin import ON, Answer, Logging, ask_all, port_of
 from tests.harness.ensemble import APACHE, ZKD, Ensemble, configured
 from tests.harness.trees import CONFIG, Tree, differences, furnish, read_tree
@@ -286,8 +286,6 @@ def test_it_needs_no_login_and_no_place_among_the_clients() -> None:
 @pytest.mark.parametrize("leads", [ZKD, APACHE])
 def test_a_member_of_apache_zookeeper(leads: str) -> None:
     """It follows as in any other write; as leader it has to let a zkd lead."""
-    if reason := apache.missing():
-        pytest.skip(reason)
     other = APACHE if leads == ZKD else ZKD
     with Ensemble(other + leads, **SETTINGS) as mixed:
         assert mixed.role(2) == "leader"

@@ -148,8 +148,6 @@ def test_a_log_that_lacks_its_end_is_continued_above_that_end(
 def test_an_export_after_a_restore_fences_at_apache_zookeeper(
     zookeeper: Server, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
-    if reason := apache.missing():
-        pytest.skip(reason)
     early, first = hold(zookeeper.port, "/early"), hold(zookeeper.port, "/lock")
     copy = "--data", tmp_path / "copy"
     succeeds(run_zkd, "restore", zookeeper.data_dir, *copy, "--to-zxid", early.token)

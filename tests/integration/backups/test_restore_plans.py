@@ -15,6 +15,7 @@ from kazoo.security import make_acl, make_digest_acl
 
 import zkd.testing
 from tests.harness.admin import ON, Api, port_of
+from tests.harness.servers import write_config
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd.storage.database import PAGE_BYTES
@@ -47,8 +48,7 @@ def config_of(server: Server) -> Path:
     file = server.folder / "restore.cfg"
     places = {"dataDir": server.data_dir, "runtime.dir": server.folder / "run"}
     settings = SETTINGS | places | {"clientPort": server.port}
-    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-    return file
+    return write_config(file, settings)
 
 
 def report(run_zkd: RunZkd, *arguments: object) -> Any:

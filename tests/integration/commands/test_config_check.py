@@ -84,8 +84,8 @@ def files(prepared: Path) -> Iterator[Path]:
 def configured(lines: str, files: Path) -> Server:
     pairs = lines.format(f=files, port=free_port(), other=free_port()).split()
     server = Server(dict(pair.split("=", 1) for pair in pairs), folder=files / "server")
-    (server.folder / "data").mkdir(exist_ok=True)
-    (server.folder / "data" / "myid").write_text("1")
+    (server.data_dir).mkdir(exist_ok=True)
+    (server.data_dir / "myid").write_text("1")
     return server
 
 

@@ -5,9 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from kazoo.client import KazooClient
-
-from tests.harness.servers import Server
+from tests.harness.servers import Server, connected
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, role
 from tests.integration.commands.members import Members, members
@@ -18,11 +16,8 @@ def test_a_survivor_begins_a_new_ensemble(tmp_path: Path, run_zkd: RunZkd) -> No
     with members(Server, tmp_path) as found:
         found.start(1, 2, 3)
         last, config = found.servers[1], found.servers[1].config
-        client = KazooClient(last.hosts)
-        client.start()
-        client.create("/kept", b"x")
-        client.stop()
-        client.close()
+        with connected(last.hosts) as client:
+            client.create("/kept", b"x")
         recover = ("ensemble", "recover", config)
         found.servers.pop(2).kill()
         status, text = run_zkd(*recover, "--plan")
@@ -48,12 +43,9 @@ def test_a_survivor_begins_a_new_ensemble(tmp_path: Path, run_zkd: RunZkd) -> No
         assert config.with_name("zoo.cfg.before-recovery").read_text() == before
         last.start()
         assert role(last.port) == "leader"
-        client = KazooClient(last.hosts)
-        client.start()
-        assert client.get("/kept")[0] == b"x"
-        client.create("/new", b"y")
-        client.stop()
-        client.close()
+        with connected(last.hosts) as client:
+            assert client.get("/kept")[0] == b"x"
+            client.create("/new", b"y")
         assert run_zkd("ensemble", last.hosts)[0] == 0
         add_fourth(found, run_zkd)
         status, text = run_zkd("ensemble", last.hosts)
@@ -64,7 +56,7 @@ def add_fourth(found: Members, run_zkd: RunZkd) -> None:
     """A new server with the configuration that is written for it."""
     config, port = found.servers[1].config, found.ports[4][2]
     new = Server(folder=found.folder / "4", address=("127.0.0.1", port))
-    (new.folder / "data" / "myid").write_text("4\n")
+    (new.data_dir / "myid").write_text("4\n")
     new.config.unlink()
     add = ("ensemble", "add", f"4={found.line(4)}", "-s", config)
     status, text = run_zkd(*add, "--write", new.config)

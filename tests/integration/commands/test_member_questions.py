@@ -16,6 +16,7 @@ from kazoo.security import make_acl
 
 from tests.harness import admin
 from tests.harness.admin import Api
+from tests.harness.commands import zkd_process
 from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import still
 from tests.harness.waiting import WITHIN_S, until
@@ -140,8 +141,7 @@ def doctor_says(wanted: Callable[[str], object], *words: object, status: int = 0
     said: list[str] = []
 
     def look() -> object:
-        command = [sys.executable, "-m", "zkd", "doctor", *map(str, words)]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        done = zkd_process("doctor", *words, status=None)
         said.append(done.stdout + done.stderr)
         return done.returncode == status and wanted(said[-1])
 

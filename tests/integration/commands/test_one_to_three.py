@@ -14,7 +14,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from tests.harness.ensemble import lines
-from tests.harness.servers import free_port
+from tests.harness.servers import free_port, write_config
 from tests.harness.waiting import until
 from tests.harness.words import mode
 from tests.integration.conftest import RunZkd
@@ -45,8 +45,7 @@ class Hosts:
 
     def file(self, sid: int, keys: Mapping[str, str]) -> Path:
         path = self._folder / f"{sid}.cfg"
-        path.write_text("".join(f"{k}={v}\n" for k, v in self._settings(sid, keys).items()))
-        return path
+        return write_config(path, self._settings(sid, keys))
 
     def start(self, keys: Mapping[str, str], *sids: int) -> None:
         with ExitStack() as beginning:

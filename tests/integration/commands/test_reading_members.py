@@ -2,24 +2,17 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
-
+from tests.harness.commands import zkd_process
 from tests.harness.ensemble import Ensemble
-
-
-def zkd(*words: object) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "zkd", *map(str, words)]
-    return subprocess.run(command, capture_output=True, text=True, check=True)
 
 
 def test_a_write_that_is_only_in_the_log_is_shown_or_named_as_missing() -> None:
     with Ensemble(1, standaloneEnabled="false", **{"flush.interval": "1h"}) as ensemble:
         (member,) = ensemble.servers.values()
         ensemble.client().create("/acknowledged")
-        exported = zkd("subtree", "export", "/", "--from", member.data_dir)
+        exported = zkd_process("subtree", "export", "/", "--from", member.data_dir)
         assert "acknowledged" in exported.stdout
         ensemble.kill(1)
-        dumped = zkd("snapshot", "dump", member.data_dir)
+        dumped = zkd_process("snapshot", "dump", member.data_dir)
         assert "acknowledged" not in dumped.stdout
         assert "are missing" in dumped.stderr

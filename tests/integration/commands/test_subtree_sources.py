@@ -7,10 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
-from tests.harness.servers import Server
+from tests.harness.servers import Server, connected
 from tests.harness.trees import furnish
 from tests.integration.conftest import RunZkd
 from zkd.testing import server as zkd_server
@@ -34,7 +33,7 @@ def test_containers_and_ttls_are_carried_from_files(
     kinds = {one["path"]: (one["kind"], one.get("ttl_ms")) for one in map(json.loads, lines[:-1])}
     assert (kinds["container"], kinds["ttl"]) == (("container", None), ("ttl", 3_600_000))
     assert run_zkd("subtree", "import", file, server.hosts, "--to", "/copy", *LOGIN)[0] == 0
-    again = run_zkd("subtree", "export", "/copy", server.folder / "data")[1]
+    again = run_zkd("subtree", "export", "/copy", server.data_dir)[1]
     assert again.splitlines()[1:] == lines
     status, printed = run_zkd("subtree", "export", "/none", "--from", server.config)
     assert (status, printed.splitlines()[0]) == (2, "zkd: there is no such znode")
@@ -51,7 +50,7 @@ def test_usage_from_files_is_that_of_the_server(
     assert run_zkd("snapshot", server.config, "--format", "apache", "--output", file)[0] == 0
     served = run_zkd("du", top, server.hosts, "--depth", "2", "--json", *LOGIN)
     assert served[0] == 0
-    for files in ([file], ["--from", server.folder / "data"]):
+    for files in ([file], ["--from", server.data_dir]):
         assert run_zkd("du", top, *files, "--depth", "2", "--json") == served
 
 
@@ -60,9 +59,7 @@ def test_keys_of_consul_replace_only_their_own_data(
 ) -> None:
     file = tmp_path / "kv.json"
     file.write_text(json.dumps([{"key": key, "value": "dg=="} for key in ("a", "b/c")], indent=1))
-    client = KazooClient(server.hosts)
-    client.start()
-    try:
+    with connected(server.hosts) as client:
         acl = [make_acl("ip", "127.0.0.1", all=True)]
         client.create("/kv", b"mine", acl=acl)
         client.create("/kv/a", b"old", acl=acl)
@@ -78,9 +75,6 @@ def test_keys_of_consul_replace_only_their_own_data(
             b"v",
         ]
         assert client.get_acls("/kv/a")[0] == acl
-    finally:
-        client.stop()
-        client.close()
 
 
 def test_purge(server: Server, run_zkd: RunZkd) -> None:

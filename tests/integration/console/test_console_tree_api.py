@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
@@ -12,6 +10,7 @@ from kazoo.client import KazooClient
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 
 from tests.harness.admin import ON, Answer, Api, interrupted, port_of
+from tests.harness.commands import zkd_process
 from tests.harness.monitoring import audited
 from tests.harness.passes import Passes
 from tests.harness.waiting import until
@@ -181,8 +180,7 @@ def test_an_export_is_the_file_of_the_command(api: Api, one: Server, alice: Kazo
     found = api.get("/subtree/export", path="/exported")
     assert found["left_out"] == {"count": 1, "paths": ["/exported/shut"]}
     assert found["masked"] == {"count": 1, "paths": ["/exported/masked"]}
-    command = [sys.executable, "-m", "zkd", "subtree", "export", "/exported", "-s", one.hosts]
-    printed = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+    printed = zkd_process("subtree", "export", "/exported", "-s", one.hosts, status=None).stdout
     assert found["file"].splitlines()[1:] == printed.splitlines()[1:]
     assert '"zookeeper' not in api.get("/subtree/export", path="/")["file"]
 

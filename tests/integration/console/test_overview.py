@@ -18,7 +18,7 @@ from playwright.sync_api import Browser, Locator, expect
 from tests.harness.admin import ON, Api, port_of
 from tests.harness.certificates import Authority
 from tests.harness.ensemble import Ensemble
-from tests.harness.servers import free_port
+from tests.harness.servers import free_port, write_config
 from tests.harness.waiting import until
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing
@@ -169,7 +169,7 @@ def secure_sample(authority: Authority, folder: Path, more: dict[str, object]) -
     for prefix in ("ssl.", "ssl.quorum."):
         settings[f"{prefix}keyStore.location"] = own
         settings[f"{prefix}trustStore.location"] = authority.trusted
-    (folder / "zoo.cfg").write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+    write_config(folder / "zoo.cfg", settings)
     command = [sys.executable, "-m", "zkd", "serve", folder / "zoo.cfg"]
     with open(folder / "log", "wb") as log, subprocess.Popen(command, stderr=log) as process:
         try:

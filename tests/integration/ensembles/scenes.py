@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 import pytest
 from click.testing import CliRunner, Result
 
-from tests.harness import apache, wire
+from tests.harness import wire
 from tests.harness.async_ensemble import SERVES_WITHIN_S, AsyncEnsemble
 from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.trees import Tree, differences, tree_of
@@ -41,12 +41,6 @@ def cases(*kinds: str, slow: Iterable[str] = ()) -> pytest.MarkDecorator:
             marks.append(pytest.mark.slow("ensembles"))
         parameters.append(pytest.param(case, marks=marks, id=case))
     return pytest.mark.parametrize("kinds", parameters)
-
-
-def need(kinds: str) -> None:
-    """Skip what needs Apache ZooKeeper where it is not installed."""
-    if APACHE in kinds and (reason := apache.missing()):
-        pytest.skip(reason)
 
 
 async def same_trees(members: AsyncEnsemble, *sids: int) -> Tree:

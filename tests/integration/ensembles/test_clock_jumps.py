@@ -30,74 +30,68 @@ def mtime_ms(client: wire.Client, path: str) -> int:
 
 
 @cases("ZZZ")
-def test_clocks_that_jump_by_a_day_end_no_session_no_leader_and_no_ttl_node(
+async def test_clocks_that_jump_by_a_day_end_no_session_no_leader_and_no_ttl_node(
     tmp_path: Path, kinds: str
 ) -> None:
     if reason := missing():
         pytest.skip(reason)
     clocks = Clocks(tmp_path)
     settings = LONG | {"znode.container.checkIntervalMs": "500"}
-
-    async def work() -> None:
-        async with AsyncEnsemble(kinds, settings=settings, hosts=clocks) as members:
-            await members.start_led_by(3)
-            host, port = members.address(1)
-            client = wire.Client(port, 20.0, host, timeout_ms=SESSION_MS)
-            ttl = wire.create_ttl("/ttl", b"", wire.OPEN, 5, HOUR_MS)
-            assert client.call(wire.CREATE_TTL, ttl)[0] == 0
-            assert client.call(wire.CREATE, wire.create("/e", b"", wire.OPEN, 1))[0] == 0
-            assert client.call(wire.CREATE, wire.create("/t", b"", wire.OPEN, 0))[0] == 0
-            epoch = await members.zxid(3) >> 32
-            async with clients(members) as load:
-                for ahead, who in ((1, (3,)), (-1, (3,)), (-1, (1, 2)), (2, (1, 3))):
-                    load.note(f"the clocks of {who} go to {ahead:+} days")
-                    for sid in who:
-                        clocks.set(sid, ahead * DAY_S)
-                    end = time.monotonic() + 30
-                    while True:  # until the leader's clock is seen to have jumped
-                        assert client.call(wire.SET_DATA, wire.set_data("/t", b"", -1))[0] == 0
-                        off_days = (mtime_ms(client, "/t") / 1000 - time.time()) / DAY_S
-                        if 3 not in who or round(off_days) == ahead:
-                            break
-                        assert time.monotonic() < end, f"the clock is off by {off_days} days"
-                        await asyncio.sleep(0.05)  # between two looks, not instead of one
-                    for _ in range(5):
-                        await load.served()
-                        assert client.call(wire.PING)[0] == 0
-                await load.come_to_rest()
-                await same_trees(members)
-            for path in ("/e", "/ttl"):
-                assert client.call(wire.EXISTS, wire.watched(path))[0] == 0
-            client.close()
-            assert (await members.leader(), await members.zxid(3) >> 32) == (3, epoch)
-
-    asyncio.run(work())
+    async with AsyncEnsemble(kinds, settings=settings, hosts=clocks) as members:
+        await members.start_led_by(3)
+        host, port = members.address(1)
+        client = wire.Client(port, 20.0, host, timeout_ms=SESSION_MS)
+        ttl = wire.create_ttl("/ttl", b"", wire.OPEN, 5, HOUR_MS)
+        assert client.call(wire.CREATE_TTL, ttl)[0] == 0
+        assert client.call(wire.CREATE, wire.create("/e", b"", wire.OPEN, 1))[0] == 0
+        assert client.call(wire.CREATE, wire.create("/t", b"", wire.OPEN, 0))[0] == 0
+        epoch = await members.zxid(3) >> 32
+        async with clients(members) as load:
+            for ahead, who in ((1, (3,)), (-1, (3,)), (-1, (1, 2)), (2, (1, 3))):
+                load.note(f"the clocks of {who} go to {ahead:+} days")
+                for sid in who:
+                    clocks.set(sid, ahead * DAY_S)
+                end = time.monotonic() + 30
+                while True:  # until the leader's clock is seen to have jumped
+                    assert client.call(wire.SET_DATA, wire.set_data("/t", b"", -1))[0] == 0
+                    off_days = (mtime_ms(client, "/t") / 1000 - time.time()) / DAY_S
+                    if 3 not in who or round(off_days) == ahead:
+                        break
+                    assert time.monotonic() < end, f"the clock is off by {off_days} days"
+                    await asyncio.sleep(0.05)  # between two looks, not instead of one
+                for _ in range(5):
+                    await load.served()
+                    assert client.call(wire.PING)[0] == 0
+            await load.come_to_rest()
+            await same_trees(members)
+        for path in ("/e", "/ttl"):
+            assert client.call(wire.EXISTS, wire.watched(path))[0] == 0
+        client.close()
+        assert (await members.leader(), await members.zxid(3) >> 32) == (3, epoch)
 
 
 @cases("ZZZ")
-def test_how_long_watchers_waited_for_an_event_over_an_election_is_counted(kinds: str) -> None:
+async def test_how_long_watchers_waited_for_an_event_over_an_election_is_counted(
+    kinds: str,
+) -> None:
     """An interruption that no session can outlive does not count, so these live long. A kept
     connection is no interruption either."""
-
-    async def work() -> None:
-        async with AsyncEnsemble(kinds, settings=LONG | {"election.wait": "0"}) as members:
-            await members.start_led_by(3)
-            host, port = members.address(1)
-            client = wire.Client(port, 20.0, host)
-            assert client.call(wire.CREATE, wire.create("/w", b"", wire.OPEN, 0))[0] == 0
-            seen = await members.zxid(1)
-            members.kill(3)
-            assert client.wait_closed() == b""
-            client.drop()
-            await members.serving(1)
-            client = wire.Client(port, 20.0, host)
-            assert client.call(wire.SET_DATA, wire.set_data("/w", b"new", -1))[0] == 0
-            watches = wire.set_watches(seen, (["/w"], [], []))
-            assert client.call(wire.SET_WATCHES, watches)[0] == 0
-            assert client.events == [(3, "/w")]
-            client.close()
-            told = await members.monitor(1)
-            assert int(told["zk_zkd_watch_interruption_seconds_count"]) == 1
-            assert 0 < float(told["zk_zkd_watch_interruption_seconds_sum"]) < 60
-
-    asyncio.run(work())
+    async with AsyncEnsemble(kinds, settings=LONG | {"election.wait": "0"}) as members:
+        await members.start_led_by(3)
+        host, port = members.address(1)
+        client = wire.Client(port, 20.0, host)
+        assert client.call(wire.CREATE, wire.create("/w", b"", wire.OPEN, 0))[0] == 0
+        seen = await members.zxid(1)
+        members.kill(3)
+        assert client.wait_closed() == b""
+        client.drop()
+        await members.serving(1)
+        client = wire.Client(port, 20.0, host)
+        assert client.call(wire.SET_DATA, wire.set_data("/w", b"new", -1))[0] == 0
+        watches = wire.set_watches(seen, (["/w"], [], []))
+        assert client.call(wire.SET_WATCHES, watches)[0] == 0
+        assert client.events == [(3, "/w")]
+        client.close()
+        told = await members.monitor(1)
+        assert int(told["zk_zkd_watch_interruption_seconds_count"]) == 1
+        assert 0 < float(told["zk_zkd_watch_interruption_seconds_sum"]) < 60

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import subprocess
 from pathlib import Path
 
@@ -77,92 +76,75 @@ def unreadable() -> dict[str, str]:
     }
 
 
-def test_a_list_that_a_member_could_not_use_is_refused_and_the_leader_stays() -> None:
-    async def work() -> None:
-        async with Templated("ZZZ", settings=SETTINGS) as members:
-            await members.start_led_by(3)
-            before = members.shown(1)
-            whole = ",".join(map(members.line, (1, 2, 3)))
-            for sid in (1, 3):
-                assert (
-                    members.reconfig(sid, None, None, f"{whole},group.1=1:2:3:4") == BAD_ARGUMENTS
-                )
-                for number, line in unreadable().items():
-                    assert members.reconfig(sid, f"server.{number}={line}") == BAD_ARGUMENTS
-            assert members.shown(1) == before
-            await members.undisturbed(3)
-
-    asyncio.run(work())
+async def test_a_list_that_a_member_could_not_use_is_refused_and_the_leader_stays() -> None:
+    async with Templated("ZZZ", settings=SETTINGS) as members:
+        await members.start_led_by(3)
+        before = members.shown(1)
+        whole = ",".join(map(members.line, (1, 2, 3)))
+        for sid in (1, 3):
+            assert members.reconfig(sid, None, None, f"{whole},group.1=1:2:3:4") == BAD_ARGUMENTS
+            for number, line in unreadable().items():
+                assert members.reconfig(sid, f"server.{number}={line}") == BAD_ARGUMENTS
+        assert members.shown(1) == before
+        await members.undisturbed(3)
 
 
-def test_members_start_with_what_an_earlier_release_has_committed(tmp_path: Path) -> None:
+async def test_members_start_with_what_an_earlier_release_has_committed(tmp_path: Path) -> None:
     archive = ["git", "-C", ROOT, "archive", RELEASE, "zkd", "plugins"]
     sources = subprocess.run(archive, capture_output=True, check=True).stdout
     subprocess.run(["tar", "x", "-C", tmp_path], input=sources, check=True)
-
-    async def work() -> None:
-        async with Templated("ZZZ", settings=SETTINGS) as members:
-            members.sources = dict.fromkeys(members.places, tmp_path)
-            await members.start_led_by(3)
-            lines = unreadable()
-            assert members.reconfig(3, ",".join(f"server.{n}={v}" for n, v in lines.items())) == 0
-            (committed,) = {members.shown(sid) for sid in members.places}
-            await members.stop(1, 2, 3)
-            for server in members.servers.values():
-                assert "dynamicConfigFile" in server.config.read_text()
-                server.spawn()
-            await members.serving()
-            assert {members.shown(sid) for sid in members.places} == {committed}
-            assert members.reconfig(1, None, ",".join(lines)) == 0
-            assert members.shown(2).count("server.") == 3
-
-    asyncio.run(work())
+    async with Templated("ZZZ", settings=SETTINGS) as members:
+        members.sources = dict.fromkeys(members.places, tmp_path)
+        await members.start_led_by(3)
+        lines = unreadable()
+        assert members.reconfig(3, ",".join(f"server.{n}={v}" for n, v in lines.items())) == 0
+        (committed,) = {members.shown(sid) for sid in members.places}
+        await members.stop(1, 2, 3)
+        for server in members.servers.values():
+            assert "dynamicConfigFile" in server.config.read_text()
+            server.spawn()
+        await members.serving()
+        assert {members.shown(sid) for sid in members.places} == {committed}
+        assert members.reconfig(1, None, ",".join(lines)) == 0
+        assert members.shown(2).count("server.") == 3
 
 
-def test_a_rolling_restart_from_templates_keeps_the_members() -> None:
-    async def work() -> None:
-        async with Templated("ZZZZ", settings=SETTINGS) as members:
-            await members.start(1, 2)
-            await members.start(3, 4)
-            assert members.reconfig(1, members.line(4), "3") == 0
-            await members.stop(3)
-            committed = members.shown(1)
-            for sid in (1, 2, 4):
-                await members.stop(sid)
-                await members.start(sid)
-                await members.serving(1, 2, 4)
-                assert {members.shown(one) for one in (1, 2, 4)} == {committed}
-            members.kill(1)
-            await members.leader(2, 4)
-
-    asyncio.run(work())
+async def test_a_rolling_restart_from_templates_keeps_the_members() -> None:
+    async with Templated("ZZZZ", settings=SETTINGS) as members:
+        await members.start(1, 2)
+        await members.start(3, 4)
+        assert members.reconfig(1, members.line(4), "3") == 0
+        await members.stop(3)
+        committed = members.shown(1)
+        for sid in (1, 2, 4):
+            await members.stop(sid)
+            await members.start(sid)
+            await members.serving(1, 2, 4)
+            assert {members.shown(one) for one in (1, 2, 4)} == {committed}
+        members.kill(1)
+        await members.leader(2, 4)
 
 
-def test_the_second_voter_joins_without_an_election() -> None:
+async def test_the_second_voter_joins_without_an_election() -> None:
     """It is added as an observer, removed, and added as a voter."""
-
-    async def work() -> None:
-        async with Templated("ZZ", settings=SETTINGS) as members:
-            members.first = 1
-            await members.start(1)
-            await members.start(2)
-            assert members.reconfig(1, members.line(2, "observer")) == 0
-            await members.mode_is(2, "observer")
-            assert members.reconfig(1, None, "2") == 0
-            await members.mode_is(2, "follower")
-            assert members.reconfig(1, members.line(2)) == 0
-            assert members.line(2) in members.shown(2)
-            await members.stop(2)  # its supervisor has looked at the last change by now
-            assert "epoch=2" not in members.log_from(1)
-            assert "server.begins_anew" not in members.log_from(2)
-
-    asyncio.run(work())
+    async with Templated("ZZ", settings=SETTINGS) as members:
+        members.first = 1
+        await members.start(1)
+        await members.start(2)
+        assert members.reconfig(1, members.line(2, "observer")) == 0
+        await members.mode_is(2, "observer")
+        assert members.reconfig(1, None, "2") == 0
+        await members.mode_is(2, "follower")
+        assert members.reconfig(1, members.line(2)) == 0
+        assert members.line(2) in members.shown(2)
+        await members.stop(2)  # its supervisor has looked at the last change by now
+        assert "epoch=2" not in members.log_from(1)
+        assert "server.begins_anew" not in members.log_from(2)
 
 
-def test_members_on_three_hosts_with_their_own_lines_as_wildcards(network: Network) -> None:
+async def test_members_on_three_hosts_with_their_own_lines_as_wildcards(network: Network) -> None:
     """All store the first leader's 0.0.0.0, and still find that server after a restart."""
-
-    async def work() -> None:
+    with network.inside():
         async with Templated("ZZZ", settings=SETTINGS, hosts=network) as members:
             members.own_wildcard = True
             await members.start_led_by(3)
@@ -175,6 +157,3 @@ def test_members_on_three_hosts_with_their_own_lines_as_wildcards(network: Netwo
             assert members.reconfig(3, ",".join(map(members.line, (1, 2, 3)))) == 0
             assert "0.0.0.0" not in members.shown(1) + members.shown(2)
             await members.undisturbed(3)
-
-    with network.inside():
-        asyncio.run(work())

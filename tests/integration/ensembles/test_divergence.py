@@ -19,7 +19,7 @@ from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.ensemble import APACHE
 from tests.harness.waiting import until_async
-from tests.integration.ensembles.scenes import cases, need, same_trees
+from tests.integration.ensembles.scenes import cases, same_trees
 from zkd.cli.doctor import doctor
 from zkd.storage.treefile import sums
 from zkd.storage.treefile.reader import open_tree
@@ -108,69 +108,57 @@ async def healed(members: AsyncEnsemble, sid: int, before: dict[int, int]) -> No
 
 
 @cases("ZZZ", "ZAA", slow=["ZAA"])
-def test_a_follower_whose_tree_differs_is_healed_by_a_snapshot(kinds: str) -> None:
-    need(kinds)
-
-    async def work() -> None:
-        async with AsyncEnsemble(kinds) as members:
-            await members.start_led_by(3)
-            write(members, 3, "/a", "/b", create=True)
-            await members.caught_up()
-            await flushed(members, 1, path="/a")
-            await members.stop(1)
-            spoil(members.member_folder(1) / "data", "/a", b"wrong")
-            await members.start(1)
-            write(members, 3, "/b")  # the spoiled znode has no part in it
-            assert "member.diverged " not in members.log_from(1)
-            others = () if APACHE in kinds else (2, 3)
-            before = {sid: members.log_end(sid) for sid in others}
-            write(members, 3, "/a")
-            await healed(members, 1, before)
-            assert await members.leader() == 3
-            status, output = compared(members, "--advance")
-            assert status == 0, output
-            assert "the trees are equal" in output
-
-    asyncio.run(work())
+async def test_a_follower_whose_tree_differs_is_healed_by_a_snapshot(kinds: str) -> None:
+    async with AsyncEnsemble(kinds) as members:
+        await members.start_led_by(3)
+        write(members, 3, "/a", "/b", create=True)
+        await members.caught_up()
+        await flushed(members, 1, path="/a")
+        await members.stop(1)
+        spoil(members.member_folder(1) / "data", "/a", b"wrong")
+        await members.start(1)
+        write(members, 3, "/b")  # the spoiled znode has no part in it
+        assert "member.diverged " not in members.log_from(1)
+        others = () if APACHE in kinds else (2, 3)
+        before = {sid: members.log_end(sid) for sid in others}
+        write(members, 3, "/a")
+        await healed(members, 1, before)
+        assert await members.leader() == 3
+        status, output = compared(members, "--advance")
+        assert status == 0, output
+        assert "the trees are equal" in output
 
 
 @cases("ZZZ")
-def test_a_leader_whose_tree_differs_steps_down_and_is_healed(kinds: str) -> None:
+async def test_a_leader_whose_tree_differs_steps_down_and_is_healed(kinds: str) -> None:
     """Its followers agree with each other: they take nothing of its tree."""
-
-    async def work() -> None:
-        async with AsyncEnsemble(kinds) as members:
-            await members.start_led_by(3)
-            write(members, 3, "/a", create=True)
-            await members.caught_up()
-            await flushed(members, 3, path="/a")
-            await members.stop(1, 2, 3)
-            spoil(members.member_folder(3) / "data", "/a", b"wrong")
-            await members.start(2, 3)
-            await members.start(1)
-            assert await members.leader() == 3
-            before = {sid: members.log_end(sid) for sid in (1, 2)}
-            with pytest.raises((ConnectionError, wire.ServerSilent)):
-                write(members, 3, "/a")
-            await healed(members, 3, before)
-            assert await members.leader() in (1, 2)
+    async with AsyncEnsemble(kinds) as members:
+        await members.start_led_by(3)
+        write(members, 3, "/a", create=True)
+        await members.caught_up()
+        await flushed(members, 3, path="/a")
+        await members.stop(1, 2, 3)
+        spoil(members.member_folder(3) / "data", "/a", b"wrong")
+        await members.start(2, 3)
+        await members.start(1)
+        assert await members.leader() == 3
+        before = {sid: members.log_end(sid) for sid in (1, 2)}
+        with pytest.raises((ConnectionError, wire.ServerSilent)):
             write(members, 3, "/a")
-            assert compared(members)[0] == 0
-
-    asyncio.run(work())
+        await healed(members, 3, before)
+        assert await members.leader() in (1, 2)
+        write(members, 3, "/a")
+        assert compared(members)[0] == 0
 
 
 @cases("ZZ")
-def test_digests_are_compared_and_the_status_tells(kinds: str) -> None:
-    async def work() -> None:
-        async with AsyncEnsemble(kinds) as members:
-            await members.start()
-            write(members, 1, "/a", create=True)
-            await members.caught_up()
-            status, output = compared(members, "--json")
-            assert status == 0, output
-            assert json.loads(output)["alike"] is True
-            await members.stop(1)
-            assert compared(members)[0] == 2
-
-    asyncio.run(work())
+async def test_digests_are_compared_and_the_status_tells(kinds: str) -> None:
+    async with AsyncEnsemble(kinds) as members:
+        await members.start()
+        write(members, 1, "/a", create=True)
+        await members.caught_up()
+        status, output = compared(members, "--json")
+        assert status == 0, output
+        assert json.loads(output)["alike"] is True
+        await members.stop(1)
+        assert compared(members)[0] == 2

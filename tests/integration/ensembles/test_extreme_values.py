@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import re
+from contextlib import closing
 
 import pytest
 
 from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
-from tests.harness.servers import Server, folder_for
+from tests.harness.servers import Server
 from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import complete, four_letters
@@ -81,16 +82,13 @@ def test_a_standalone_server_serves(number: int) -> None:
         slow(0, suite="ensembles"),
     ],
 )
-def test_three_members_serve(number: int) -> None:
-    async def work() -> None:
-        async with AsyncEnsemble("ZZZ", settings=extreme(number) | {"frontends": "1"}) as members:
-            await members.start(1, 2)
-            await asyncio.to_thread(use, members.servers[1], "/a")
-            await members.start(3)
-            await asyncio.to_thread(use, members.servers[3], "/b")
-            assert [faults(server) for server in members.servers.values()] == [[], [], []]
-
-    asyncio.run(work())
+async def test_three_members_serve(number: int) -> None:
+    async with AsyncEnsemble("ZZZ", settings=extreme(number) | {"frontends": "1"}) as members:
+        await members.start(1, 2)
+        await asyncio.to_thread(use, members.servers[1], "/a")
+        await members.start(3)
+        await asyncio.to_thread(use, members.servers[3], "/b")
+        assert [faults(server) for server in members.servers.values()] == [[], [], []]
 
 
 def test_a_huge_tick_and_flush_delay_leave_the_server_serving() -> None:
@@ -101,11 +99,7 @@ def test_a_huge_tick_and_flush_delay_leave_the_server_serving() -> None:
 
 
 def test_port_0_is_one_free_port_for_all_front_ends() -> None:
-    with folder_for("port") as folder:
-        server = Server({"clientPort": "0", "frontends": "2"}, folder=folder)
+    with closing(Server({"clientPort": "0", "frontends": "2"})) as server:
         server.spawn()
-        try:
-            ready = until(lambda: re.search(r"server\.ready .*\bport=(\d+)", server.tail(10**6)))
-            assert "Mode: standalone" in four_letters(int(ready[1]), "srvr")
-        finally:
-            server.stop()
+        ready = until(lambda: re.search(r"server\.ready .*\bport=(\d+)", server.tail(10**6)))
+        assert "Mode: standalone" in four_letters(int(ready[1]), "srvr")

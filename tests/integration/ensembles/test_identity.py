@@ -5,14 +5,14 @@ from __future__ import annotations
 import json
 import re
 import shutil
-import subprocess
-import sys
 from contextlib import closing
 
 import pytest
 
 from tests.harness import wire
+from tests.harness.commands import zkd_process
 from tests.harness.ensemble import Ensemble, copy_data, go_back, lines, member, seen, wipe
+from tests.harness.servers import write_config
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, last_zxid, metric, mode
 from zkd.ops.archive.store import FolderStore
@@ -22,9 +22,7 @@ from zkd.testing.throwaway import Server
 
 
 def zkd(*arguments, status=0):
-    command = [sys.executable, "-m", "zkd", *map(str, arguments)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == status, done.stdout + done.stderr
+    done = zkd_process(*arguments, status=status)
     return done.stderr if status else done.stdout
 
 
@@ -32,8 +30,7 @@ def config_of(server):
     path = server.data_dir.parent / "zoo.cfg"
     settings = {"dataDir": server.data_dir, "clientPort": server.port, **server._settings}
     settings |= {"runtime.dir": server.folder / "run", "clientPortAddress": server.host}
-    path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-    return path
+    return write_config(path, settings)
 
 
 def create(server, path, flags=0):

@@ -16,7 +16,7 @@ from tests.harness import wire
 from tests.harness.async_ensemble import QUICK, AsyncEnsemble
 from tests.harness.network import Network, missing
 from tests.integration.ensembles.load import clients
-from tests.integration.ensembles.scenes import DIFF, Rejoin, cases, need, quickest, same_trees
+from tests.integration.ensembles.scenes import DIFF, Rejoin, cases, quickest, same_trees
 
 pytestmark = [pytest.mark.alone, pytest.mark.slow("ensembles")]
 
@@ -36,136 +36,118 @@ async def epoch(members: AsyncEnsemble, sid: int) -> int:
 
 
 @cases("ZZZ")
-def test_each_leader_has_an_epoch_of_its_own_and_a_planned_stop_costs_less_than_a_second(
+async def test_each_leader_has_an_epoch_of_its_own_and_a_planned_stop_costs_less_than_a_second(
     kinds: str,
 ) -> None:
     """With tickTime as it comes: nobody waits for a limit. Epochs go on over a start of all."""
+    async with AsyncEnsemble(kinds, settings={"tickTime": "2000"}) as members:
+        await members.start_led_by(3)
+        epochs = []
+        async with clients(members) as load:
 
-    async def work() -> None:
-        async with AsyncEnsemble(kinds, settings={"tickTime": "2000"}) as members:
-            await members.start_led_by(3)
-            epochs = []
-            async with clients(members) as load:
+            async def three_stops() -> float:
+                gaps = []
+                for _ in range(3):
+                    await load.served()
+                    leader = await members.leader()
+                    epochs.append(await epoch(members, leader))
+                    load.note(f"stop the leader, {leader}")
+                    stopping = asyncio.create_task(members.stop(leader))
+                    gaps.append(await load.served_during(stopping))
+                    await stopping
+                    await members.start(leader)
+                print("writers waited (s):", [round(gap, 2) for gap in gaps])
+                return statistics.median(gaps)
 
-                async def three_stops() -> float:
-                    gaps = []
-                    for _ in range(3):
-                        await load.served()
-                        leader = await members.leader()
-                        epochs.append(await epoch(members, leader))
-                        load.note(f"stop the leader, {leader}")
-                        stopping = asyncio.create_task(members.stop(leader))
-                        gaps.append(await load.served_during(stopping))
-                        await stopping
-                        await members.start(leader)
-                    print("writers waited (s):", [round(gap, 2) for gap in gaps])
-                    return statistics.median(gaps)
-
-                assert await quickest(three_stops, 1.0) < 1.0
-                await load.served()
-                epochs.append(await epoch(members, await members.leader()))
-                await load.come_to_rest()
-                await same_trees(members)
-            assert epochs == list(range(epochs[0], epochs[0] + len(epochs)))
-            await members.stop(1, 2, 3)
-            await members.start()
-            async with clients(members, seed=2) as load:
-                await load.served()
-                assert await epoch(members, 1) > epochs[-1]
-
-    asyncio.run(work())
+            assert await quickest(three_stops, 1.0) < 1.0
+            await load.served()
+            epochs.append(await epoch(members, await members.leader()))
+            await load.come_to_rest()
+            await same_trees(members)
+        assert epochs == list(range(epochs[0], epochs[0] + len(epochs)))
+        await members.stop(1, 2, 3)
+        await members.start()
+        async with clients(members, seed=2) as load:
+            await load.served()
+            assert await epoch(members, 1) > epochs[-1]
 
 
 @cases("ZZZ", slow=("ZZZ",))
-def test_a_server_that_comes_and_goes_unseats_nobody(kinds: str) -> None:
+async def test_a_server_that_comes_and_goes_unseats_nobody(kinds: str) -> None:
     """Killed, stopped, standing still: what it votes for when it is back moves no leader. Nor does
     a leader that stands still for a moment lose its place."""
-
-    async def work() -> None:
-        settings = {"tickTime": "500", "syncLimit": "8", "heartbeat.timeout": "2s"}
-        async with AsyncEnsemble(kinds, settings=settings) as members:
-            await members.start_led_by(3)
-            async with clients(members) as load:
-                await load.served()
-                began = await epoch(members, 3)
-                for number in range(6):
-                    load.note(f"{number}: 1 goes and comes, 3 hesitates")
-                    if number % 3 == 0:
-                        members.kill(1)
-                        await load.served()
-                        await members.start(1)
-                    elif number % 3 == 1:
-                        await members.stop(1)
-                        await members.start(1)
-                    else:
-                        members.freeze(1)
-                        await asyncio.sleep(4.5)  # longer than syncLimit: how long it stands still
-                        members.thaw(1)
-                        await members.serving(1)
-                    members.freeze(3)
-                    await asyncio.sleep(0.5)  # below the timeout: how long it stands still
-                    members.thaw(3)
+    settings = {"tickTime": "500", "syncLimit": "8", "heartbeat.timeout": "2s"}
+    async with AsyncEnsemble(kinds, settings=settings) as members:
+        await members.start_led_by(3)
+        async with clients(members) as load:
+            await load.served()
+            began = await epoch(members, 3)
+            for number in range(6):
+                load.note(f"{number}: 1 goes and comes, 3 hesitates")
+                if number % 3 == 0:
+                    members.kill(1)
                     await load.served()
-                assert await members.leader() == 3
-                assert await epoch(members, 3) == began
-                await load.come_to_rest()
-                await same_trees(members)
-
-    asyncio.run(work())
+                    await members.start(1)
+                elif number % 3 == 1:
+                    await members.stop(1)
+                    await members.start(1)
+                else:
+                    members.freeze(1)
+                    await asyncio.sleep(4.5)  # longer than syncLimit: how long it stands still
+                    members.thaw(1)
+                    await members.serving(1)
+                members.freeze(3)
+                await asyncio.sleep(0.5)  # below the timeout: how long it stands still
+                members.thaw(3)
+                await load.served()
+            assert await members.leader() == 3
+            assert await epoch(members, 3) == began
+            await load.come_to_rest()
+            await same_trees(members)
 
 
 @cases("ZZZ", "AAA")
-def test_two_of_three_killed_are_served_again_when_one_is_back(kinds: str) -> None:
-    need(kinds)
-
-    async def work() -> None:
-        async with AsyncEnsemble(kinds, settings=QUICK) as members:
-            await members.start_led_by(3)
-            async with clients(members) as load:
-                await load.served()
-                load.note("kill 2 and 3")
-                members.kill(2, 3)
-                await members.mode_is(1, "")
-                members.spawn(2)
-                began = time.monotonic()
-                await load.served()
-                took = time.monotonic() - began
-                print(f"{kinds}: writes {took:.2f} s after the start of the second server")
-                assert took < 30.0
-                await members.start(3)
-                await load.come_to_rest()
-                await same_trees(members)
-
-    asyncio.run(work())
+async def test_two_of_three_killed_are_served_again_when_one_is_back(kinds: str) -> None:
+    async with AsyncEnsemble(kinds, settings=QUICK) as members:
+        await members.start_led_by(3)
+        async with clients(members) as load:
+            await load.served()
+            load.note("kill 2 and 3")
+            members.kill(2, 3)
+            await members.mode_is(1, "")
+            members.spawn(2)
+            began = time.monotonic()
+            await load.served()
+            took = time.monotonic() - began
+            print(f"{kinds}: writes {took:.2f} s after the start of the second server")
+            assert took < 30.0
+            await members.start(3)
+            await load.come_to_rest()
+            await same_trees(members)
 
 
 @cases("ZZZz")
-def test_an_observer_has_a_log_and_comes_back_by_diff(kinds: str) -> None:
+async def test_an_observer_has_a_log_and_comes_back_by_diff(kinds: str) -> None:
     """However much was written meanwhile: the limit is out of reach."""
     settings = {"commitLogCount": "1000000"}
-
-    async def work() -> None:
-        async with AsyncEnsemble(kinds.upper(), observers=[4], settings=settings) as members:
-            await members.start_led_by(3)
-            async with clients(members, at=[1, 2, 3]) as load:
-                await load.served()
-                members.kill(4)
-                await load.served()
-                rejoin = Rejoin(members, 4)
-                await members.start(4)
-                assert rejoin.first == DIFF
-                await members.caught_up(4)
-                await load.come_to_rest()
-                await same_trees(members)
-
-    asyncio.run(work())
+    async with AsyncEnsemble(kinds.upper(), observers=[4], settings=settings) as members:
+        await members.start_led_by(3)
+        async with clients(members, at=[1, 2, 3]) as load:
+            await load.served()
+            members.kill(4)
+            await load.served()
+            rejoin = Rejoin(members, 4)
+            await members.start(4)
+            assert rejoin.first == DIFF
+            await members.caught_up(4)
+            await load.come_to_rest()
+            await same_trees(members)
 
 
 @cases("ZZZz")
-def test_an_observer_far_away_reads_at_once(network: Network, kinds: str) -> None:
+async def test_an_observer_far_away_reads_at_once(network: Network, kinds: str) -> None:
     """80 ms to the voters and back: that is what a write takes there, and a read nothing."""
-
-    async def work() -> None:
+    with network.inside():
         far = AsyncEnsemble(kinds.upper(), observers=[4], settings=QUICK, hosts=network)
         async with far as members:
             await members.start_led_by(3)
@@ -190,15 +172,11 @@ def test_an_observer_far_away_reads_at_once(network: Network, kinds: str) -> Non
             assert 2 * FAR_MS < min(times["set"]) < 3 * FAR_MS
             assert middle["set"] < 4 * FAR_MS  # there and back twice
 
-    with network.inside():
-        asyncio.run(work())
-
 
 @cases("ZZZ")
-def test_a_leader_that_is_cut_off_answers_no_sync(network: Network, kinds: str) -> None:
+async def test_a_leader_that_is_cut_off_answers_no_sync(network: Network, kinds: str) -> None:
     """Before it can know: others may lead and have written. (Apache's answers at once.)"""
-
-    async def work() -> None:
+    with network.inside():
         async with AsyncEnsemble(kinds, settings=QUICK, hosts=network) as members:
             await members.start_led_by(3)
             host, port = members.address(3)
@@ -210,9 +188,6 @@ def test_a_leader_that_is_cut_off_answers_no_sync(network: Network, kinds: str) 
             client.drop()
             network.heal()
             await members.serving(3)
-
-    with network.inside():
-        asyncio.run(work())
 
 
 def see_syncs(members: AsyncEnsemble) -> None:
@@ -232,46 +207,34 @@ def see_syncs(members: AsyncEnsemble) -> None:
 
 
 @cases("ZZZz", "AAZa", "ZAZz", slow=["ZAZz"])
-def test_a_sync_is_answered_on_every_member(kinds: str) -> None:
+async def test_a_sync_is_answered_on_every_member(kinds: str) -> None:
     """With Apache's learners too: their answers to PING are what a leader waits for."""
-    need(kinds.upper())
-
-    async def work() -> None:
-        async with AsyncEnsemble(kinds.upper(), observers=[4]) as members:
-            await members.start_led_by(3)
-            with members.awake():
-                see_syncs(members)
-
-    asyncio.run(work())
+    async with AsyncEnsemble(kinds.upper(), observers=[4]) as members:
+        await members.start_led_by(3)
+        with members.awake():
+            see_syncs(members)
 
 
-def _pair(folder: Path, oracle: Path) -> AsyncEnsemble:
-    return AsyncEnsemble("ZZ", folder=folder, settings=QUICK | {"oraclePath": str(oracle)})
+def _pair(oracle: Path) -> AsyncEnsemble:
+    return AsyncEnsemble("ZZ", settings=QUICK | {"oraclePath": str(oracle)})
 
 
-def test_one_of_two_goes_on_when_the_oracle_says_so(tmp_path: Path) -> None:
+async def test_one_of_two_goes_on_when_the_oracle_says_so(tmp_path: Path) -> None:
     oracle = tmp_path / "oracle"
     oracle.write_text("0")
-
-    async def work() -> None:
-        members = _pair(tmp_path, oracle)
-        try:
-            await members.start()
-            async with clients(members) as load:
-                await load.served()
-                load.note("kill 2")
-                members.kill(2)
-                await members.mode_is(1, "")
-                oracle.write_text("1")
-                await members.mode_is(1, "leader")
-                await load.served()
-                oracle.write_text("0")
-                await members.start(2)
-                await members.caught_up()
-                await load.served()
-                await load.come_to_rest()
-                await same_trees(members)
-        finally:
-            await members.close()
-
-    asyncio.run(work())
+    async with _pair(oracle) as members:
+        await members.start()
+        async with clients(members) as load:
+            await load.served()
+            load.note("kill 2")
+            members.kill(2)
+            await members.mode_is(1, "")
+            oracle.write_text("1")
+            await members.mode_is(1, "leader")
+            await load.served()
+            oracle.write_text("0")
+            await members.start(2)
+            await members.caught_up()
+            await load.served()
+            await load.come_to_rest()
+            await same_trees(members)

@@ -19,7 +19,7 @@ from tests.harness.process_tree import still
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.harness.words import metric, mode
-from tests.integration.ensembles.scenes import cases, need
+from tests.integration.ensembles.scenes import cases
 from zkd.base.jute.protocol import Err
 
 slow = pytest.mark.slow("ensembles")
@@ -95,7 +95,6 @@ def test_a_leader_that_was_replaced_confirms_no_session(sid: int) -> None:
 def test_leases_hold_beside_apache_zookeeper(kinds: str) -> None:
     """The last member of zkd keeps its client for two timeouts, and is cut off then."""
     kinds, _, master = kinds.partition(" ")
-    need(kinds)
     if reason := network.missing():
         pytest.skip(reason)
     sid = kinds.rindex("Z") + 1

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
 
 import pytest
 
@@ -20,10 +19,9 @@ class Strangers(AsyncEnsemble):
         return {}
 
 
-def test_servers_that_know_nothing_of_each_other_are_found_out(tmp_path: Path) -> None:
+def test_servers_that_know_nothing_of_each_other_are_found_out() -> None:
     async def work() -> None:
-        servers = Strangers("ZZ", folder=tmp_path)
-        try:
+        async with Strangers("ZZ") as servers:
             await servers.start()
             furnish(servers.address(1), "/only")
             one, other = [await tree_of(servers.address(sid)) for sid in (1, 2)]
@@ -32,8 +30,6 @@ def test_servers_that_know_nothing_of_each_other_are_found_out(tmp_path: Path) -
                 for client in load.clients:
                     client.drop()
                 await load.served()
-        finally:
-            await servers.close()
 
     with pytest.raises(AssertionError, match="violations") as found:
         asyncio.run(work())

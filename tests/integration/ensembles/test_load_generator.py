@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from tests.harness.ensemble import APACHE
 from tests.harness.waiting import quickest
-from tests.integration.ensembles.scenes import cases, need
+from tests.integration.ensembles.scenes import cases
 from tests.performance.bench import servers
 from tests.performance.bench.generator import Timing, build, parse_case, run
 
 
 @cases("AAA", "ZZZ")
 def test_zkbench_counts_right_answers_of_an_ensemble(kinds: str) -> None:
-    need(kinds)
     build()
     apache = kinds[0] == APACHE
     command = servers.apache_command() if apache else servers.zkd_command()

@@ -10,7 +10,7 @@ from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.ensemble import APACHE
 from tests.harness.wire import OPEN
-from tests.integration.ensembles.scenes import cases, need
+from tests.integration.ensembles.scenes import cases
 from zkd.base.jute.protocol import Err
 
 
@@ -63,20 +63,15 @@ def see(members: AsyncEnsemble, sid: int, upgrading: bool) -> None:
 
 @cases("AAA", "ZZZ")
 @pytest.mark.parametrize("upgrading", [False, True])
-def test_a_local_session_is_of_one_server_until_it_owns_an_ephemeral(
+async def test_a_local_session_is_of_one_server_until_it_owns_an_ephemeral(
     kinds: str, upgrading: bool
 ) -> None:
-    need(kinds)
     settings = {
         "localSessionsEnabled": "true",
         "localSessionsUpgradingEnabled": str(upgrading).lower(),
     }
-
-    async def work() -> None:
-        async with AsyncEnsemble(kinds, settings=settings) as members:
-            await members.start_led_by(3)
-            with members.awake():
-                for sid in members.places:
-                    await asyncio.to_thread(see, members, sid, upgrading)
-
-    asyncio.run(work())
+    async with AsyncEnsemble(kinds, settings=settings) as members:
+        await members.start_led_by(3)
+        with members.awake():
+            for sid in members.places:
+                await asyncio.to_thread(see, members, sid, upgrading)

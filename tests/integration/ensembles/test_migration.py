@@ -6,12 +6,10 @@ the end, node by node and Stat by Stat.
 
 from __future__ import annotations
 
-import asyncio
-
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.trees import furnish, tree_of
 from tests.integration.ensembles.load import EnsembleLoad, clients
-from tests.integration.ensembles.scenes import below, cases, need, same_trees
+from tests.integration.ensembles.scenes import below, cases, same_trees
 
 TOP = "/furnished"
 
@@ -26,24 +24,19 @@ async def move_to(members: AsyncEnsemble, load: EnsembleLoad, kinds: str, *, kee
 
 
 @cases("AAA-AAA", "AAA-ZZZ")
-def test_servers_are_replaced_one_at_a_time_and_back(kinds: str) -> None:
+async def test_servers_are_replaced_one_at_a_time_and_back(kinds: str) -> None:
     """Back on the folders they had: those are old, and are brought up to date."""
     before, after = kinds.split("-")
-    need(kinds)
-
-    async def work() -> None:
-        async with AsyncEnsemble(before) as members:
-            await members.start_led_by(3)
-            furnish(members.address(1), TOP)
-            written = below(await tree_of(members.address(2)), TOP)
-            async with clients(members) as load:
-                await move_to(members, load, after, keep=False)
-                await load.served()
-                furnish(members.address(2), "/between")
-                await move_to(members, load, before, keep=after != before)
-                await load.come_to_rest()
-                tree = await same_trees(members)
-                assert below(tree, TOP) == written
-                assert len(below(tree, "/between")) == len(written)
-
-    asyncio.run(work())
+    async with AsyncEnsemble(before) as members:
+        await members.start_led_by(3)
+        furnish(members.address(1), TOP)
+        written = below(await tree_of(members.address(2)), TOP)
+        async with clients(members) as load:
+            await move_to(members, load, after, keep=False)
+            await load.served()
+            furnish(members.address(2), "/between")
+            await move_to(members, load, before, keep=after != before)
+            await load.come_to_rest()
+            tree = await same_trees(members)
+            assert below(tree, TOP) == written
+            assert len(below(tree, "/between")) == len(written)

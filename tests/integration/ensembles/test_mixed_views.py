@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -14,9 +12,9 @@ from tests.compatibility.contract import record
 from tests.harness import wire
 from tests.harness.admin import Api, port_of
 from tests.harness.async_ensemble import QUICK, AsyncEnsemble
+from tests.harness.commands import zkd_process
 from tests.harness.releases import lacks_history, unpack_sources
 from tests.harness.waiting import until
-from tests.integration.ensembles.scenes import need
 
 pytestmark = [
     pytest.mark.slow("ensembles"),
@@ -40,8 +38,7 @@ def check_commands(members: AsyncEnsemble) -> None:
         data, said = members.member_folder(sid) / "data", [""]
 
         def look() -> bool:
-            command = [sys.executable, "-m", "zkd", *words, "--data", str(data)]
-            done = subprocess.run(command, capture_output=True, text=True, check=False)
+            done = zkd_process(*words, "--data", str(data), status=None)
             said[0] = done.stdout + done.stderr
             return done.returncode == 0 and all(one in said[0] for one in wanted)
 
@@ -97,8 +94,8 @@ def check_console(api: Api, clients: dict[int, wire.Client]) -> None:
     assert operator.code("DELETE", f"/sessions/{sessions[2]}") == "ok"
 
 
-def test_every_view_names_the_members_that_cannot_answer(tmp_path: Path) -> None:
-    need("ZZZA")
+@pytest.mark.apache
+async def test_every_view_names_the_members_that_cannot_answer(tmp_path: Path) -> None:
     old = unpack_sources(record.RELEASES["0.8.0"], tmp_path / "old")
 
     def look(members: AsyncEnsemble) -> None:
@@ -117,14 +114,11 @@ def test_every_view_names_the_members_that_cannot_answer(tmp_path: Path) -> None
             for client in clients.values():
                 client.drop()
 
-    async def work() -> None:
-        lasting = {"minSessionTimeout": "600000", "maxSessionTimeout": "600000"}
-        async with AsyncEnsemble("ZZZA", settings=SETTINGS | lasting) as members:
-            members.sources = {3: old}
-            members.spawn(2, 3, 4)
-            members.settings |= CONSOLE
-            await members.start(1)
-            await members.serving()
-            await asyncio.to_thread(look, members)
-
-    asyncio.run(work())
+    lasting = {"minSessionTimeout": "600000", "maxSessionTimeout": "600000"}
+    async with AsyncEnsemble("ZZZA", settings=SETTINGS | lasting) as members:
+        members.sources = {3: old}
+        members.spawn(2, 3, 4)
+        members.settings |= CONSOLE
+        await members.start(1)
+        await members.serving()
+        await asyncio.to_thread(look, members)

@@ -15,7 +15,7 @@ from tests.faults.chaos.history import History
 from tests.harness.async_ensemble import QUICK, SYNC_LIMIT_S, AsyncEnsemble
 from tests.harness.network import Network, missing
 from tests.integration.ensembles.load import EnsembleLoad, clients
-from tests.integration.ensembles.scenes import cases, need, quickest, same_trees
+from tests.integration.ensembles.scenes import cases, quickest, same_trees
 
 pytestmark = [pytest.mark.alone, pytest.mark.slow("ensembles")]
 
@@ -26,7 +26,6 @@ SETTLED_MS = 30_000
 
 def run(network: Network, kinds: str, work: Callable[[AsyncEnsemble], Awaitable[None]]) -> None:
     """Three members on the network, 3 leading; `work` is where their clients are."""
-    need(kinds)
 
     async def whole() -> None:
         async with AsyncEnsemble(kinds, settings=QUICK, hosts=network) as members:

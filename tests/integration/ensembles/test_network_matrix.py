@@ -130,7 +130,7 @@ def spawned(
     server = kind(
         settings, folder=host.folder / str(sid), address=("", CLIENT + sid), prefix=host.prefix
     )
-    (server.folder / "data" / "myid").write_text(f"{sid}\n")
+    (server.data_dir / "myid").write_text(f"{sid}\n")
     server.spawn()
     try:
         yield server

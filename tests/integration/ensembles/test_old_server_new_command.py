@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
-import subprocess
-import sys
 
 import pytest
-from kazoo.client import KazooClient
 
 from tests.compatibility.contract import record
 from tests.harness.async_ensemble import AsyncEnsemble
+from tests.harness.commands import zkd_process
 from tests.harness.releases import lacks_history, unpack_sources
+from tests.harness.servers import connected
 from zkd import config as configuration
 from zkd.base.bus.queries import Statistics
 from zkd.ops.local.processes import ask, committed_of
@@ -30,15 +29,11 @@ def operate(data, address):
     """Give the questions and orders of the commands to the follower 1."""
 
     def zkd(*words):
-        command = [sys.executable, "-m", "zkd", *words, "--json"]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stderr
+        done = zkd_process(*words, "--json")
         return done.stdout
 
     config = configuration.load(None, {"dataDir": str(data)})
-    client = KazooClient("{}:{}".format(*address))
-    client.start()
-    try:
+    with connected("{}:{}".format(*address)) as client:
         client.create("/a")
         session = client.client_id[0]
         assert committed_of(config) >= client.exists("/a").czxid
@@ -49,21 +44,14 @@ def operate(data, address):
         assert f"{session:x}" in zkd("sessions", "--data", data)
         assert "/a" in zkd("history", "/a", data)
         assert json.loads(zkd("shed", "--percent", "100", "--data", data))["closed"] == 1
-    finally:
-        client.stop()
-        client.close()
     assert json.loads(zkd("leader", "move", "1", data.parent / "zoo.cfg"))["leader"] == 1
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_commands_reach_an_old_server_by_its_sockets(release, tmp_path):
+async def test_commands_reach_an_old_server_by_its_sockets(release, tmp_path):
     sources = unpack_sources(RELEASES[release], tmp_path / "old")
-
-    async def work():
-        async with AsyncEnsemble("ZZ") as members:
-            members.sources = dict.fromkeys(members.places, sources)
-            await members.start_led_by(2)
-            await asyncio.to_thread(operate, members.member_folder(1) / "data", members.address(1))
-            assert await members.leader() == 1
-
-    asyncio.run(work())
+    async with AsyncEnsemble("ZZ") as members:
+        members.sources = dict.fromkeys(members.places, sources)
+        await members.start_led_by(2)
+        await asyncio.to_thread(operate, members.member_folder(1) / "data", members.address(1))
+        assert await members.leader() == 1

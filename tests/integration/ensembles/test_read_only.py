@@ -24,7 +24,7 @@ from tests.harness.network import Network
 from tests.harness.waiting import until_async
 from tests.harness.wire import OPEN
 from tests.harness.words import four_letters_async
-from tests.integration.ensembles.scenes import cases, need
+from tests.integration.ensembles.scenes import cases
 from zkd.base.jute.protocol import Err
 
 SETTINGS = {
@@ -76,7 +76,6 @@ OPS: dict[str, tuple[int, bytes, int]] = {
 
 def run(network: Network, kinds: str, work: Callable[[AsyncEnsemble], Awaitable[None]]) -> None:
     """Three members on the network, 3 leading; `work` is where their clients are."""
-    need(kinds)
 
     async def whole() -> None:
         async with AsyncEnsemble(kinds, settings=SETTINGS, hosts=network) as members:
@@ -291,7 +290,6 @@ class ZkCli:
 @cases("AAA", "ZZZ")
 def test_zkcli_reads_there_and_goes_to_a_server_that_writes(network: Network, kinds: str) -> None:
     """It looks for a server that writes at ever longer intervals."""
-    need("A")
 
     async def work(members: AsyncEnsemble) -> None:
         shells: list[ZkCli] = []

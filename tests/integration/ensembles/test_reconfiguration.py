@@ -25,7 +25,7 @@ from tests.harness.waiting import until
 from tests.harness.words import mode
 from tests.integration.ensembles.changing import SUPER, Changing, Growing
 from tests.integration.ensembles.load import clients
-from tests.integration.ensembles.scenes import cases, need, same_trees
+from tests.integration.ensembles.scenes import cases, same_trees
 
 
 def members(client: KazooClient) -> dict[int, str]:
@@ -122,7 +122,6 @@ def test_all_members_begin_again_with_the_last_configuration() -> None:
 
 @pytest.mark.apache
 def test_apaches_shell_changes_the_members() -> None:
-    need("A")
     with Changing() as ensemble:
         line = ensemble.add(4)
         typed = f"addauth digest super:test\nreconfig -add {line}\nreconfig -remove 4\n"
@@ -180,94 +179,80 @@ def test_what_cannot_be_done_is_refused_and_changes_nothing() -> None:
 
 
 @cases("ZAZA", "AZAZ", "AAAA", slow=["ZAZA", "AZAZ"])
-def test_apaches_shell_changes_mixed_ensembles(kinds: str) -> None:
+async def test_apaches_shell_changes_mixed_ensembles(kinds: str) -> None:
     """Typed at a follower of either kind, under a leader of either kind."""
-    need(kinds)
+    async with Growing(kinds) as members:
+        leader = await members.begin()
 
-    async def work() -> None:
-        async with Growing(kinds) as members:
-            leader = await members.begin()
+        async def typed(at: int, *lines: str) -> str:
+            """What the shell prints; each line is a change that is made."""
+            text = "\n".join(("addauth digest super:test", *lines, "quit\n"))
+            server = members.servers[at]
+            _, printed, errors = await asyncio.to_thread(apache.shell, server, stdin=text)
+            assert printed.count("Committed new configuration") == len(lines), printed + errors
+            return printed
 
-            async def typed(at: int, *lines: str) -> str:
-                """What the shell prints; each line is a change that is made."""
-                text = "\n".join(("addauth digest super:test", *lines, "quit\n"))
-                server = members.servers[at]
-                _, printed, errors = await asyncio.to_thread(apache.shell, server, stdin=text)
-                assert printed.count("Committed new configuration") == len(lines), printed + errors
-                return printed
-
-            one, other = (sid for sid in (1, 2, 3) if sid != leader)
-            as_observer = members.line(4).replace(":participant;", ":observer;")
-            printed = await typed(
-                one, f"reconfig -add {members.line(4)}", f"reconfig -add {as_observer}"
-            )
-            assert as_observer in printed.split("\n")
-            await members.mode_is(4, "observer")
-            assert members.line(4) not in await typed(other, "reconfig -remove 4")
-            whole = ",".join(members.lines())
-            assert members.line(4) in await typed(other, f"reconfig -members {whole}")
-            await members.mode_is(4, "follower")
-            await members.serving()
-            for sid in members.places:
-                found = {line for line in members.shown(sid)[0] if line.startswith("server.")}
-                assert found == set(members.lines()), sid
-
-    asyncio.run(work())
+        one, other = (sid for sid in (1, 2, 3) if sid != leader)
+        as_observer = members.line(4).replace(":participant;", ":observer;")
+        printed = await typed(
+            one, f"reconfig -add {members.line(4)}", f"reconfig -add {as_observer}"
+        )
+        assert as_observer in printed.split("\n")
+        await members.mode_is(4, "observer")
+        assert members.line(4) not in await typed(other, "reconfig -remove 4")
+        whole = ",".join(members.lines())
+        assert members.line(4) in await typed(other, f"reconfig -members {whole}")
+        await members.mode_is(4, "follower")
+        await members.serving()
+        for sid in members.places:
+            found = {line for line in members.shown(sid)[0] if line.startswith("server.")}
+            assert found == set(members.lines()), sid
 
 
 @cases("ZAZA", "ZZAZ", "AZZZ", "AAAA", slow=["ZZAZ", "AZZZ"])
-def test_ensembles_with_apache_zookeeper_change_as_well(kinds: str) -> None:
+async def test_ensembles_with_apache_zookeeper_change_as_well(kinds: str) -> None:
     """Under a leader of either kind a server joins, and the leader leaves."""
-    need(kinds)
+    async with Growing(kinds) as members:
+        leader = await members.begin()
 
-    async def work() -> None:
-        async with Growing(kinds) as members:
-            leader = await members.begin()
+        def shown(sid: int) -> set[str]:
+            return {line for line in members.shown(sid)[0] if line.startswith("server.")}
 
-            def shown(sid: int) -> set[str]:
-                return {line for line in members.shown(sid)[0] if line.startswith("server.")}
-
-            await members.change(members.line(4), None, 1, 2, 3)
-            await members.serving()
-            for sid in members.places:
-                assert shown(sid) == set(members.lines()), sid
-            rest = [sid for sid in members.places if sid != leader]
-            await members.change(None, str(leader), *rest)
-            await members.leader(*rest)
-            await members.stop(leader)
-            await members.serving(*rest)
-            async with clients(members, at=rest) as load:
-                await load.served()
-                await load.come_to_rest()
-                await same_trees(members, *rest)
-            for sid in rest:
-                assert shown(sid) == {members.line(other) for other in rest}, sid
-
-    asyncio.run(work())
+        await members.change(members.line(4), None, 1, 2, 3)
+        await members.serving()
+        for sid in members.places:
+            assert shown(sid) == set(members.lines()), sid
+        rest = [sid for sid in members.places if sid != leader]
+        await members.change(None, str(leader), *rest)
+        await members.leader(*rest)
+        await members.stop(leader)
+        await members.serving(*rest)
+        async with clients(members, at=rest) as load:
+            await load.served()
+            await load.come_to_rest()
+            await same_trees(members, *rest)
+        for sid in rest:
+            assert shown(sid) == {members.line(other) for other in rest}, sid
 
 
 @pytest.mark.parametrize("size", [3, slow(5, suite="ensembles")])
-def test_an_ensemble_of_one_grows_and_shrinks_again(size: int) -> None:
+async def test_an_ensemble_of_one_grows_and_shrinks_again(size: int) -> None:
     """Under load: what its clients see is checked from the first to the last member."""
-
-    async def work() -> None:
-        async with Growing("Z" * size) as members:
-            members.known = 1
-            await members.start(1)
-            async with clients(members, at=[1]) as load:
-                for sid in range(2, size + 1):
-                    members.known = sid
-                    await members.start(sid)
-                    await members.change(members.line(sid), None, 1)
-                    load.note(f"{sid} has joined")
-                    await load.served()
-                for sid in range(size, 1, -1):
-                    await members.change(None, str(sid), 1)
-                    load.note(f"{sid} has left")
-                    await members.stop(sid)
-                    await load.served()
-                await load.come_to_rest()
-            lines = [line for line in members.shown(1)[0] if line.startswith("server.")]
-            assert lines == [members.line(1)]
-
-    asyncio.run(work())
+    async with Growing("Z" * size) as members:
+        members.known = 1
+        await members.start(1)
+        async with clients(members, at=[1]) as load:
+            for sid in range(2, size + 1):
+                members.known = sid
+                await members.start(sid)
+                await members.change(members.line(sid), None, 1)
+                load.note(f"{sid} has joined")
+                await load.served()
+            for sid in range(size, 1, -1):
+                await members.change(None, str(sid), 1)
+                load.note(f"{sid} has left")
+                await members.stop(sid)
+                await load.served()
+            await load.come_to_rest()
+        lines = [line for line in members.shown(1)[0] if line.startswith("server.")]
+        assert lines == [members.line(1)]

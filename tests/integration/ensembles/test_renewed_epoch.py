@@ -5,7 +5,6 @@ Such a leader skips more than 1,024 epochs, and its first transaction is a multi
 
 from __future__ import annotations
 
-import asyncio
 import re
 import struct
 
@@ -13,7 +12,7 @@ import pytest
 
 from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
-from tests.integration.ensembles.scenes import DIFF, SNAP, Rejoin, need, same_trees
+from tests.integration.ensembles.scenes import DIFF, SNAP, Rejoin, same_trees
 from zkd.base.jute.protocol import Op
 from zkd.cli import main
 
@@ -77,47 +76,37 @@ async def follows_and_restarts(members: AsyncEnsemble, *sids: int, logged: bool 
 
 
 @pytest.mark.parametrize("way", ["broadcast", "snapshot"])
-def test_apache_zookeeper_follows_a_restored_leader(way: str) -> None:
-    need(KINDS)
-
-    async def work() -> None:
-        async with AsyncEnsemble(KINDS) as members:
-            snapshot = await diverge(members)
-            for sid in (2, 3):
-                assert main(["restore", snapshot, config(members, sid), "--replace"]) == 0
-            # The leader proposes nothing before it has a quorum.
-            early = way == "broadcast"
-            first, last = (1, 2) if early else (2, 1)
-            rejoin = Rejoin(members, 1)
-            await members.start(first, 3)
-            await members.start(last)
-            assert rejoin.first == (DIFF if early else SNAP)
-            paths = await follows_and_restarts(members, 1, 2, 3, logged=early)
-            assert paths == {"/", "/kept", "/renewed", "/restarted"}
-
-    asyncio.run(work())
+async def test_apache_zookeeper_follows_a_restored_leader(way: str) -> None:
+    async with AsyncEnsemble(KINDS) as members:
+        snapshot = await diverge(members)
+        for sid in (2, 3):
+            assert main(["restore", snapshot, config(members, sid), "--replace"]) == 0
+        # The leader proposes nothing before it has a quorum.
+        early = way == "broadcast"
+        first, last = (1, 2) if early else (2, 1)
+        rejoin = Rejoin(members, 1)
+        await members.start(first, 3)
+        await members.start(last)
+        assert rejoin.first == (DIFF if early else SNAP)
+        paths = await follows_and_restarts(members, 1, 2, 3, logged=early)
+        assert paths == {"/", "/kept", "/renewed", "/restarted"}
 
 
-def test_apache_zookeeper_is_added_to_a_recovered_server() -> None:
+async def test_apache_zookeeper_is_added_to_a_recovered_server() -> None:
     """It gets the empty multi in a DIFF."""
-    need(KINDS)
-
-    async def work() -> None:
-        async with AsyncEnsemble(
-            KINDS, settings={"reconfigEnabled": "true", "skipACL": "yes"}
-        ) as members:
-            await diverge(members)
-            assert main(["ensemble", "recover", config(members, 3), "--yes"]) == 0
-            members.servers[3].spawn({})  # with the configuration that the recovery has written
-            await members.serving(3)
-            del members.places[2]
-            rejoin = Rejoin(members, 1)
-            await members.start(1)
-            assert rejoin.first == DIFF
-            host, port = members.address(3)
-            line = f"1={members.places[1].line};{members.places[1].client_port}"
-            assert main(["ensemble", "add", line, "-s", f"{host}:{port}"]) == 0
-            paths = await follows_and_restarts(members, 1, 3)
-            assert paths == {"/", "/kept", "/later", "/renewed", "/restarted"}
-
-    asyncio.run(work())
+    async with AsyncEnsemble(
+        KINDS, settings={"reconfigEnabled": "true", "skipACL": "yes"}
+    ) as members:
+        await diverge(members)
+        assert main(["ensemble", "recover", config(members, 3), "--yes"]) == 0
+        members.servers[3].spawn({})  # with the configuration that the recovery has written
+        await members.serving(3)
+        del members.places[2]
+        rejoin = Rejoin(members, 1)
+        await members.start(1)
+        assert rejoin.first == DIFF
+        host, port = members.address(3)
+        line = f"1={members.places[1].line};{members.places[1].client_port}"
+        assert main(["ensemble", "add", line, "-s", f"{host}:{port}"]) == 0
+        paths = await follows_and_restarts(members, 1, 3)
+        assert paths == {"/", "/kept", "/later", "/renewed", "/restarted"}

@@ -23,7 +23,7 @@ from tests.harness.servers import free_port
 from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, metric, mode
-from tests.integration.ensembles.scenes import cases, need
+from tests.integration.ensembles.scenes import cases
 from zkd.base.jute.protocol import Err
 from zkd.cli.doctor import doctor
 from zkd.cli.leader import leader as leader_command
@@ -197,7 +197,6 @@ def test_connections_outlast_the_restart_of_a_process(members, role, process):
 
 @cases("ZAAA")
 def test_connections_outlast_roles_under_leaders_of_apache_zookeeper(kinds):
-    need(kinds)
     with Ensemble(kinds, started=False) as ensemble:
         ensemble.start(2, 3, 4)
         ensemble.serving(2, 3, 4)

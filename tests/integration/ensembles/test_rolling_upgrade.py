@@ -69,40 +69,38 @@ def settled_id(members: AsyncEnsemble) -> str:
 
 
 @pytest.mark.parametrize("release", [FIRST_RELEASE, PREVIOUS])
-def test_members_get_this_version_one_by_one_and_go_back(release: str, tmp_path: Path) -> None:
+async def test_members_get_this_version_one_by_one_and_go_back(
+    release: str, tmp_path: Path
+) -> None:
     """No session ends and no acknowledged write is lost. The storage format has changed since the
     first release, so a member that goes back to that one gets its data from the others."""
     first = unpack_sources(release, tmp_path / "first")
+    async with AsyncEnsemble("ZZZ") as members:
+        members.sources = dict.fromkeys(members.places, first)
+        await members.start()
+        assert not list(members.member_folder(1).glob("data/identity.json"))
 
-    async def work() -> None:
-        async with AsyncEnsemble("ZZZ") as members:
-            members.sources = dict.fromkeys(members.places, first)
-            await members.start()
-            assert not list(members.member_folder(1).glob("data/identity.json"))
+        async def upgrade(sid: int) -> None:
+            await members.stop(sid)
+            del members.sources[sid]
+            await members.start(sid)
 
-            async def upgrade(sid: int) -> None:
-                await members.stop(sid)
-                del members.sources[sid]
-                await members.start(sid)
+        async def go_back(sid: int) -> None:
+            await members.stop(sid)
+            if release == FIRST_RELEASE:
+                members.drop_data(sid)
+            members.sources[sid] = first
+            await members.start(sid)
 
-            async def go_back(sid: int) -> None:
-                await members.stop(sid)
-                if release == FIRST_RELEASE:
-                    members.drop_data(sid)
-                members.sources[sid] = first
-                await members.start(sid)
-
-            async with clients(members, shape=Shape(clients=16, pace_s=0.08, crowd=100)) as load:
-                there = await rolling(
-                    members, load, tmp_path / "there", upgrade, "upgrade", "--install", "echo {id}"
-                )
-                await until_async(lambda: settled_id(members))
-                back = await rolling(members, load, tmp_path / "back", go_back, "restart")
-                print(f"longest wait of a writer: {there:.2f} s, on the way back {back:.2f} s")
-                await load.come_to_rest()
-                await same_trees(members)
-
-    asyncio.run(work())
+        async with clients(members, shape=Shape(clients=16, pace_s=0.08, crowd=100)) as load:
+            there = await rolling(
+                members, load, tmp_path / "there", upgrade, "upgrade", "--install", "echo {id}"
+            )
+            await until_async(lambda: settled_id(members))
+            back = await rolling(members, load, tmp_path / "back", go_back, "restart")
+            print(f"longest wait of a writer: {there:.2f} s, on the way back {back:.2f} s")
+            await load.come_to_rest()
+            await same_trees(members)
 
 
 def test_commands_tell_a_server_of_the_previous_release_from_its_copy(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.network import Network
 from tests.harness.waiting import until_async
 from tests.integration.ensembles.load import clients
-from tests.integration.ensembles.scenes import cases, need, same_trees
+from tests.integration.ensembles.scenes import cases, same_trees
 
 PATIENT = {"tickTime": "2000", "syncLimit": "300", "initLimit": "300"}
 """No wait of these tests lasts until syncLimit."""
@@ -32,39 +32,34 @@ async def beating(members: AsyncEnsemble, *sids: int) -> None:
 
 
 @cases("ZZZz", "AZZZZ", slow=("AZZZZ",))
-def test_a_frozen_leader_is_replaced(kinds: str) -> None:
+async def test_a_frozen_leader_is_replaced(kinds: str) -> None:
     """An Apache ZooKeeper follower is not asked, and joins when the old leader lets it go."""
-    need(kinds)
     observers = [4] if "z" in kinds else []
     leader = len(kinds) - len(observers)
     others = [sid for sid, kind in enumerate(kinds, 1) if kind != "A" and sid != leader]
-
-    async def work() -> None:
-        async with AsyncEnsemble(kinds.upper(), observers=observers, settings=PATIENT) as members:
-            await members.start_led_by(leader)
-            await beating(members, *others)
-            async with clients(members, at=others) as load:
-                await load.served()
-                ends = {sid: members.log_end(sid) for sid in others}
-                load.note("freeze the leader")
-                members.freeze(leader)
-                for sid in others:
-                    await logs(members, sid, "member.serving", ends[sid])
-                await load.served()
-                members.thaw(leader)
-                await members.mode_is(leader, "follower")
-                await members.serving()
-                await load.come_to_rest()
-                await same_trees(members)
-            for sid, kind in enumerate(kinds, 1):
-                assert kind != "A" or "short response" not in members.log_from(sid)
-
-    asyncio.run(work())
+    async with AsyncEnsemble(kinds.upper(), observers=observers, settings=PATIENT) as members:
+        await members.start_led_by(leader)
+        await beating(members, *others)
+        async with clients(members, at=others) as load:
+            await load.served()
+            ends = {sid: members.log_end(sid) for sid in others}
+            load.note("freeze the leader")
+            members.freeze(leader)
+            for sid in others:
+                await logs(members, sid, "member.serving", ends[sid])
+            await load.served()
+            members.thaw(leader)
+            await members.mode_is(leader, "follower")
+            await members.serving()
+            await load.come_to_rest()
+            await same_trees(members)
+        for sid, kind in enumerate(kinds, 1):
+            assert kind != "A" or "short response" not in members.log_from(sid)
 
 
 @SLOW
-def test_a_leader_that_is_cut_off_is_replaced_and_steps_down(network: Network) -> None:
-    async def work() -> None:
+async def test_a_leader_that_is_cut_off_is_replaced_and_steps_down(network: Network) -> None:
+    with network.inside():
         async with AsyncEnsemble("ZZZ", settings=PATIENT, hosts=network) as members:
             await members.start_led_by(3)
             await beating(members, 1, 2)
@@ -80,14 +75,11 @@ def test_a_leader_that_is_cut_off_is_replaced_and_steps_down(network: Network) -
                 await load.come_to_rest()
                 await same_trees(members)
 
-    with network.inside():
-        asyncio.run(work())
-
 
 @SLOW
 @pytest.mark.parametrize("other", ["runs", "is down"])
-def test_one_bad_link_costs_nobody_a_role(network: Network, other: str) -> None:
-    async def work() -> None:
+async def test_one_bad_link_costs_nobody_a_role(network: Network, other: str) -> None:
+    with network.inside():
         async with AsyncEnsemble("ZZZ", settings=PATIENT, hosts=network) as members:
             await members.start_led_by(3)
             await beating(members, 1, 2)
@@ -103,25 +95,17 @@ def test_one_bad_link_costs_nobody_a_role(network: Network, other: str) -> None:
             for sid, end in ends.items():
                 assert "member.role" not in members.log_from(sid, end)
 
-    with network.inside():
-        asyncio.run(work())
-
 
 @cases("ZZA", slow=("ZZA",))
-def test_sync_limit_holds_under_a_leader_without_heartbeats(kinds: str) -> None:
-    need(kinds)
-
-    async def work() -> None:
-        async with AsyncEnsemble(kinds, settings=PATIENT) as members:
-            await members.start_led_by(3)
-            ends = {sid: members.log_end(sid) for sid in (1, 2)}
-            members.freeze(3)
-            await asyncio.sleep(4)  # how long it stands still
-            members.thaw(3)
-            async with clients(members) as load:
-                await load.served()
-            for sid, end in ends.items():
-                assert "member.role" not in members.log_from(sid, end)
-                assert float((await members.monitor(sid))["zk_zkd_leader_timeout_seconds"]) == 600
-
-    asyncio.run(work())
+async def test_sync_limit_holds_under_a_leader_without_heartbeats(kinds: str) -> None:
+    async with AsyncEnsemble(kinds, settings=PATIENT) as members:
+        await members.start_led_by(3)
+        ends = {sid: members.log_end(sid) for sid in (1, 2)}
+        members.freeze(3)
+        await asyncio.sleep(4)  # how long it stands still
+        members.thaw(3)
+        async with clients(members) as load:
+            await load.served()
+        for sid, end in ends.items():
+            assert "member.role" not in members.log_from(sid, end)
+            assert float((await members.monitor(sid))["zk_zkd_leader_timeout_seconds"]) == 600

@@ -13,7 +13,7 @@ import pytest
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.certificates import Authority
 from tests.integration.ensembles.load import clients
-from tests.integration.ensembles.scenes import cases, need, same_trees
+from tests.integration.ensembles.scenes import cases, same_trees
 
 FIRST = b"\xff\xff\xff\xff\xff\xff\x00\x00"
 """What the election protocol begins with; a server that takes it waits for more."""
@@ -56,48 +56,38 @@ async def change(members: AsyncEnsemble, order: Iterable[int], settings: dict[st
 
 
 @cases("ZZZ", "AAZ", "AZZ", slow=("ZZZ", "AZZ"))
-def test_an_ensemble_under_tls(kinds: str, stores: dict[str, str]) -> None:
+async def test_an_ensemble_under_tls(kinds: str, stores: dict[str, str]) -> None:
     """With zkd and Apache ZooKeeper leading; a snapshot goes over TLS, too."""
-    need(kinds)
-
-    async def work() -> None:
-        async with AsyncEnsemble(kinds, settings=stores | TLS) as members:
-            await members.start_led_by(3)
-            await refuses_plain(members, 3)
-            async with clients(members) as load:
-                await load.served()
-                members.kill(3)
-                await load.served()
-                await members.replace(3, kinds[2])  # without any data
-                await members.caught_up()
-                await load.served()
-                await load.come_to_rest()
-                await same_trees(members)
-
-    asyncio.run(work())
+    async with AsyncEnsemble(kinds, settings=stores | TLS) as members:
+        await members.start_led_by(3)
+        await refuses_plain(members, 3)
+        async with clients(members) as load:
+            await load.served()
+            members.kill(3)
+            await load.served()
+            await members.replace(3, kinds[2])  # without any data
+            await members.caught_up()
+            await load.served()
+            await load.come_to_rest()
+            await same_trees(members)
 
 
 @cases("ZZZ", "AZZ", "AAA", slow=("ZZZ", "AZZ"))
-def test_from_plain_to_tls_one_server_at_a_time(kinds: str, stores: dict[str, str]) -> None:
+async def test_from_plain_to_tls_one_server_at_a_time(kinds: str, stores: dict[str, str]) -> None:
     """Plain, both accepted, TLS used, TLS alone: clients notice nothing but reconnects."""
-    need(kinds)
-
-    async def work() -> None:
-        async with AsyncEnsemble(kinds) as members:
-            plain = members.settings
-            await members.start_led_by(3)
-            async with clients(members) as load:
+    async with AsyncEnsemble(kinds) as members:
+        plain = members.settings
+        await members.start_led_by(3)
+        async with clients(members) as load:
+            await load.served()
+            for step in (stores | BOTH, stores | BOTH | TLS, stores | TLS):
+                load.note(f"{sorted(step)}")
+                await change(members, (1, 2, 3), plain | step)
                 await load.served()
-                for step in (stores | BOTH, stores | BOTH | TLS, stores | TLS):
-                    load.note(f"{sorted(step)}")
-                    await change(members, (1, 2, 3), plain | step)
-                    await load.served()
-                await refuses_plain(members, 1)
-                await refuses_plain(members, 3)
-                await load.come_to_rest()
-                await same_trees(members)
-
-    asyncio.run(work())
+            await refuses_plain(members, 1)
+            await refuses_plain(members, 3)
+            await load.come_to_rest()
+            await same_trees(members)
 
 
 @cases("ZZZ")

@@ -10,7 +10,7 @@ import pytest
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.network import TwoNetworks, missing
 from tests.integration.ensembles.load import clients
-from tests.integration.ensembles.scenes import cases, need, same_trees
+from tests.integration.ensembles.scenes import cases, same_trees
 
 SETTINGS = {
     "multiAddress.enabled": "true",
@@ -29,12 +29,12 @@ def network() -> Iterator[TwoNetworks]:
 
 
 @cases("ZZZ", "AZZ", slow=["AZZ"])
-def test_the_loss_of_one_network_is_survived_on_the_other(network: TwoNetworks, kinds: str) -> None:
+async def test_the_loss_of_one_network_is_survived_on_the_other(
+    network: TwoNetworks, kinds: str
+) -> None:
     """Of the whole of it, first one then the other, and of the leader's cable. Nobody waits for
     syncLimit, which is 20 s here: clients write again before."""
-    need(kinds)
-
-    async def work() -> None:
+    with network.inside():
         async with AsyncEnsemble(kinds, settings=SETTINGS, hosts=network) as members:
             await members.start_led_by(3)
             took = []
@@ -58,17 +58,13 @@ def test_the_loss_of_one_network_is_survived_on_the_other(network: TwoNetworks, 
             print("writers waited (s):", [round(one, 2) for one in took])
             assert max(took) < 20.0
 
-    with network.inside():
-        asyncio.run(work())
-
 
 @cases("ZZZ", slow=["ZZZ"])
-def test_a_server_starts_while_one_of_its_networks_is_missing(
+async def test_a_server_starts_while_one_of_its_networks_is_missing(
     network: TwoNetworks, kinds: str
 ) -> None:
     """It is reached there as soon as the network is back."""
-
-    async def work() -> None:
+    with network.inside():
         async with AsyncEnsemble(kinds, settings=SETTINGS, hosts=network) as members:
             for sid in network.sids:
                 network.members[sid].ip(f"addr del 198.18.0.{sid}/24 dev peer0")
@@ -82,6 +78,3 @@ def test_a_server_starts_while_one_of_its_networks_is_missing(
                 await load.served()
                 await load.come_to_rest()
                 network.switch_on(2)
-
-    with network.inside():
-        asyncio.run(work())

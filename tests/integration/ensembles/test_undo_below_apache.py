@@ -11,7 +11,7 @@ from kazoo.client import KazooClient
 from tests.harness.admin import Api
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.servers import free_port
-from tests.integration.ensembles.scenes import cases, need
+from tests.integration.ensembles.scenes import cases
 
 
 def restores(hosts: str, port: int) -> None:
@@ -38,17 +38,12 @@ def restores(hosts: str, port: int) -> None:
 
 
 @cases("ZA", slow=["ZA"])
-def test_a_follower_of_apache_zookeeper_restores(kinds: str) -> None:
-    need(kinds)
+async def test_a_follower_of_apache_zookeeper_restores(kinds: str) -> None:
     port = free_port()
-
-    async def work() -> None:
-        async with AsyncEnsemble(kinds) as members:
-            members.spawn(2)
-            members.settings |= {"admin.enableServer": "true", "admin.serverPort": str(port)}
-            members.settings["console.write"] = "true"
-            await members.start(1)
-            assert await members.leader() == 2
-            await asyncio.to_thread(restores, "{}:{}".format(*members.address(1)), port)
-
-    asyncio.run(work())
+    async with AsyncEnsemble(kinds) as members:
+        members.spawn(2)
+        members.settings |= {"admin.enableServer": "true", "admin.serverPort": str(port)}
+        members.settings["console.write"] = "true"
+        await members.start(1)
+        assert await members.leader() == 2
+        await asyncio.to_thread(restores, "{}:{}".format(*members.address(1)), port)

@@ -15,6 +15,7 @@ from pathlib import Path
 from kazoo.client import KazooClient
 from kazoo.exceptions import AuthFailedError
 
+from tests.harness.commands import zkd_process
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
 
@@ -122,8 +123,7 @@ class Site:
         self.write(*lines, *(f"{KEY}{name}={value}" for name, value in own.items()))
 
     def zkd(self, *arguments: object) -> tuple[int, str]:
-        command = [sys.executable, "-m", "zkd", *map(str, arguments)]
-        done = subprocess.run(command, env=self.env, capture_output=True, text=True, timeout=60)
+        done = zkd_process(*arguments, status=None, env=self.env, timeout=60)
         assert WORD not in done.stdout + done.stderr
         return done.returncode, done.stdout + done.stderr
 

@@ -21,6 +21,7 @@ from kazoo.exceptions import KazooException
 from kazoo.security import make_acl
 
 from tests.harness import wire
+from tests.harness.commands import zkd_process
 from tests.harness.network import Network
 from tests.harness.plugins import PLUGINS, installed
 from tests.harness.servers import Server, folder_for
@@ -66,9 +67,7 @@ def recipe(heading, host, ca, password_file):
 def serving(stack, settings):
     """Check the settings against the directory, and start a server, as the README says."""
     server = Server(settings | {"frontends": "1"}, folder=stack.enter_context(folder_for("ldap")))
-    command = [sys.executable, "-m", "zkd", "config", "check", "--connect", str(server.config)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+    zkd_process("config", "check", "--connect", str(server.config))
     stack.callback(server.stop)
     server.spawn({"PYTHONPATH": os.environ["PYTHONPATH"]})
     until(lambda: is_open(server), 60, why=server.tail)

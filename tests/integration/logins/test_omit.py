@@ -19,14 +19,12 @@ from tests.harness import wire
 from tests.harness.admin import ON, Listener, ask, began, port_of
 from tests.harness.releases import unpack_sources
 from tests.harness.waiting import until
-from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401  a fixture
+from tests.integration.conftest import RunZkd
 from tests.integration.console.browser import Tab, chromium
 from zkd import testing
 from zkd.ops.archive.packing import unpacked
 from zkd.storage.files import find_log
 from zkd.storage.txnlog.log import LogReader
-
-# ruff: noqa: F811  the parameters name the imported fixture
 
 SECRET = b"hunter2-" * 3
 SHORT_LOG = {"log.retain": 10, "flush.interval": 10}

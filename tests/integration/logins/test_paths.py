@@ -18,12 +18,11 @@ from tests.harness import wire
 from tests.harness.admin import ON, Api, Listener, began, port_of
 from tests.harness.ensemble import Ensemble
 from tests.harness.plugins import PluginFolder
+from tests.harness.servers import write_config
 from tests.harness.waiting import until
-from tests.integration.conftest import RunZkd, run_zkd  # noqa: F401  a fixture
+from tests.integration.conftest import RunZkd
 from zkd import testing
 from zkd.base.jute.protocol import Err, Op
-
-# ruff: noqa: F811  the parameters name the imported fixture
 
 PLUGIN = """
     from zkd.plugins.api import AuthProvider, hookimpl
@@ -281,7 +280,7 @@ OF_PLUGIN = [
 
 def config_of(server: testing.Server, folder: Path, **more: str) -> Path:
     lines = SETTINGS | more | {"clientPort": server.port, "dataDir": server.data_dir}
-    (folder / "zoo.cfg").write_text("".join(f"{key}={value}\n" for key, value in lines.items()))
+    write_config(folder / "zoo.cfg", lines)
     return folder / "zoo.cfg"
 
 

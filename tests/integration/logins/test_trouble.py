@@ -10,9 +10,8 @@ import pytest
 from tests.harness.admin import Api, port_of
 from tests.harness.monitoring import Scraped, exporting
 from tests.harness.plugins import installed
-from tests.harness.servers import free_port
+from tests.harness.servers import free_port, write_config
 from tests.harness.waiting import until
-from tests.integration.conftest import run_zkd  # noqa: F401  a fixture
 from tests.integration.logins.identity_provider import IdentityProvider
 from tests.integration.logins.slapd import BASE, SERVICE_PASSWORD, Slapd
 from zkd import testing
@@ -36,16 +35,16 @@ def down(provider):
 
 
 @pytest.fixture
-def check(run_zkd, tmp_path):  # noqa: F811
+def check(run_zkd, tmp_path):
     def check(settings, *options):
         lines = {"dataDir": tmp_path / "data", "clientPort": free_port(), **settings}
-        (tmp_path / "zoo.cfg").write_text("".join(f"{k}={v}\n" for k, v in lines.items()))
+        write_config(tmp_path / "zoo.cfg", lines)
         return run_zkd("config", "check", tmp_path / "zoo.cfg", "-q", *options)
 
     return check
 
 
-def test_an_outage_is_a_problem_until_it_ends(run_zkd, check):  # noqa: F811
+def test_an_outage_is_a_problem_until_it_ends(run_zkd, check):
     port = free_port()
     with Slapd() as slapd, IdentityProvider() as provider:
         settings = slapd.settings(recheck="1s", timeout="1s") | provider.settings(refresh="1s")

@@ -77,9 +77,8 @@ def busy_client(hosts: str) -> None:
     client.close()
 
 
+@pytest.mark.apache
 def test_the_lines_are_those_of_apache(tmp_path: Path) -> None:
-    if apache.missing():
-        pytest.skip(str(apache.missing()))
     flags = (
         "-Dzookeeper.audit.enable=true",
         f"-Dorg.slf4j.simpleLogger.log.{LOGGER}=info",

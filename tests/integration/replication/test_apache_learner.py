@@ -26,12 +26,6 @@ ME, EPOCH = 9, 1
 FIRST = EPOCH << 32 | 1
 
 
-@pytest.fixture(autouse=True)
-def _apache_is_there() -> None:
-    if reason := apache.missing():
-        pytest.skip(reason)
-
-
 def proposal() -> bytes:
     record = rec.CreateTxn("/n", b"x", (rec.ACL(31, rec.Id("world", "anyone")),), False, 1)
     return encode(Kind.PROPOSAL, FIRST, txn.encode(TxnHeader(0, 0, FIRST, 1, Op.CREATE), record))

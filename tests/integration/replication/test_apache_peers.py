@@ -20,6 +20,7 @@ from kazoo.security import make_acl, make_digest_acl
 from tests.harness import apache, words
 from tests.harness.data_files import new_generation
 from tests.harness.scripted_member import Script, members
+from tests.harness.servers import connected
 from tests.harness.variants import slow
 from tests.harness.wire import RAW_STAT
 from zkd.base.jute import election, quorum, txn
@@ -45,13 +46,6 @@ TREE = TreeSettings(extended_types_enabled=True)
 SETTINGS = StorageSettings(tree=TREE, reserve_bytes=0, log_wal_bytes=65536)
 NOBODY = -(1 << 63)
 WITHIN_S = 30.0
-
-
-@pytest.fixture(autouse=True)
-def _apache_is_there() -> None:
-    reason = apache.missing()
-    if reason is not None:
-        pytest.skip(reason)
 
 
 def write_nodes(client: KazooClient) -> None:
@@ -171,23 +165,20 @@ def test_a_peer_of_an_apache_ensemble_receives_its_tree(
     lines = members({my_id: role, 2: "participant", 3: "participant"})
     mine = tmp_path / "mine"
     engine = Engine(mine, mine, SETTINGS, effects_of=replayer(SETTINGS))
-    with apache.start_members(tmp_path, lines, [2, 3]) as servers:
-        client = KazooClient(servers[2].hosts)
-        client.start(30)
-        try:
-            write_nodes(client)
-            wanted = seen_by(client)
-            session = client.client_id[0]
+    with (
+        apache.start_members(tmp_path, lines, [2, 3]) as servers,
+        connected(servers[2].hosts) as client,
+    ):
+        write_nodes(client)
+        wanted = seen_by(client)
+        session = client.client_id[0]
 
-            async def work() -> None:
-                async with Script(my_id, lines) as script:
-                    await joined(script, mine, role, client, engine)
+        async def work() -> None:
+            async with Script(my_id, lines) as script:
+                await joined(script, mine, role, client, engine)
 
-            with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-                runner.run(work())
-        finally:
-            client.stop()
-            client.close()
+        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+            runner.run(work())
     engine.close()
     assert check(mine, mine, TREE) == []
     reader = open_tree(mine, mine, cache_bytes=1 << 20)

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness import apache
 from tests.harness.ensemble import Ensemble, lines, member
 from tests.harness.servers import later_states
 from tests.harness.variants import slow
@@ -53,8 +52,6 @@ def test_a_copied_myid_is_named_by_all_and_harms_nobody(sid: int) -> None:
 @pytest.mark.apache
 def test_a_member_that_is_apache_zookeeper_keeps_its_place() -> None:
     """It drops the warning, which it does not know."""
-    if reason := apache.missing():
-        pytest.skip(reason)
     with Ensemble("ZAZ") as ensemble:
         role = ensemble.role(2)
         time.sleep(STOOD_S)

@@ -11,7 +11,7 @@ from kazoo.client import KazooClient
 from kazoo.interfaces import IAsyncResult
 from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
-from tests.harness import apache, wire
+from tests.harness import wire
 from tests.harness.ensemble import APACHE, ZKD, Ensemble, Writer, seen, wipe
 from tests.harness.process_tree import freeze_tree
 from tests.harness.waiting import until
@@ -20,13 +20,6 @@ from tests.integration.conftest import RunZkd
 from zkd.base.jute.protocol import Err
 
 pytestmark = pytest.mark.apache
-
-
-@pytest.fixture(autouse=True)
-def _apache_is_there() -> None:
-    reason = apache.missing()
-    if reason is not None:
-        pytest.skip(reason)
 
 
 @pytest.fixture(name="mixed")

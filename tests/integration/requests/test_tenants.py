@@ -17,7 +17,7 @@ from kazoo.security import make_acl
 
 from tests.harness import wire
 from tests.harness.ensemble import Ensemble
-from tests.harness.servers import Server
+from tests.harness.servers import Server, connected
 from tests.harness.waiting import until
 from tests.harness.words import complete
 from tests.integration.conftest import RunZkd
@@ -41,17 +41,6 @@ def _server() -> Iterator[Server]:
         assert server.complaints() == []
 
 
-@contextlib.contextmanager
-def kazoo(server: Server, **options: object) -> Iterator[KazooClient]:
-    client = KazooClient(server.hosts, **options)
-    client.start()
-    try:
-        yield client
-    finally:
-        client.stop()
-        client.close()
-
-
 def usage(port: int, tenant: str) -> tuple[int, ...]:
     """Znodes and bytes by `mntr`; empty while they are not known."""
     values = dict(line.split("\t") for line in complete(port, "mntr").splitlines())
@@ -66,7 +55,10 @@ def walked(client: KazooClient, path: str) -> tuple[int, int]:
 
 
 def test_sizes_are_limited_and_deletes_work(server: Server, run_zkd: RunZkd) -> None:
-    with kazoo(server, auth_data=[("digest", "alice:secret")]) as alice, kazoo(server) as other:
+    with (
+        connected(server.hosts, auth_data=[("digest", "alice:secret")]) as alice,
+        connected(server.hosts) as other,
+    ):
         alice.create("/apps/shop/a", bytes(60), makepath=True)
         other.create("/cart", bytes(40))
         with pytest.raises(QuotaExceededError):
@@ -93,7 +85,7 @@ def test_sizes_are_limited_and_deletes_work(server: Server, run_zkd: RunZkd) -> 
 
 def test_long_paths_and_acls_are_refused_by_the_name_of_the_limit(server: Server) -> None:
     acl = [make_acl("ip", "10.0.{}.{}".format(*divmod(n, 256)), read=True) for n in range(1001)]
-    with kazoo(server) as client:
+    with connected(server.hosts) as client:
         with pytest.raises(InvalidACLError):
             client.create("/long", acl=acl)
         until(lambda: "path=/long key=acl.limit.entries limit=1000" in server.log.read_text())
@@ -146,11 +138,11 @@ def test_usage_is_exact_after_a_reload_among_writes_and_after_a_restart(server: 
             with contextlib.suppress(KazooException):
                 result.get()
 
-    with kazoo(server) as client:
+    with connected(server.hosts) as client:
         client.create("/late")
         write(client, 200)
     server.restart()  # some of the subtree is in the tree's file, some only in memory
-    with kazoo(server) as client:
+    with connected(server.hosts) as client:
         write(client, 200)
         with server.config.open("a") as config:
             config.write("tenant.late.paths=/late\n")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness import apache, kerberos
+from tests.harness import kerberos
 from tests.harness.ensemble import Ensemble, seen
 from tests.harness.kerberos import environment
 from tests.harness.waiting import until
@@ -67,14 +67,6 @@ def test_a_server_without_the_password_stays_out(users_file: Path, tmp_path: Pat
 # -- with Apache ZooKeeper ---------------------------------------------------------------------
 
 
-def mixed(jaas: Path, **more: object) -> Ensemble:
-    reason = apache.missing()
-    if reason is not None:
-        pytest.skip(reason)
-    settings = REQUIRED | {"java.security.auth.login.config": jaas} | more
-    return Ensemble("AZA", started=False, **settings)
-
-
 @pytest.fixture
 def secrets(
     request: pytest.FixtureRequest, tmp_path: Path
@@ -103,7 +95,8 @@ def secrets(
 def test_with_apache_zookeeper(secrets: tuple[Path, dict[str, str]]) -> None:
     """Each kind leads the other once, and logs in at it on both ports."""
     jaas, more = secrets
-    with mixed(jaas, **more) as ensemble:
+    settings = REQUIRED | {"java.security.auth.login.config": jaas} | more
+    with Ensemble("AZA", started=False, **settings) as ensemble:
         ensemble.start(1, 2)
         ensemble.serving(1, 2)
         assert ensemble.role(2) == "leader"

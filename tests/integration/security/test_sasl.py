@@ -271,8 +271,6 @@ def test_commands_name_a_failed_login_also_after_the_connection_has_ended(users_
 @pytest.mark.parametrize("mechanism", ["DIGEST-MD5", "GSSAPI"])
 def test_the_java_client(realm: Realm, users_file: Path, tmp_path: Path, mechanism: str) -> None:
     """zkCli, which reads its login from a JAAS file; the server its own from another."""
-    if reason := apache.missing():
-        pytest.skip(reason)
     if mechanism == "GSSAPI":
         module = (
             "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true "

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from kazoo.client import KazooClient
 
+from tests.harness.commands import zkd_process
 from tests.harness.servers import Server
 from tests.harness.waiting import until
 from zkd.config.keys import TABLE
@@ -50,8 +51,7 @@ def got(port: int, path: str) -> str:
 
 
 def printed(*arguments: object) -> str:
-    command = [sys.executable, "-m", "zkd", *map(str, arguments)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = zkd_process(*arguments, status=None)
     assert "Traceback" not in done.stderr
     assert "Usage:" not in done.stderr
     return done.stdout + done.stderr

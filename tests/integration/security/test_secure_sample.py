@@ -10,6 +10,7 @@ from pathlib import Path
 from tests.harness.admin import ask_all
 from tests.harness.certificates import Authority
 from tests.harness.secured import TlsServer, is_cut_off
+from tests.harness.servers import write_config
 from tests.harness.waiting import until
 from zkd import testing
 from zkd.config.properties import parse
@@ -57,7 +58,7 @@ def test_no_user_of_the_machine_gets_the_tree_by_http(tmp_path: Path) -> None:
         "ssl.trustStore.location": str(authority.trusted),
     }
     path = tmp_path / "secure.cfg"
-    path.write_text("".join(f"{key}={value}\n" for key, value in told.items()))
+    write_config(path, told)
     with open(tmp_path / "log", "wb") as log:
         server = subprocess.Popen([sys.executable, "-m", "zkd", "serve", path], stderr=log)
     try:

@@ -19,6 +19,7 @@ from kazoo.exceptions import NoAuthError
 from kazoo.security import make_acl
 
 from tests.harness.certificates import Authority
+from tests.harness.commands import zkd_process
 from tests.harness.secured import WITHIN_S, TlsServer, is_cut_off, tls_server
 from tests.harness.servers import later_states
 from tests.harness.waiting import until
@@ -62,8 +63,7 @@ def test_a_client_is_known_by_its_certificate(server: TlsServer) -> None:
 
 def test_the_shell_over_tls(server: TlsServer) -> None:
     files = ["--ca", str(server.ca.trusted), "--cert", str(server.client_file)]
-    command = [sys.executable, "-m", "zkd", "shell", "-s", server.hosts, *files, "whoami"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    done = zkd_process("shell", "-s", server.hosts, *files, "whoami", status=None, timeout=60)
     assert "x509: CN=client,O=zkd" in done.stdout, done.stderr
 
 

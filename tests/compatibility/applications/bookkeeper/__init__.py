@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.compatibility.applications.leaders import shows_leader
 from tests.compatibility.applications.programs import COMMANDS, Program, java
-from tests.compatibility.applications.stage import Run, Stage
+from tests.compatibility.applications.stage import Run, Stage, shows_leader
 from tests.harness.maven import Jars
-from tests.harness.servers import free_port
+from tests.harness.servers import free_port, write_config
 
 VERSION = "4.18.2"
 JARS = Jars("bookkeeper", (f"org.apache.bookkeeper:bookkeeper-server:{VERSION}",))
@@ -48,7 +47,7 @@ def start_bookie(stage: Stage, name: str, uri: str) -> tuple[str, Program]:
     port = free_port()
     settings = SETTINGS | {"bookiePort": port, "metadataServiceUri": uri}
     file = stage.place(name) / "bk_server.conf"
-    file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+    write_config(file, settings)
     main = "org.apache.bookkeeper.server.Main"
     command = java(JARS.classpath(), main, "--conf", file, heap="256m", flags=FLAGS)
     return f"127.0.0.1:{port}", stage.start(name, command)

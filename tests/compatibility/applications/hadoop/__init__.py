@@ -17,8 +17,7 @@ from tests.compatibility.applications.hadoop.cluster import (
     Cluster,
     classpath,
 )
-from tests.compatibility.applications.leaders import shows_leader
-from tests.compatibility.applications.stage import Run, Stage
+from tests.compatibility.applications.stage import Run, Stage, shows_leader
 
 LOCK = f"/hadoop-ha/{SERVICE}/ActiveStandbyElectorLock"
 

@@ -6,8 +6,7 @@ import shutil
 import socket
 from pathlib import Path
 
-from tests.compatibility.applications.hadoop.configuration import configure
-from tests.compatibility.applications.programs import COMMANDS, Program, java
+from tests.compatibility.applications.programs import COMMANDS, Program, configure, java
 from tests.compatibility.applications.stage import Stage
 from tests.harness.maven import Jars
 from tests.harness.servers import free_port

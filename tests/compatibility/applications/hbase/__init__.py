@@ -14,8 +14,7 @@ from tests.compatibility.applications.hbase.cluster import (
     Cluster,
     classpath,
 )
-from tests.compatibility.applications.leaders import shows_leader
-from tests.compatibility.applications.stage import Run, Stage
+from tests.compatibility.applications.stage import Run, Stage, shows_leader
 
 LOADED = ("orders", "visits")
 REGIONS = 4

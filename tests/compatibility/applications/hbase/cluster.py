@@ -5,8 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.compatibility.applications.hadoop.cluster import SHARED_SOURCES
-from tests.compatibility.applications.hadoop.configuration import configure
-from tests.compatibility.applications.programs import Program, java
+from tests.compatibility.applications.programs import Program, configure, java
 from tests.compatibility.applications.stage import Stage
 from tests.harness.maven import Jars
 from tests.harness.servers import free_port

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from pathlib import Path
 
-from tests.compatibility.applications.leaders import shows_leader
 from tests.compatibility.applications.programs import COMMANDS, Program, java
-from tests.compatibility.applications.stage import Run, Stage
+from tests.compatibility.applications.stage import Run, Stage, shows_leader
 from tests.harness.maven import Jars
 
 VERSION = "2.0.1"

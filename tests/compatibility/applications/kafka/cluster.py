@@ -12,11 +12,10 @@ from typing import Any
 
 from kazoo.protocol.states import ZnodeStat
 
-from tests.compatibility.applications.leaders import shows_leader
 from tests.compatibility.applications.programs import COMMANDS, Program, java
-from tests.compatibility.applications.stage import Stage
+from tests.compatibility.applications.stage import Stage, shows_leader
 from tests.harness.maven import Jars
-from tests.harness.servers import free_port
+from tests.harness.servers import free_port, write_config
 
 VERSION = "3.9.2"
 JARS = Jars("kafka", (f"org.apache.kafka:kafka_2.13:{VERSION}", "org.slf4j:slf4j-simple:1.7.36"))
@@ -100,7 +99,7 @@ class Cluster:
         name = f"broker-{number}"
         file = self.stage.place(name) / "server.properties"
         lines = {**settings, "broker.id": number}
-        file.write_text("".join(f"{key}={value}\n" for key, value in lines.items()))
+        write_config(file, lines)
         command = java(install(), "kafka.Kafka", file, heap="1g", flags=(*LOGGING, *flags))
         return self.stage.start(name, command)
 

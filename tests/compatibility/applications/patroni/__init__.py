@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 from pathlib import Path
 
-from tests.compatibility.applications.leaders import shows_leader
 from tests.compatibility.applications.patroni.cluster import (
     SCOPE,
     VERSION,
@@ -13,7 +12,7 @@ from tests.compatibility.applications.patroni.cluster import (
     install,
     python_for,
 )
-from tests.compatibility.applications.stage import Run, Stage
+from tests.compatibility.applications.stage import Run, Stage, shows_leader
 
 LEADER = f"/service/{SCOPE}/leader"
 

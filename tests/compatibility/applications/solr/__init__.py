@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 
-from tests.compatibility.applications.leaders import shows_leader
 from tests.compatibility.applications.solr import pages
 from tests.compatibility.applications.solr.cluster import (
     SESSION_TIMEOUT_S,
@@ -17,7 +16,7 @@ from tests.compatibility.applications.solr.cluster import (
     classpath,
 )
 from tests.compatibility.applications.solr.load import MAIN, Load, config_set
-from tests.compatibility.applications.stage import Run, Stage
+from tests.compatibility.applications.stage import Run, Stage, shows_leader
 from tests.harness.ensemble import APACHE, ZKD
 
 SAMPLES = 5
