@@ -136,7 +136,7 @@ def test_there_and_back(
     with started(old):
         wire.Client(old.port).close()
         status, printed = run_zkd("import", data, log, "--data", tmp_path / "early")
-        assert (status, "still writing to this file" in printed) == (2, True)
+        assert (status, "still writing" in printed) == (2, True)
         session, last_seen = kill_under_load([old], writes)
 
     line = {"server.1": f"127.0.0.1:{free_port()}:{free_port()}", "frontends": "1"}

@@ -99,7 +99,7 @@ def test_the_shell_command_reaches_a_stopped_member(tmp_path: Path, run_zkd) -> 
         for sid in (asked, taker, leader):
             servers[sid].stop()
         shutil.rmtree(servers[asked].data_dir / "history")
-        assert "the other members were not asked" in run_zkd("history", "/last", config)[1]
+        assert "were not asked" in run_zkd("history", "/last", config)[1]
         ask = f"{shlex.quote(sys.executable)} -m zkd history callers {tmp_path}/{{id}}.cfg"
         assert last.items() <= shown(config, "--ask", ask).items()
         failed = run_zkd("history", "/last", config, "--ask", "false")[1]

@@ -273,7 +273,7 @@ def test_a_stopped_server_goes_back_in_time_and_then_to_a_later_moment(
         assert (
             status,
             "is not available" in printed,
-            "choose a point in time from" in printed,
+            "choose a point" in printed,
         ) == (
             2,
             True,

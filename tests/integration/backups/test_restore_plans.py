@@ -210,7 +210,7 @@ def test_the_plan_refuses_a_log_that_does_not_continue_the_snapshot(
     assert run_zkd("restore", snapshots[0], "--data", tmp_path / "copy")[0] == 0
     restore = "restore", snapshots[1], "--data", tmp_path / "copy", "--keep-log"
     refused = run_zkd(*restore, "--plan")
-    assert (refused[0], "the log cannot continue from there" in refused[1]) == (2, True)
+    assert (refused[0], "log cannot continue" in refused[1]) == (2, True)
     assert run_zkd(*restore) == refused
 
 

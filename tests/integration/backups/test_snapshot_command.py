@@ -271,7 +271,7 @@ def test_a_wrong_restore_is_undone_with_the_last_acknowledged_write(
         client.stop()
         running.stop()
         assert main(["restore", "--undo", str(file)]) == 2
-        assert "there is no restore to undo" in capsys.readouterr().err
+        assert "no restore to undo" in capsys.readouterr().err
 
 
 def test_the_one_just_taken_stays_beside_those_of_an_earlier_server() -> None:

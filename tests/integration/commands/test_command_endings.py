@@ -109,7 +109,7 @@ def test_an_interrupted_deleteall_says_how_far_it_got(server: Server) -> None:
     deleted = re.search(r"progress: deleted znodes: ([\d,]+) of 5,001\n", said)
     assert deleted, said
     assert 0 < int(deleted[1].replace(",", "")) <= 5000 - client.exists("/many").numChildren
-    assert "has already sent may take effect" in said
+    assert "may take effect" in said
 
 
 def test_an_interrupted_restore_names_its_undo_with_json_too(

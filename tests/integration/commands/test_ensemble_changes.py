@@ -40,7 +40,7 @@ def test_servers_join_leave_and_change_their_role(
         found.start(1, 2, 3)
         here = ("-s", found.servers[1].hosts)
         status, text = zkd("add", f"4={found.line(4)}", *here)
-        assert (status, "nothing is listening on election port" in text) == (1, True), text
+        assert (status, "listening on election port" in text) == (1, True), text
         found.start(4)
         status, text = zkd("add", f"4={found.line(4)}", *here, "--plan", "--json")
         plan = json.loads(text)

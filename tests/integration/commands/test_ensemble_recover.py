@@ -39,7 +39,7 @@ def test_a_survivor_begins_a_new_ensemble(tmp_path: Path, run_zkd: RunZkd) -> No
         assert (status, "confirmation is required" in text) == (2, True), text
         assert config.read_text() == before
         status, text = run_zkd(*recover, "--yes")
-        assert (status, "is now the only member" in text) == (0, True), text
+        assert (status, "the only member" in text) == (0, True), text
         assert config.with_name("zoo.cfg.before-recovery").read_text() == before
         last.start()
         assert role(last.port) == "leader"

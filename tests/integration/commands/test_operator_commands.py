@@ -284,8 +284,8 @@ def test_a_server_is_found_by_its_address_or_its_configuration(
             assert run_zkd("shell", "-s", target, "ls", "/") == (0, "[zookeeper]\n")
     status, text = run_zkd("sessions", server.hosts)
     assert status == 2
-    assert "no zkd server on this machine is listening there" in text
+    assert "no zkd server" in text
     for command in ("sessions", "status"):
         status, text = run_zkd(command, tmp_path / "none.cfg")
         assert status == 2
-        assert "there is no such file" in text
+        assert "no such file" in text

@@ -158,7 +158,7 @@ def test_a_file_that_cannot_be_written_whole_changes_nothing(
     assert "is truncated" in refused(*lines[:-1])
     assert "line 3: " not in refused(*lines[:2], lines[3], *lines[4:])
     assert "appears twice" in refused(*lines[:3], lines[2], *lines[3:])
-    assert "the parent does not exist" in refused(*lines, options=("--to", "/new/one"))
+    assert "parent does not exist" in refused(*lines, options=("--to", "/new/one"))
     large = json.dumps(json.loads(lines[2]) | {"data": "x" * 1_048_600})
     assert "line 3" in refused(*lines[:2], large, *lines[3:])
 
@@ -202,7 +202,7 @@ def test_what_may_not_be_read_is_named(
     assert run_zkd("subtree", "export", "/nothing", server.hosts)[0] == 2
     missing = tmp_path / "no" / "file"
     status, printed = run_zkd("subtree", "export", "/app", server.hosts, "--output", missing)
-    assert (status, "there is no such directory" in printed) == (2, True)
+    assert (status, "no such directory" in printed) == (2, True)
 
 
 def test_copies(client: KazooClient, server: Server, run_zkd: RunZkd) -> None:

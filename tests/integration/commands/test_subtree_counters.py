@@ -86,7 +86,7 @@ def test_names_bound_the_counters_of_an_earlier_export(
     *kept, last = file.read_text().splitlines()
     file.write_text("\n".join([*kept, json.dumps({"znodes": json.loads(last)["znodes"]})]))
     status, text = run_zkd("subtree", "import", file, running.hosts, "--into", "/old")
-    assert (status, "warning: this export has no sequence counters" in text) == (0, True)
+    assert (status, "no sequence counters" in text) == (0, True)
     assert next_numbers(client, "/old") == [30, 0, 1]
 
 

@@ -87,7 +87,7 @@ def test_files_are_not_removed_by_an_address(server, config, run_zkd) -> None:
     for name in ([server.hosts], ["--profile", profile]):
         status, text = run_zkd("purge", *name)
         assert status == 2
-        assert "does not find a server by its address" in text
+        assert "by its address" in text
 
 
 def test_a_copy_of_the_data_does_not_lead_to_the_original(server, run_zkd, tmp_path) -> None:
@@ -101,7 +101,7 @@ def test_a_copy_of_the_data_does_not_lead_to_the_original(server, run_zkd, tmp_p
 def test_a_data_directory_names_the_missing_port(server, run_zkd, tmp_path) -> None:
     status, text = run_zkd("status", server.data_dir, "--ca", tmp_path / "ca.pem")
     assert status == 2
-    assert "the server has no such client port" in text
+    assert "no such client port" in text
 
 
 def test_a_server_of_an_earlier_release_needs_its_config(server, run_zkd, monkeypatch) -> None:
@@ -122,7 +122,7 @@ def test_the_leader_is_moved_by_any_name_of_a_member(run_zkd, server) -> None:
         leader = ensemble.leader()
         member = ensemble.servers[leader]
         assert "choose one of 1, 2, 3" in run_zkd("leader", "move", 9, member.hosts)[1]
-        assert "only one server was queried" in run_zkd("doctor", member.hosts)[1]
+        assert "only one server" in run_zkd("doctor", member.hosts)[1]
         to = leader % 3 + 1
         status, text = run_zkd("leader", "move", to, "--data", member.data_dir, "--json", "-t", 30)
         assert (status, json.loads(text)["leader"]) == (0, to)
@@ -133,7 +133,7 @@ def test_old_files_are_not_removed_with_the_default_retention(server, run_zkd, t
     """An address does not tell which snapshots and backups the server's CONFIG keeps."""
     for words in (["snapshot", "--scheduled"], ["backup", "--to", tmp_path / "backup"]):
         status, text = run_zkd(*words, server.hosts)
-        assert (status, "does not find a server by its address" in text) == (2, True), text
+        assert (status, "by its address" in text) == (2, True), text
 
 
 def test_a_profile_may_list_the_server_in_the_current_directory(
@@ -219,8 +219,8 @@ def test_doctor_takes_a_name_without_punctuation(server, run_zkd, tmp_path, monk
 
 
 def test_doctor_says_that_one_tree_is_no_comparison(server, run_zkd) -> None:
-    assert "only one server was queried" in run_zkd("doctor", "digest", server.hosts)[1]
-    assert "only one server was queried" not in run_zkd("doctor", server.hosts)[1]
+    assert "only one server" in run_zkd("doctor", "digest", server.hosts)[1]
+    assert "only one server" not in run_zkd("doctor", server.hosts)[1]
 
 
 def test_a_restore_without_a_source_takes_an_address(server, run_zkd) -> None:

@@ -432,7 +432,8 @@ def test_a_znode_that_is_created_again_during_a_restore_stays(
         client.delete_async(f"{top}/leader")
         client.create_async(f"{top}/leader", b"successor")
         run.until_waiting(3)
-    assert f"{top}/leader was created after the plan" in run.answer().get("error", "")
+    assert run.answer()["code"] == "bad_version"
+    assert f"{top}/leader was created" in run.answer()["error"]
     assert client.get(f"{top}/leader")[0] == b"successor"
 
 

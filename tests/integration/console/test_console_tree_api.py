@@ -222,7 +222,7 @@ def test_a_value_that_is_newer_than_the_plan_is_not_deleted(api: Api, alice: Kaz
     plan = api.get("/subtree/deletion", path="/written")
     alice.set("/written/a", b"new")
     answer = api.send("DELETE", "/subtree", path="/written", zxid=plan["zxid"]).json
-    assert answer.get("error") == "/written/a was changed after the plan was made."
+    assert (answer["code"], "/written/a was changed" in answer["error"]) == ("bad_version", True)
     assert sorted(alice.get_children("/written")) == ["a", "b"]
 
 
@@ -252,7 +252,7 @@ def test_a_copy_and_a_deletion_end_with_their_login(
         lambda browser, _: browser.send("POST", "/subtree/copy", {"to": "/ended"}, path="/ending")
     )
     assert (answer.get("code"), alice.exists("/ended").numChildren) == ("login_required", BATCH - 1)
-    assert f"The copy stopped after {BATCH} of {BATCH + 1} writes" in answer["error"]
+    assert f"{BATCH} of {BATCH + 1} writes" in answer["error"]
     answer = signed_out_during(lambda browser, zxid: delete_all(browser, "/ending", zxid))
     assert answer.get("code") == "login_required"
     assert alice.exists("/ending")

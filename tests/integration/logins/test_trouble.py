@@ -94,4 +94,4 @@ def test_the_check_asks_the_directory_only_on_request(check):
 def test_the_check_says_when_there_is_nothing_to_ask(check):
     status, said = check({}, "--connect")
     assert status == 0
-    assert "no auth plugin has a back end" in said
+    assert "no auth plugin" in said

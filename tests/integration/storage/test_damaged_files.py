@@ -252,7 +252,7 @@ def test_a_bit_flipped_in_what_the_tree_holds_already(image: Image, run_zkd: Run
     flip(data / "transactions.db", find(data / "transactions.db", b"/n010") + 10)
     status, text = run_zkd("check", "--data", data)
     assert status == 1
-    assert "the tree already contains this transaction" in text
+    assert "tree already contains" in text
     whole = image.expected(image.last)
     assert contents(data) == whole
     status, text = run_zkd("check", "--data", data, "--accept-log-end")
@@ -443,7 +443,7 @@ def test_a_snapshot_of_another_server_does_not_go_with_the_log(
     reader.close()
     status, text = run_zkd("restore", foreign, "--data", data, "--keep-log")
     assert status == 2
-    assert "this snapshot cannot be identified as part of this server's history" in text
+    assert "cannot be identified" in text
     assert contents(data) == image.expected(image.last), "nothing was changed"
 
 

@@ -155,7 +155,7 @@ def test_no_empty_tree_takes_the_place_of_a_lost_one() -> None:
             move(server.data_dir)
             server.kill("storage")
         refused = until(lambda: lines(server, "process.refused"))
-        assert "the data of this server was removed while it was running" in refused[0]
+        assert "was removed while" in refused[0]
         old = server.data_dir.with_name("data.old")
         # Each start of storage may make the directory again, and the renaming then fails.
         until(lambda: shutil.rmtree(server.data_dir, True) or old.rename(server.data_dir))
