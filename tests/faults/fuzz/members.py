@@ -70,7 +70,7 @@ def extensions(data: bytes) -> None:
     for kind, zxid, body, _ in packets:
         if kind == Kind.NEIGHBOUR:
             with suppress(Malformed):
-                peer.step(inputs.NeighbourAsks(1, neighbors.Status.read(body)), now_ms)
+                peer.step(inputs.NeighborAsks(1, neighbors.Status.read(body)), now_ms)
         else:
             peer.step(inputs.Received(conn, [(kind, zxid, body, None)]), now_ms)
     peer.step(inputs.Tick(), now_ms)
