@@ -1,1 +1,9 @@
-"""What all other packages use: errors, the protocols' encodings, the bus, and system calls."""
+"""The lowest layer, which all other packages use.
+
+    bus/       the messages between the processes of a server
+    jute/      the encodings of the client, quorum and election protocols
+    sasl/      SASL mechanisms and credentials
+    system/    files, sockets, users and other services of the operating system
+
+The modules beside them hold errors, fail points, and small functions on text and numbers.
+"""

@@ -1,1 +1,15 @@
+"""The tree of znodes and its rules, without I/O.
 
+A request becomes a transaction:
+    prepare.py       `Preparer`: one request, checked and encoded; multi.py parses a multi
+    operations.py    the checks of each operation; rewrite.py for the writes of a restore
+    screen.py, default_acls.py    what happens to a request before it reaches the leader
+A transaction changes the tree:
+    state.py         `TreeState`: the changes, for prepared and for replayed transactions
+    nodes.py         the nodes in memory, above the tree on disk (base.py)
+    quota.py, tenant_usage.py     the usage of subtrees; tenants.py has the tenants' settings
+    effects.py       the changes as storage and front-ends receive them
+    watches.py       the watches that effects trigger
+    containers.py    the containers and TTL nodes that are due for deletion
+Values: paths.py, stat.py, acl.py, acl_change.py, ephemeral.py, digest.py, errors.py, settings.py.
+"""

@@ -19,7 +19,7 @@ from zkd.base.jute.protocol import Err, Perm
 from zkd.tree.errors import BadForm, ClientRefusal, TooLong, Undecided
 
 Identity = tuple[str, str]
-"""Scheme and id of who a connection is."""
+"""(scheme, id): one identity of a connection."""
 
 AclEntry = tuple[int, str | None, str | None]
 """Permissions, scheme, id."""
@@ -33,8 +33,8 @@ NO_PATH: Final = ""
 
 
 class AclRegistry(Protocol):
-    """What the authentication providers say about ids. Pure: no I/O, and always the same answer.
-    A method raises Undecided if its provider has not answered in time."""
+    """The authentication providers' verdicts on ids. They use no I/O and never change. A method
+    raises Undecided if its provider has not answered in time."""
 
     @property
     def path_schemes(self) -> Collection[str]:
@@ -44,15 +44,15 @@ class AclRegistry(Protocol):
         """Is there a provider for the scheme?"""
 
     def is_valid(self, scheme: str, id_: str) -> bool:
-        """May this id stand in a list? False for a scheme without provider."""
+        """Return whether an ACL may contain this id. False for a scheme without a provider."""
 
     def matches_any(self, identities: tuple[Identity, ...], wanted: Collection[Identity]) -> bool:
-        """Does one of these entries, each a scheme and an id, mean one of the identities? Entries
-        of `path_schemes` never do, so the answer holds for every path."""
+        """Return whether one of the `wanted` ACL entries matches one of the identities. Entries of
+        `path_schemes` never match here, so the answer holds for every path."""
 
     def matches_at(self, identity: Identity, id_: str, path: str, perm: int) -> bool:
-        """Does an entry of the identity's scheme, which is one of `path_schemes`, mean the identity
-        in a request for this path and this one permission?"""
+        """Return whether the ACL entry `id_` matches the identity in a request for this path and
+        this single permission. The identity's scheme is one of `path_schemes`."""
 
     def is_authenticated(self, scheme: str) -> bool:
         """Does `auth:` stand for identities of this scheme? False for one without provider."""
@@ -65,8 +65,8 @@ ENTRIES_KEY: Final = "acl.limit.entries"
 BYTES_KEY: Final = "acl.limit.bytes"
 
 
-class Limits:
-    """The entries and the encoded bytes that a client's new ACL may have; 0 is no limit."""
+class AclLimits:
+    """The maximum number of entries and of encoded bytes in a client's new ACL; 0 is no limit."""
 
     def __init__(self, entries: int, size: int) -> None:
         self.entries = entries
@@ -80,40 +80,40 @@ class Limits:
             raise TooLong(BYTES_KEY, self.size)
 
 
-NO_LIMITS: Final = Limits(0, 0)
+NO_LIMITS: Final = AclLimits(0, 0)
 
 
 def encode(entries: Iterable[AclEntry]) -> bytes:
-    """The list on the wire."""
+    """Encode an ACL as on the wire."""
     encoded = [int_(perms) + string(scheme) + string(id_) for perms, scheme, id_ in entries]
     return int_(len(encoded)) + b"".join(encoded)
 
 
 WORLD_ALL: Final = encode([(Perm.ALL, "world", "anyone")])
-"""What None stands for."""
+"""The open ACL, encoded. It is stored as None."""
 
 READ_ONLY: Final = encode([(Perm.READ, "world", "anyone")])
-"""The list of /zookeeper/config."""
+"""The ACL of /zookeeper/config."""
 
 _SHORT_BYTES: Final = 256
-"""A longer ACL is checked by an index."""
+"""An ACL with more bytes than this is checked through an `_Index`."""
 _INDEXED_BYTES: Final = 8 << 20
-"""The total of the indexed ACLs and of the identities in their verdicts."""
+"""The maximum size of all indexed ACLs and of the identities in their verdicts."""
 _KEPT_COST: Final = 64
-"""Counts in that total for each index and each verdict."""
+"""The bytes that each index and each verdict adds to that size, besides its content."""
 _FEW_IDENTITIES: Final = 16
 _VERDICTS_MAX: Final = 128
 _ENTRY_BYTES: Final = 12
-"""An encoded entry without its two texts."""
+"""The size of an encoded entry without its scheme and id."""
 
 
 def compact(acl: bytes) -> bytes | None:
-    """The stored form of an encoded list."""
+    """Return the stored form of an encoded ACL: None for the open ACL."""
     return None if acl == WORLD_ALL else acl
 
 
 def expand(acl: bytes | None) -> bytes:
-    """The encoded list for a stored one."""
+    """Return the encoded form of a stored ACL."""
     return WORLD_ALL if acl is None else acl
 
 
@@ -155,16 +155,17 @@ class _Index:
         """The entries that grant one of these permissions, by scheme."""
         wanted = self.wanted.get(perm)
         if wanted is None:
-            found: dict[str, list[Identity]] = {}
+            by_scheme: dict[str, list[Identity]] = {}
             for perms, scheme, id_ in self.entries:
                 if perms & perm and scheme is not None and id_ is not None:
-                    found.setdefault(scheme, []).append((scheme, id_))
-            wanted = self.wanted[perm] = {name: frozenset(ids) for name, ids in found.items()}
+                    by_scheme.setdefault(scheme, []).append((scheme, id_))
+            wanted = self.wanted[perm] = {name: frozenset(ids) for name, ids in by_scheme.items()}
         return wanted
 
 
 class _Indexes:
-    """The indexes of the long ACLs that this process has used. All are dropped when it is full."""
+    """The indexes of the long ACLs that this process has used. All are dropped at
+    _INDEXED_BYTES."""
 
     def __init__(self) -> None:
         self._by_acl: dict[bytes, _Index] = {}
@@ -179,7 +180,7 @@ class _Indexes:
         return index
 
     def charge(self, size: int) -> None:
-        """Count the bytes of something that is about to be kept."""
+        """Count an index or a verdict of `size` bytes that is about to be kept."""
         if self._size > _INDEXED_BYTES:
             self._by_acl = {}
             self._size = 0
@@ -239,10 +240,11 @@ def _check_at(
         return False
     undecided = False
     for identity in identities:
-        if identity[0] not in schemes:
+        own_scheme, _ = identity
+        if own_scheme not in schemes:
             continue
         for perms, scheme, id_ in parse(acl):
-            if scheme != identity[0] or id_ is None:
+            if scheme != own_scheme or id_ is None:
                 continue
             left = perms & perm
             while left:
@@ -306,7 +308,7 @@ def undecided_schemes(identities: tuple[Identity, ...]) -> list[str]:
 
 
 def _refuse(identities: tuple[Identity, ...]) -> bool:
-    """False. Raises Undecided if the client may have further identities."""
+    """Return False, or raise Undecided if the client may still get further identities."""
     if undecided_schemes(identities):
         raise Undecided
     return False
@@ -319,11 +321,11 @@ def _check_long(
     if not index.entries or ("world", "anyone") in by_scheme.get("world", ()):
         return True
     undecided = False
-    for scheme in {one[0] for one in identities}:
+    for scheme in {scheme for scheme, _ in identities}:
         wanted = by_scheme.get(scheme)
         if wanted is None:
             continue
-        own = tuple([one for one in identities if one[0] == scheme])
+        own = tuple([(name, id_) for name, id_ in identities if name == scheme])
         verdict = index.verdicts.get((registry, perm, own))
         if verdict is None:
             try:
@@ -346,9 +348,10 @@ def _size_of(identities: Iterable[Identity]) -> int:
 
 
 def accept(
-    raw: bytes, identities: tuple[Identity, ...], registry: AclRegistry, limits: Limits
+    raw: bytes, identities: tuple[Identity, ...], registry: AclRegistry, limits: AclLimits
 ) -> bytes | None:
-    """`fix_up` for an encoded list, which is not decoded if it is beyond the limits."""
+    """Apply `fix_up` to an encoded ACL. An ACL beyond the limits is refused before it is
+    decoded."""
     limits.check(int_at(raw, 0), len(raw))
     return fix_up(read(Reader(raw)), identities, registry, limits)
 
@@ -357,9 +360,10 @@ def fix_up(
     entries: list[AclEntry],
     identities: tuple[Identity, ...],
     registry: AclRegistry,
-    limits: Limits = NO_LIMITS,
+    limits: AclLimits = NO_LIMITS,
 ) -> bytes | None:
-    """The list as it is stored: without duplicates, `auth` replaced by the identities.
+    """Return the stored form of an ACL: without duplicates, and with the identities in place of
+    `auth`.
 
     Raises ClientRefusal(INVALID_ACL) for an empty list, an unknown scheme, an id that its scheme
     does not take, or `auth` without authentication; ClientRefusal(MARSHALLING_ERROR) for a null
@@ -373,15 +377,15 @@ def fix_up(
         if scheme is None:
             raise ClientRefusal(Err.INVALID_ACL)
         if scheme == "auth":
-            if any(registry.is_authenticated(one) for one in undecided_schemes(identities)):
+            if any(registry.is_authenticated(name) for name in undecided_schemes(identities)):
                 raise Undecided
-            own = [one for one in identities if registry.is_authenticated(one[0])]
-            own = [one for one in own if not registry.is_group(one[0], one[1])]
+            own = [(name, who) for name, who in identities if registry.is_authenticated(name)]
+            own = [(name, who) for name, who in own if not registry.is_group(name, who)]
             if not own:
                 raise ClientRefusal(Err.INVALID_ACL)
             expanded_bytes += _size_of(own)
             limits.check(len(fixed) + len(own), expanded_bytes)
-            fixed.extend((perms, *one) for one in own)
+            fixed.extend((perms, name, who) for name, who in own)
         elif id_ is None:
             if scheme == "world" or registry.knows(scheme):
                 raise BadForm("an ACL entry has a null ID")

@@ -24,11 +24,12 @@ def admits_readers_of(acl: Sequence[AclEntry], other: Sequence[AclEntry]) -> boo
 
 
 def between(old: Sequence[AclEntry], new: Sequence[AclEntry]) -> list[AclEntry]:
-    """The old ACL, with the permission to read only for those who have it in both."""
+    """Return the ACL for the time between two changes: the old one, with the permission to read
+    only for the identities that have it in both."""
     before, after = _readers(old), _readers(new)
-    both = [one for one in after if _ANYONE in before or one in before]
+    both = [reader for reader in after if _ANYONE in before or reader in before]
     rest = [(perms & ~Perm.READ, scheme, id_) for perms, scheme, id_ in old or [_OPEN]]
-    return [*rest, *((Perm.READ, *one) for one in both)]
+    return [*rest, *((Perm.READ, *reader) for reader in both)]
 
 
 def gained(old: Sequence[AclEntry], new: Sequence[AclEntry]) -> list[AclEntry]:
@@ -36,17 +37,17 @@ def gained(old: Sequence[AclEntry], new: Sequence[AclEntry]) -> list[AclEntry]:
     everybody. An identity may already have them through a group or a wider network."""
     before, after = _permissions(old), _permissions(new)
     common = before.get(_ANYONE, 0)
-    found = [(perms & ~(common | before.get(one, 0)), *one) for one, perms in after.items()]
-    return [entry for entry in found if entry[0] & Perm.ALL]
+    entries = [(perms & ~(common | before.get(who, 0)), *who) for who, perms in after.items()]
+    return [entry for entry in entries if entry[0] & Perm.ALL]
 
 
 def _permissions(acl: Sequence[AclEntry]) -> dict[_Reader, int]:
-    found: dict[_Reader, int] = {}
+    granted: dict[_Reader, int] = {}
     for perms, scheme, id_ in acl or [_OPEN]:
-        found[scheme, id_] = found.get((scheme, id_), 0) | perms
-    return found
+        granted[scheme, id_] = granted.get((scheme, id_), 0) | perms
+    return granted
 
 
 def _readers(acl: Sequence[AclEntry]) -> dict[_Reader, None]:
-    """An empty ACL admits everybody."""
+    """Return the identities that may read. An empty ACL admits everybody."""
     return {(scheme, id_): None for perms, scheme, id_ in acl or [_OPEN] if perms & Perm.READ}

@@ -2,7 +2,7 @@
 
 A container without children is due once it has had some; one that never had any after
 `max_never_used_interval_ms` (0: never, as in 3.9). A TTL node without children is due when its data
-has not changed for longer than its life. The deletion is an ordinary deleteContainer request of
+has not changed for longer than its TTL. The deletion is an ordinary deleteContainer request of
 session 0, which checks again that there are no children. Times come from the caller: `now_ms` from
 a clock that never goes back, `wall_ms` from the one that stamps mtime.
 Source: `ContainerManager.java` of Apache ZooKeeper; docs/development/client-protocol.md 8.3.
@@ -19,12 +19,15 @@ from zkd.base.jute.codec import string
 from zkd.tree.ephemeral import CONTAINER, TTL, kind, ttl_ms
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.settings import TreeSettings
-from zkd.tree.stat import owner
+from zkd.tree.stat import num_children, owner
 from zkd.tree.state import TreeState
-from zkd.tree.wall_clock import WallClock
 
 _fields = Struct(">24xq4xi").unpack_from  # mtime, cversion
-_LOOKS_AT_ONCE: Final = 500
+_CHECKS_AT_ONCE: Final = 500
+"""The maximum number of znodes that one call of `due` examines."""
+STEP_MS: Final = 1000
+"""The change of the wall clock's offset above which it counts as a step."""
+PERIODS_KEPT: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,19 +43,60 @@ def is_candidate(
     stat: bytes, wall_ms: int, containers: ContainerSettings, settings: TreeSettings
 ) -> bool:
     """Is the node with this raw stat due for deletion?"""
-    if stat[56:60] != b"\0\0\0\0":
+    if num_children(stat):
         return False
     raw = owner(stat)
-    what = kind(raw, settings)
+    owner_kind = kind(raw, settings)
     mtime, cversion = _fields(stat)
-    if what == CONTAINER:
+    if owner_kind == CONTAINER:
         never_used_ms = containers.max_never_used_interval_ms
         return bool(cversion > 0 or (never_used_ms and wall_ms - mtime > never_used_ms))
-    return what == TTL and ttl_ms(raw) != 0 and wall_ms - mtime > ttl_ms(raw)
+    return owner_kind == TTL and ttl_ms(raw) != 0 and wall_ms - mtime > ttl_ms(raw)
+
+
+@dataclass(slots=True)
+class _Period:
+    """A period between two steps of the wall clock: the range of times that the clock may have
+    shown, and its offset from the monotonic clock."""
+
+    first_ms: int
+    last_ms: int
+    offset_ms: int
+
+
+class WallClock:
+    """Gives the age of a znode although the wall clock may have been stepped since its mtime.
+
+    A step ahead must not end a TTL znode early, and must not prolong one that was written after it.
+    So each period between two steps keeps its own offset from the monotonic clock. `now_ms` is
+    always a time of the monotonic clock."""
+
+    def __init__(self, now_ms: int, wall_ms: int) -> None:
+        self._periods = [_Period(0, wall_ms, wall_ms - now_ms)]
+        self._now_ms, self._wall_ms = now_ms, wall_ms
+
+    def observe(self, now_ms: int, wall_ms: int) -> None:
+        """Note a reading of both clocks."""
+        periods, offset_ms = self._periods, wall_ms - now_ms
+        periods[-1].last_ms = now_ms + periods[-1].offset_ms  # a step may have come just now
+        if abs(offset_ms - periods[-1].offset_ms) > STEP_MS:
+            periods.append(_Period(self._now_ms + offset_ms, wall_ms, offset_ms))
+        if len(periods) > PERIODS_KEPT:
+            a, b = periods[:2]
+            periods[:2] = [_Period(0, max(a.last_ms, b.last_ms), min(a.offset_ms, b.offset_ms))]
+        self._now_ms, self._wall_ms = now_ms, wall_ms
+
+    def now_for(self, mtime_ms: int) -> int:
+        """Return the time of the last `observe` by the clock that stamped `mtime_ms`. If several
+        periods fit, return the earliest time."""
+        begun = [period for period in self._periods if period.first_ms <= mtime_ms] or self._periods
+        possible = [period for period in begun if mtime_ms <= period.last_ms + STEP_MS] or begun
+        return min(self._wall_ms, self._now_ms + min(period.offset_ms for period in possible))
 
 
 class ContainerManager:
-    """Looks at all containers and TTL nodes at intervals, and hands out those that are due.
+    """Examines all containers and TTL nodes at intervals, and selects those that are due for
+    deletion.
 
     At most `max_per_minute` a minute, evenly; a new round begins when the one before is through.
     A long list is looked at in slices.
@@ -70,16 +114,17 @@ class ContainerManager:
         self._waiting: deque[str] = deque()
 
     def due(self, tree: TreeState, now_ms: int, wall_ms: int) -> list[str]:
-        """Paths to delete now. To be called often: a call does little."""
+        """Return the paths to delete now. Each call does little work, so the caller must call
+        often."""
         self._clock.observe(now_ms, wall_ms)
         if now_ms >= self._next_check_ms and not self._waiting:
             self._next_check_ms = now_ms + self.containers.check_interval_ms
             self._waiting.extend(path for path, _ in tree.specials())
             self._next_ms = max(self._next_ms, now_ms)
-        found: list[str] = []
-        looks = _LOOKS_AT_ONCE
-        while self._waiting and looks and self._next_ms <= now_ms:
-            looks -= 1
+        due: list[str] = []
+        checks = _CHECKS_AT_ONCE
+        while self._waiting and checks and self._next_ms <= now_ms:
+            checks -= 1
             path = self._waiting.popleft()
             try:
                 node = tree.get(path)
@@ -87,11 +132,12 @@ class ContainerManager:
                 continue
             if node is None or owner(node.stat) in tree.sessions:  # see ephemeral.py
                 continue
-            steady_ms = self._clock.now_for(_fields(node.stat)[0])
+            mtime, _ = _fields(node.stat)
+            steady_ms = self._clock.now_for(mtime)
             if is_candidate(node.stat, steady_ms, self.containers, self.settings):
-                found.append(path)
+                due.append(path)
                 self._next_ms += self._pause_ms
-        return found
+        return due
 
     @staticmethod
     def request(path: str) -> bytes:

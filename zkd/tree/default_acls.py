@@ -12,13 +12,13 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from zkd.base.jute.codec import Malformed, Reader, int_at
+from zkd.base.jute.names import CREATES
 from zkd.base.jute.protocol import Op
 from zkd.tree import acl as acls
+from zkd.tree.multi import SEQUENTIAL_FLAGS, read_path_and_acl
 from zkd.tree.paths import ROOT, SYSTEM, ancestors, is_below
 
-_CREATES: Final = frozenset({Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL})
-_WITH_ACLS: Final = _CREATES | {Op.SET_ACL, Op.MULTI}
-_SEQUENTIAL: Final = frozenset({2, 3, 6})
+_WITH_ACLS: Final = frozenset({*CREATES, Op.SET_ACL, Op.MULTI})
 _OPEN_ENTRY: Final = acls.WORLD_ALL[4:]
 
 _Place = tuple[str, int, int]
@@ -38,7 +38,7 @@ class DefaultAcls:
     """The default ACLs of a server."""
 
     def __init__(self, defaults: Iterable[DefaultAcl]) -> None:
-        self._by_path = {one.path: one for one in defaults}
+        self._by_path = {default.path: default for default in defaults}
         self._lengths = frozenset(map(len, self._by_path))
 
     def of(self, path: str) -> DefaultAcl | None:
@@ -46,13 +46,14 @@ class DefaultAcls:
         if is_below(path, SYSTEM):
             return None
         for place in (path, *ancestors(path, self._lengths)):
-            if found := self._by_path.get(place):
-                return found
+            if default := self._by_path.get(place):
+                return default
         return None
 
     def rewritten(self, op: int, body: bytes, size_max: int) -> bytes | None:
-        """A request with the defaults in place of its open ACLs, or None if that makes it longer
-        than `size_max`. The unreadable end of a request is kept, for the leader to refuse."""
+        """Return the request with the defaults in place of its open ACLs, or None if that makes it
+        longer than `size_max`. An unreadable end of the request is kept, for the leader to
+        refuse."""
         if op not in _WITH_ACLS or _OPEN_ENTRY not in body:
             return body
         parts: list[bytes] = []
@@ -74,7 +75,7 @@ def _is_open(acl: bytes) -> bool:
 
 
 def _places(op: int, reader: Reader) -> Iterator[_Place]:
-    """The ACLs in a request. Raises Malformed."""
+    """Yield the place of each ACL in a request. Raises Malformed."""
     if op != Op.MULTI:
         yield _place(op, reader)
         return
@@ -82,7 +83,7 @@ def _places(op: int, reader: Reader) -> Iterator[_Place]:
         op, is_end, _ = reader.int_(), reader.boolean(), reader.int_()
         if is_end:
             return
-        if op in _CREATES:
+        if op in CREATES:
             yield _place(op, reader)
         elif op in (Op.SET_DATA, Op.DELETE, Op.CHECK):
             reader.skip()
@@ -95,15 +96,11 @@ def _places(op: int, reader: Reader) -> Iterator[_Place]:
 
 def _place(op: int, reader: Reader) -> _Place:
     """Read a create or a setACL. A sequential znode has no name yet, so its parent counts."""
-    path = reader.string() or ""
-    if op != Op.SET_ACL:
-        reader.skip()
-    start = reader.pos
-    acls.skip(reader)
-    end = reader.pos
+    path, start, end = read_path_and_acl(op, reader)
+    path = path or ""
     flags_or_version = reader.int_()
     if op == Op.CREATE_TTL:
         reader.long()
-    if op != Op.SET_ACL and flags_or_version in _SEQUENTIAL:
+    if op != Op.SET_ACL and flags_or_version in SEQUENTIAL_FLAGS:
         path = path.rpartition("/")[0] or ROOT
     return path, start, end

@@ -26,7 +26,7 @@ def wrapped(total: int) -> int:
 
 
 def path_data_crc(path: str, data: bytes | None) -> int:
-    """The part of a node's digest that its stat does not touch."""
+    """Return the CRC of path and data, with which a node's digest begins."""
     crc = 0 if path == "/" else crc32(path.encode())
     return crc32(data, crc) if data else crc
 
@@ -47,7 +47,7 @@ def stat_digest(stat: bytes, pcrc: int) -> int:
 
 
 def node_digest(path: str, data: bytes | None, stat: bytes) -> int:
-    """What a node adds to the tree's digest: 0 below /zookeeper/."""
+    """Return a node's term in the tree's digest; 0 below /zookeeper/."""
     if path.startswith(SYSTEM_PREFIX):
         return 0
     return stat_digest(stat, path_data_crc(path, data))

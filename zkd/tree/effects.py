@@ -9,9 +9,9 @@ are, so they hold nothing but ints, str, bytes and None.
     (ACL, path, stat, acl)              (CLOSED, session, digest)
 
 `stat` is a raw stat (68 bytes), `acl` the encoded list or None for world:anyone:31, `owner` the raw
-ephemeralOwner that the node had. `digest` is the tree's after the closing, 0 if it is not known: a
-closeSession without its list carries none itself. The first three numbers are also the types of the
-watch events that these effects fire.
+ephemeralOwner that the node had. `digest` is the tree's after the closing, 0 if it is not
+paths_seen: a closeSession without its list carries none itself. The first three numbers are also
+the types of the watch events that these effects fire.
 """
 
 from __future__ import annotations
@@ -28,26 +28,31 @@ SESSION: Final = 7
 CLOSED: Final = 8
 
 Effect = tuple[Any, ...]
+"""A plain tuple, because each request marshals its effects: named types would about double the
+cost of that."""
+KIND: Final = 0
+PATH: Final = 1
+"""The indexes that all effects on a znode share. Read the other items by unpacking."""
 
 MANY: Final = 16
-"""Fewer effects are not looked through."""
+"""The number of effects from which `settled` looks for repeated stats."""
 
 
 def settled(effects: list[Effect]) -> list[Effect]:
-    """The same change of the tree with one STAT a znode, the last one.
+    """Return the effects without each znode's STAT effects except the last.
 
     A transaction that creates or deletes a thousand children has a thousand stats of their parent,
     and nobody ever sees the others."""
     if len(effects) < MANY:
         return effects
-    known: set[str] = set()
-    found: list[Effect] = []
+    paths_seen: set[str] = set()
+    kept: list[Effect] = []
     for effect in reversed(effects):
-        if effect[0] == STAT:
-            path: str = effect[1]
-            if path in known:
+        if effect[KIND] == STAT:
+            path: str = effect[PATH]
+            if path in paths_seen:
                 continue
-            known.add(path)
-        found.append(effect)
-    found.reverse()
-    return found
+            paths_seen.add(path)
+        kept.append(effect)
+    kept.reverse()
+    return kept

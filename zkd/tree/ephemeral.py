@@ -2,7 +2,7 @@
 
     0                      a persistent node
     0x8000000000000000     a container
-    0xff 0000 + 40 bits    a TTL node, its life in ms
+    0xff 0000 + 40 bits    a TTL node, its TTL in ms
     else                   the session that an ephemeral belongs to
 
 With the emulation of 3.5.3 every other negative owner is a TTL node. An extended owner of an
@@ -13,7 +13,7 @@ setting only allows to create them: data must not mean something else when a set
 
 Apache ZooKeeper makes session IDs from the time since the machine started, so the IDs of its server
 255 look like a TTL for 4.6 hours after a boot. A node with such an owner is listed with the TTL
-nodes. While that session exists, it is the session's ephemeral (`ephemerals` in mutable.py).
+nodes. While that session exists, it is the session's ephemeral (`ephemerals` in state.py).
 
 Source: `EphemeralType.java`, `EphemeralTypeEmulate353.java` of Apache ZooKeeper.
 """
@@ -40,7 +40,7 @@ _TTL_BASE: Final = -0x0100000000000000  # 0xff00000000000000
 
 
 def kind(owner: int, settings: TreeSettings) -> int:
-    """VOID, NORMAL, CONTAINER or TTL."""
+    """Return the kind of znode that a raw owner stands for: VOID, NORMAL, CONTAINER or TTL."""
     if owner == 0:
         return VOID
     if owner == CONTAINER_OWNER:
@@ -60,5 +60,5 @@ def ttl_owner(ttl_ms: int) -> int:
 
 
 def ttl_ms(owner: int) -> int:
-    """The life of a TTL node in ms, from its owner."""
+    """Return the TTL in ms that the raw owner of a TTL node encodes."""
     return owner & MAX_TTL_MS

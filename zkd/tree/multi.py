@@ -12,11 +12,25 @@ from zkd.base.jute.codec import NULL, Malformed, Reader
 from zkd.base.jute.protocol import Op
 from zkd.tree import acl as acls
 
+SEQUENTIAL_FLAGS: Final = frozenset({2, 3, 6})
+"""The flags of the creates whose names get a number."""
 _TTL_FLAGS: Final = (5, 6)
 
 
+def read_path_and_acl(op: int, reader: Reader) -> tuple[str | None, int, int]:
+    """Read a create or a setACL to the end of its ACL. Return the path, and the offsets at which
+    the ACL begins and ends. Raises Malformed."""
+    path = reader.string()
+    if op != Op.SET_ACL:
+        reader.skip()
+    start = reader.pos
+    acls.skip(reader)
+    return path, start, reader.pos
+
+
 def split(body: bytes) -> list[tuple[int, bytes]]:
-    """Opcode and request of each operation. Raises Malformed for what Apache cannot read.
+    """Return the opcode and the request of each operation. Raises Malformed for a multi that Apache
+    ZooKeeper cannot read.
 
     The flags may change the opcode: a container is createContainer under any, a createTTL that is
     no TTL node is a create.
@@ -79,5 +93,5 @@ def _create(op: int, reader: Reader) -> tuple[int, bytes]:
 
 
 def result(op: int) -> int:
-    """The kind of result that the reply has for an operation that was done."""
+    """Return the type of result that the reply has for a successful operation."""
     return Op.CREATE2 if op > Op.CHECK else op

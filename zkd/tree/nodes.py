@@ -18,20 +18,20 @@ from collections import deque
 from typing import Any, Final
 
 from zkd.tree.base import Base
-from zkd.tree.digest import path_data_crc, stat_digest, wrapped
-from zkd.tree.ephemeral import CONTAINER_OWNER, NORMAL, kind
+from zkd.tree.digest import path_data_crc, stat_digest
+from zkd.tree.ephemeral import NORMAL, kind
 from zkd.tree.paths import ROOT, SYSTEM_PREFIX
 from zkd.tree.settings import TreeSettings
-from zkd.tree.stat import data_length, num_children, owner
+from zkd.tree.stat import num_children, owner
 
 NODE_COST: Final = 420
 """Bytes of memory that one node takes here, without its path and ACL: measured on CPython 3.11."""
 
 _SPAN_TXNS: Final = 128
 _SPAN_BYTES: Final = 128 << 10
-"""A span whose nodes take this much, because of multis, ends before it has _SPAN_TXNS."""
-_LOOKED_AT_A_NODE: Final = 8
-"""The nodes that are considered for eviction when one comes, at most."""
+"""A span ends after _SPAN_TXNS transactions, or earlier when its nodes take _SPAN_BYTES."""
+_EVICTIONS_PER_NODE: Final = 8
+"""The maximum number of nodes that are considered for eviction when one node is added."""
 _RELEASED_AT_ONCE: Final = 32
 
 
@@ -76,15 +76,15 @@ class PNode:
         self.zxid = self.born = 0
         self.top: str | None = None
         self.cost = 0
-        """The bytes of memory that are counted for it; 0 while it is not in the table."""
+        """The bytes of memory that are counted for the node; 0 while it is not in the table."""
         self.span: _Span | None = None
-        """Where they are counted as pinned."""
+        """The span in which `cost` is counted as pinned; None if the node was never pinned."""
         self.used = False
-        """It was looked up since it was last considered for eviction."""
+        """Whether the node was looked up since it was last considered for eviction."""
 
 
-class _Before:
-    """A node as it was before a change that may be undone."""
+class _SavedNode:
+    """A node's fields before a change that may have to be undone."""
 
     __slots__ = ("acl", "born", "digest", "node", "path", "pcrc", "stat", "top", "zxid")
 
@@ -104,7 +104,7 @@ def _absent() -> PNode:
 
 
 def _memory_of(path: str, node: PNode) -> int:
-    """About how many bytes of memory the node takes."""
+    """Estimate the bytes of memory that a node takes."""
     return NODE_COST + len(path) + (len(node.acl) if node.acl is not None else 0)
 
 
@@ -114,15 +114,9 @@ class NodeStore:
     def __init__(self, base: Base, cache_bytes: int, settings: TreeSettings) -> None:
         """`cache_bytes` bounds the clean nodes; pinned ones come on top (`pinned_bytes`)."""
         self.base = base
-        self.settings = settings
-        self.zxid = base.zxid
-        self.digest = base.digest
-        self.digest_known = settings.digest_enabled and base.digest != 0
-        """False: the base does not know its digest, so `digest` means nothing."""
-        self.node_count = base.node_count
-        self.data_bytes = base.data_bytes
-
+        self._settings = settings
         self.floor = base.zxid
+        """The last zxid in the base. A node that was changed later is pinned."""
         self.pinned_bytes = 0
         self._nodes: dict[str, PNode] = {}
         self._bytes = 0
@@ -130,25 +124,25 @@ class NodeStore:
         self._cache_bytes = cache_bytes
         self._turns: deque[str] = deque()
         """Every path of the table, in the order in which they are considered for eviction."""
+        self._zxid = base.zxid
+        """The last transaction whose changes are complete."""
         self._span = _Span()
         self._span_end = 0
         self._spans: deque[_Span] = deque()
-        """Those that have ended and are not released yet."""
+        """The spans that have ended and are not released yet, the oldest first."""
 
         self._digested = settings.digest_enabled
-        self._ephemerals: dict[int, dict[str, None]] = {}  # own creations that still stand
+        self._ephemerals: dict[int, dict[str, None]] = {}
+        """By session, the ephemerals that were created above the base and still exist."""
         self._specials: dict[str, int] = {}
-        self._journal: list[_Before] | None = None
-        self._notes: list[tuple[dict[str, Any], str, Any]] = []
-        self.ephemerals_created = self.ephemerals_deleted = 0
-        """Through this state; the base's are not among them."""
-        self.ttl_created = self.ttl_deleted = 0
-        self._saved = self._counts()
+        """The raw owners of such containers and TTL nodes, by path."""
+        self._journal: list[_SavedNode] | None = None
+        self._saved_entries: list[tuple[dict[str, Any], str, Any]] = []
 
     # ---- looking up
 
     def get(self, path: str) -> PNode | None:
-        """The node as it is now; None if there is none. Changed in place by what follows."""
+        """Return the node at `path`, or None. Later transactions change the object in place."""
         node = self._nodes.get(path)
         if node is None:
             node = self._load(path)
@@ -158,12 +152,13 @@ class NodeStore:
         return node if len(node.stat) else None
 
     def exists_below(self, parent: PNode, parent_path: str, path: str) -> bool:
-        """Is there a node at `path`, a child of `parent`? Spares a look at base where it can.
+        """Return whether a node exists at `path`, a child of `parent`. The base is read only if the
+        parent cannot decide it.
 
         That it is absent is not remembered: it is about to be created."""
         if num_children(parent.stat) == 0:
             return False
-        if self._beyond(parent, parent_path, path):
+        if self._is_above_top(parent, parent_path, path):
             return False
         node = self._nodes.get(path)
         if node is None:
@@ -174,13 +169,17 @@ class NodeStore:
                 self._keep(path, node)
         return bool(node.stat)
 
+    def in_table(self, path: str) -> PNode:
+        """Return a node that the present transaction has changed."""
+        return self._nodes[path]
+
     def changed(self) -> dict[str, PNode]:
         """The nodes whose last change is not in the base, deleted ones included."""
         return {path: node for path, node in self._nodes.items() if node.zxid > self.floor}
 
-    def _beyond(self, parent: PNode, parent_path: str, path: str) -> bool:
-        """Is the name in `path` above all that were ever seen under this parent? So are names of
-        sequential nodes, and of whatever else is numbered or dated."""
+    def _is_above_top(self, parent: PNode, parent_path: str, path: str) -> bool:
+        """Return whether the name in `path` sorts after all names that this parent's children ever
+        had. That holds for sequential nodes, and for other numbered or dated names."""
         if parent.top is None:
             if parent.zxid > self.floor:  # it may have children that base does not know yet
                 return False
@@ -190,10 +189,10 @@ class NodeStore:
     def _load(self, path: str) -> PNode:
         if path[:1] != "/" or (path[-1] == "/" and path != ROOT):
             return _absent()
-        found = self.base.node(path)
-        if found is None:
+        stored = self.base.node(path)
+        if stored is None:
             return _absent()
-        data, stat, acl = found
+        data, stat, acl = stored
         if not self._digested or path.startswith(SYSTEM_PREFIX):
             return PNode(stat, acl, None, 0)
         pcrc = path_data_crc(path, data)
@@ -204,7 +203,7 @@ class NodeStore:
     def _keep(self, path: str, node: PNode) -> None:
         """Put a node into the table, after making room for it."""
         cost = _memory_of(path, node)
-        self._evict(_LOOKED_AT_A_NODE, cost)
+        self._evict(_EVICTIONS_PER_NODE, cost)
         before = self._nodes.get(path)
         if before is None:
             self._turns.append(path)
@@ -219,12 +218,13 @@ class NodeStore:
         self._bytes -= node.cost
         node.cost = 0
 
-    def _evict(self, most: int, room: int) -> bool:
-        """Consider at most `most` nodes, until the cache has `room` bytes; True if it has not."""
+    def _evict(self, limit: int, room: int) -> bool:
+        """Evict nodes until the cache has `room` free bytes, and consider at most `limit` nodes.
+        Return True if the room is still missing."""
         while self.cached_bytes > max(self._cache_bytes - room, 0):
-            if most == 0:
+            if limit == 0:
                 return True
-            most -= 1
+            limit -= 1
             path: str = self._turns.popleft()
             node = self._nodes[path]
             if node.used or node.zxid > self.floor:
@@ -243,58 +243,58 @@ class NodeStore:
     # ---- by owner
 
     def ephemerals(self, session: int) -> set[str]:
-        """The paths of a session's ephemerals."""
+        """Return the paths of a session's ephemerals, in the base and above it."""
         own = self._nodes
-        found = set(self._ephemerals.get(session, ()))
+        paths = set(self._ephemerals.get(session, ()))
         for path in self.base.ephemerals(session):
             node = own.get(path)
             if node is None or (node.stat and owner(node.stat) == session):
-                found.add(path)
-        return found
+                paths.add(path)
+        return paths
 
     def specials(self) -> list[tuple[str, int]]:
-        """Containers and TTL nodes: path, raw owner."""
+        """Return the path and the raw owner of each container and TTL node."""
         own = self._nodes
-        standing = [
+        existing = [
             (path, raw)
             for path, raw in self.base.specials()
             if (node := own.get(path)) is None or (node.stat and owner(node.stat) == raw)
         ]
-        known = {path for path, _ in standing}
-        standing.extend(one for one in self._specials.items() if one[0] not in known)
-        return standing
+        known = {path for path, _ in existing}
+        existing.extend((path, raw) for path, raw in self._specials.items() if path not in known)
+        return existing
 
-    def _own_owner(self, path: str, raw: int) -> None:
+    def add_owned(self, path: str, raw: int) -> None:
+        """List a new ephemeral, container or TTL node under its raw owner."""
         self._span.owned.append((path, raw))
-        if kind(raw, self.settings) == NORMAL:
-            self.ephemerals_created += 1
+        if kind(raw, self._settings) == NORMAL:
             paths = self._ephemerals.setdefault(raw, {})
-            self.note(paths, path)
+            self.save_entry(paths, path)
             paths[path] = None
         else:
-            self.ttl_created += raw != CONTAINER_OWNER
-            self.note(self._specials, path)
+            self.save_entry(self._specials, path)
             self._specials[path] = raw
 
-    def _disown(self, path: str, raw: int) -> None:
+    def remove_owned(self, path: str, raw: int) -> None:
+        """Undo `add_owned`, because the node is deleted or the base lists it now."""
         paths: dict[str, Any] | None = self._ephemerals.get(raw)
         if paths is not None and path in paths:
-            self.note(paths, path)
+            self.save_entry(paths, path)
             del paths[path]
             if not paths and self._journal is None:
                 del self._ephemerals[raw]
         elif path in self._specials:
-            self.note(self._specials, path)
+            self.save_entry(self._specials, path)
             del self._specials[path]
 
     # ---- pinning
 
-    def _vacant(self, path: str) -> PNode:
-        """The object for a node that is absent and about to be created."""
+    def vacant(self, path: str) -> PNode:
+        """Return the object for a node that is absent and about to be created."""
         return self._nodes.get(path) or _absent()
 
-    def _touch(self, path: str, node: PNode, zxid: int) -> None:
-        """A transaction has changed the node: pin it, and recount its memory."""
+    def touch(self, path: str, node: PNode, zxid: int) -> None:
+        """Pin a node that the transaction `zxid` has changed, and count its memory again."""
         if node.cost == 0:
             self._keep(path, node)
         self._unpin(node)
@@ -313,48 +313,34 @@ class NodeStore:
             self.pinned_bytes -= node.cost
         node.span = None
 
-    def set_stat(self, path: str, node: PNode, stat: bytes, zxid: int) -> None:
-        """Give a node another stat, and the counts and the digest what follows from it."""
-        self._save(path, node)
-        self.data_bytes += data_length(stat) - data_length(node.stat)
-        node.stat = stat
-        self._redigest(node)
-        self._touch(path, node, zxid)
-
-    def _redigest(self, node: PNode) -> None:
-        """Renew the digests of a node and of the tree after another stat."""
-        if node.pcrc is not None:
-            after = stat_digest(node.stat, node.pcrc)
-            self.digest = wrapped(self.digest - node.digest + after)
-            node.digest = after
-
     def reached(self, zxid: int) -> None:
-        """The changes of this transaction are complete."""
-        self.zxid = zxid
+        """Record that the transaction `zxid` is complete, and end the span if it is full."""
+        self._zxid = zxid
         if zxid >= self._span_end or self._span.bytes >= _SPAN_BYTES:
             self._end_span()
             if self._spans[0].last <= self.floor:
                 self.release(_SPAN_TXNS)
 
     def _end_span(self) -> None:
-        self._span.last = self.zxid
+        self._span.last = self._zxid
         self._spans.append(self._span)
         self._span = _Span()
-        self._span_end = self.zxid + _SPAN_TXNS
+        self._span_end = self._zxid + _SPAN_TXNS
 
     def rebase(self, base: Base) -> None:
-        """`base` has grown: own changes that it holds are clean now.
+        """Switch to a newer base. The changed nodes that it includes are no longer pinned.
 
         What follows from that is done in portions, by this and by later transactions, or by
         `release`."""
         self.base = base
         self.floor = base.zxid
-        if self.zxid <= self.floor:
+        if self._zxid <= self.floor:
             self._end_span()
         self.release()
 
     def release(self, paths: int = _RELEASED_AT_ONCE) -> bool:
-        """Forget some more of what base holds; True if there is still something to forget."""
+        """Unpin and evict about `paths` nodes that the base includes. Return True if more remain,
+        so the caller should call again."""
         while not self._evict(paths, 0):
             if not self._spans or self._spans[0].last > self.floor:
                 return False
@@ -364,7 +350,7 @@ class NodeStore:
                 path, raw = span.owned.pop()
                 node = self._nodes.get(path)
                 if node is None or node.born <= self.floor:
-                    self._disown(path, raw)
+                    self.remove_owned(path, raw)
             if span.owned:
                 break
             self._spans.popleft()
@@ -374,46 +360,36 @@ class NodeStore:
 
     # ---- undoing
 
-    def _counts(self) -> tuple[int, int, int, int, int, int, int]:
-        return (
-            self.digest, self.node_count, self.data_bytes, self.ephemerals_created,
-            self.ephemerals_deleted, self.ttl_created, self.ttl_deleted,
-        )  # fmt: skip
-
     def begin(self) -> None:
-        """From here on changes can be undone."""
+        """Begin to record changes for `rollback`."""
         self._journal = []
-        self._saved = self._counts()
 
     def commit(self) -> None:
         """Keep the changes since `begin`."""
         self._journal = None
-        self._notes.clear()
+        self._saved_entries.clear()
 
     def rollback(self) -> None:
         """Undo the changes since `begin`."""
         journal, self._journal = self._journal or [], None
-        (
-            self.digest, self.node_count, self.data_bytes, self.ephemerals_created,
-            self.ephemerals_deleted, self.ttl_created, self.ttl_deleted,
-        ) = self._saved  # fmt: skip
         while journal:
             before = journal.pop()
             before.restore()
-            self._touch(before.path, before.node, before.zxid)
-        while self._notes:
-            mapping, key, value = self._notes.pop()
+            self.touch(before.path, before.node, before.zxid)
+        while self._saved_entries:
+            mapping, key, value = self._saved_entries.pop()
             if value is _MISSING:
                 mapping.pop(key, None)
             else:
                 mapping[key] = value
 
-    def _save(self, path: str, node: PNode) -> None:
-        """Remember the node before a change, if that may have to be undone."""
+    def save(self, path: str, node: PNode) -> None:
+        """Record a node for `rollback`. Call this before each change of the node."""
         if self._journal is not None:
-            self._journal.append(_Before(path, node))
+            self._journal.append(_SavedNode(path, node))
 
-    def note(self, mapping: dict[str, Any], key: str) -> None:
-        """Remember what `mapping` holds at `key`, before a change."""
+    def save_entry(self, mapping: dict[str, Any], key: str) -> None:
+        """Record an entry of a dictionary for `rollback`. Call this before each change of the
+        entry."""
         if self._journal is not None:
-            self._notes.append((mapping, key, mapping.get(key, _MISSING)))
+            self._saved_entries.append((mapping, key, mapping.get(key, _MISSING)))

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from librt.strings import read_i32_be
 
 from zkd.base.jute.codec import Malformed, Reader, boolean, int_, int_at, long, long_at, string
+from zkd.base.jute.names import CREATES
 from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.base.jute.txn import DIGEST_BYTES, HEADER_BYTES
 from zkd.tree import acl as acls
@@ -22,6 +23,7 @@ from zkd.tree.acl import AclRegistry, Identity
 from zkd.tree.effects import Effect
 from zkd.tree.ephemeral import CONTAINER_OWNER, MAX_TTL_MS, NORMAL, kind, ttl_owner
 from zkd.tree.errors import BadForm, ClientRefusal, TooLong
+from zkd.tree.multi import SEQUENTIAL_FLAGS
 from zkd.tree.paths import CONFIG, QUOTA, ROOT, SPECIAL, is_valid
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import (
@@ -36,7 +38,7 @@ from zkd.tree.stat import (
 from zkd.tree.state import TreeState
 from zkd.tree.tenant_usage import TenantRefusal
 
-_REMEMBERED: Final = 1000
+_REFUSALS_MAX: Final = 1000
 FEW_ENTRIES: Final = 10
 MULTI_FACTOR: Final = 10
 """The different ACLs of one multi with more than FEW_ENTRIES entries may together have
@@ -44,11 +46,23 @@ MULTI_FACTOR times the entries of `acl.limit.entries`."""
 
 _WORLD_SIZE: Final = len(acls.WORLD_ALL)
 _AUTH: Final = string("auth")
-_SEQUENTIAL: Final = frozenset({2, 3, 6})
+SINGLE_OPS: Final = frozenset(
+    {
+        *CREATES,
+        Op.DELETE,
+        Op.DELETE_CONTAINER,
+        Op.SET_DATA,
+        Op.SET_ACL,
+        Op.CREATE_SESSION,
+        Op.RECONFIG,
+    }
+)
+"""The operations that `Operations.perform` handles as requests of their own."""
 
 
 class TooLarge(NamedTuple):
-    """A request whose transaction would be too large. `size` in bytes; `path` None for a multi."""
+    """A request whose transaction would have `size` bytes, which is too many. `path` is None for a
+    multi."""
 
     session: int
     op: int
@@ -74,18 +88,38 @@ class AclRefusal(NamedTuple):
     limit: int
 
 
-class Ask:
-    """Who asks, and what a transaction's changes are stamped with."""
+class Refusals:
+    """The refused writes that have not been logged yet, the latest last."""
+
+    def __init__(self) -> None:
+        self.too_large: deque[TooLarge] = deque(maxlen=_REFUSALS_MAX)
+        self.quotas: deque[QuotaExceeded] = deque(maxlen=_REFUSALS_MAX)
+        """Includes the writes beyond a soft limit, which were done."""
+        self.acls: deque[AclRefusal] = deque(maxlen=_REFUSALS_MAX)
+        self.tenants: list[tuple[int, str, TenantRefusal]] = []
+        """(session, path, reason)"""
+
+    def any(self) -> bool:
+        """Return whether there is a refusal to log."""
+        return bool(self.too_large or self.quotas or self.tenants or self.acls)
+
+
+class RequestContext:
+    """The sender of the request that is being prepared, and its transaction's zxid and time.
+
+    One object serves all requests, which saves an allocation for each."""
 
     __slots__ = ("changed", "identities", "session", "session_error", "time_ms", "zxid")
 
-    session: int
-    identities: tuple[Identity, ...]
-    zxid: int
-    time_ms: int
-    session_error: int
-    changed: bool
-    """All checks have passed, and the state may have been changed."""
+    def __init__(self) -> None:
+        self.session = 0
+        self.identities: tuple[Identity, ...] = ()
+        self.zxid = 0
+        self.time_ms = 0
+        self.session_error = 0
+        """The error code if the session has expired or moved, otherwise 0."""
+        self.changed = False
+        """All checks have passed, and the tree may have been changed."""
 
 
 Record = tuple[bytes, bytes]
@@ -97,23 +131,18 @@ members and version, and the transaction's zxid. Raises ClientRefusal."""
 
 
 class Operations:
-    """The checks and changes of single operations; `Preparer` makes transactions of them."""
+    """Checks single operations and changes the tree. `Preparer` encodes the transactions."""
 
-    def __init__(self, state: TreeState, settings: TreeSettings, registry: AclRegistry) -> None:
-        self.state = state
-        self.settings = settings
+    def __init__(
+        self, state: TreeState, settings: TreeSettings, registry: AclRegistry, refusals: Refusals
+    ) -> None:
+        self._state = state
+        self._settings = settings
         self.registry = registry
-        self.refusals: deque[TooLarge] = deque(maxlen=_REMEMBERED)
-        """Requests that would make too large a transaction, the latest last: for the log."""
-        self.quota_exceeded: deque[QuotaExceeded] = deque(maxlen=_REMEMBERED)
-        """Writes beyond a quota, the latest last: for the log."""
-        self.tenant_refusals: list[tuple[int, str, TenantRefusal]] = []
-        """Session, path and reason of writes that a tenant's key has refused, until they are
-        logged and counted."""
-        self.acl_refusals: deque[AclRefusal] = deque(maxlen=_REMEMBERED)
-        """Writes with too long an ACL, the latest last: for the log."""
+        self._refusals = refusals
         self.acl_limits = acls.NO_LIMITS
-        self._record_max = settings.txn_max_bytes - HEADER_BYTES - DIGEST_BYTES
+        self.record_max = settings.txn_max_bytes - HEADER_BYTES - DIGEST_BYTES
+        """The maximum length of a transaction's record, in bytes."""
         self._checks_acl = not settings.skip_acl
         self._enforces = settings.enforce_quota
         self._fixed: dict[bytes, bytes | None] = {}
@@ -121,21 +150,50 @@ class Operations:
         self._fixed_in_multi: dict[bytes, bytes | None] = {}
         self._entries_in_multi = 0
         self.next_configuration: NextConfiguration | None = None
-        """None where no ensemble can be changed: on a standalone server, and on members that
-        follow."""
+        """Computes the result of a reconfig. None on a standalone server and on a member that does
+        not lead."""
 
-    def limit_acls(self, limits: acls.Limits) -> None:
+    def limit_acls(self, limits: acls.AclLimits) -> None:
         """Apply these limits to the ACLs of further writes."""
         self.acl_limits = limits
         self._fixed.clear()
 
-    def has_refusals(self) -> bool:
-        """Whether there are refusals to log."""
-        return bool(
-            self.refusals or self.quota_exceeded or self.tenant_refusals or self.acl_refusals
-        )
+    def begin_multi(self) -> None:
+        """Treat the following operations as one multi. The caller must call `end_multi`."""
+        self._in_multi = True
 
-    def _create(self, op: int, body: bytes, ask: Ask, effects: list[Effect]) -> Record:
+    def end_multi(self) -> None:
+        """Forget the ACLs that were remembered and counted for the multi."""
+        self._in_multi = False
+        self._fixed_in_multi.clear()
+        self._entries_in_multi = 0
+
+    def perform(
+        self, op: int, body: bytes, context: RequestContext, effects: list[Effect]
+    ) -> Record:
+        """Check one operation, make its change, and append its effects.
+
+        `op` is check or one of `SINGLE_OPS`. Raises ClientRefusal or Malformed."""
+        if op == Op.SET_DATA:
+            return self._set_data(op, body, context, effects)
+        if op == Op.CREATE or op == Op.CREATE2 or op == Op.CREATE_CONTAINER or op == Op.CREATE_TTL:
+            return self._create(op, body, context, effects)
+        if op == Op.CHECK:
+            return self._check(body, context)
+        if op == Op.DELETE:
+            return self._delete(body, context, effects)
+        if op == Op.SET_ACL:
+            return self._set_acl(op, body, context, effects)
+        if op == Op.DELETE_CONTAINER:
+            return self._delete_container(body, context, effects)
+        if op == Op.CREATE_SESSION:
+            return self._create_session(body, context, effects)
+        assert op == Op.RECONFIG
+        return self._reconfig(op, body, context, effects)
+
+    def _create(
+        self, op: int, body: bytes, context: RequestContext, effects: list[Effect]
+    ) -> Record:
         size = int_at(body, 0)
         path_end = 4 + size
         data_size = int_at(body, path_end) if size >= -1 else -2
@@ -156,8 +214,8 @@ class Operations:
         flags = int_at(body, acl_end)
         ttl = long_at(body, acl_end + 4) if op == Op.CREATE_TTL else -1
 
-        if flags or op == Op.CREATE_TTL or ask.session_error:
-            self._check_mode(op, flags, ttl, ask)
+        if flags or op == Op.CREATE_TTL or context.session_error:
+            self._check_mode(op, flags, ttl, context)
         if size < 0:
             raise BadForm("the path is null")
         raw_path = body[4:path_end]
@@ -170,39 +228,39 @@ class Operations:
             raise ClientRefusal(Err.BAD_ARGUMENTS)
         acl = None
         if not is_open:
-            acl = self._fix_up(body[acl_start:acl_end], path, ask)
+            acl = self._fix_up(body[acl_start:acl_end], path, context)
 
-        state = self.state
+        state = self._state
         parent_path = path[:slash] or ROOT
         parent = state.get(parent_path)
         if parent is None:
             raise ClientRefusal(Err.NO_NODE)
         if parent.acl is not None and self._checks_acl:
-            self._permit(parent.acl, Perm.CREATE, ask.identities, path)
+            self._permit(parent.acl, Perm.CREATE, context.identities, path)
         cversion: int = read_i32_be(parent.stat, CVERSION)
         parent_owner = owner(parent.stat)
-        if flags in _SEQUENTIAL:
+        if flags in SEQUENTIAL_FLAGS:
             path += f"{cversion:010d}"
         if not is_valid(path):
             raise ClientRefusal(Err.BAD_ARGUMENTS)
-        if path == ROOT or state.exists_below(parent, parent_path, path):
+        if path == ROOT or state.nodes.exists_below(parent, parent_path, path):
             raise ClientRefusal(Err.NODE_EXISTS)
         if parent_owner and (
-            kind(parent_owner, self.settings) == NORMAL or parent_owner in state.sessions
+            kind(parent_owner, self._settings) == NORMAL or parent_owner in state.sessions
         ):
             raise ClientRefusal(Err.NO_CHILDREN_FOR_EPHEMERALS)
         data = body[data_start:acl_start] if data_size >= 0 else None
         if path.startswith(QUOTA):
             self._check_quota_text(path, data)
-        if self._enforces and state.book.limits:
-            self._check_quota(path, 1, len(data or b""), ask.session)
+        if self._enforces and state.quotas.limits:
+            self._check_quota(path, 1, len(data or b""), context.session)
         if state.tenants.owners:
             metadata = max(len(path.encode()), len(acl or b""))
-            self._check_tenant(path, 1, len(data or b""), metadata, ask)
+            self._check_tenant(path, 1, len(data or b""), metadata, context)
         cversion = cversion + 1 if cversion != 0x7FFFFFFF else -0x80000000
 
         head = body[:acl_end]
-        if not is_open or flags in _SEQUENTIAL:
+        if not is_open or flags in SEQUENTIAL_FLAGS:
             head = string(path) + body[path_end:acl_start] + acls.expand(acl)
         if op == Op.CREATE_CONTAINER:
             raw_owner, tail = CONTAINER_OWNER, int_(cversion)
@@ -210,11 +268,11 @@ class Operations:
             raw_owner, tail = ttl_owner(ttl), int_(cversion) + long(ttl)
         else:
             ephemeral = flags == 1 or flags == 3
-            raw_owner = ask.session if ephemeral else 0
+            raw_owner = context.session if ephemeral else 0
             tail = boolean(ephemeral) + int_(cversion)
-        if len(head) + len(tail) > self._record_max:
-            self._refuse(op, path, len(head) + len(tail), ask.session)
-        ask.changed = True
+        if len(head) + len(tail) > self.record_max:
+            self.refuse_as_too_large(op, path, len(head) + len(tail), context.session)
+        context.changed = True
         state.create(
             path,
             parent_path,
@@ -223,24 +281,24 @@ class Operations:
             acl,
             raw_owner,
             cversion,
-            ask.zxid,
-            ask.time_ms,
+            context.zxid,
+            context.time_ms,
             effects,
         )
         return head, tail
 
-    def _check_mode(self, op: int, flags: int, ttl: int, ask: Ask) -> None:
-        """Flags and ttl, then the session."""
+    def _check_mode(self, op: int, flags: int, ttl: int, context: RequestContext) -> None:
+        """Check the flags and the TTL of a create, and then its session. Raises ClientRefusal."""
         if not 0 <= flags <= 6:
             raise ClientRefusal(Err.BAD_ARGUMENTS)
         if flags >= 5:
-            if not self.settings.extended_types_enabled:
+            if not self._settings.extended_types_enabled:
                 raise BadForm("TTL znodes require extendedTypesEnabled=true", Err.UNIMPLEMENTED)
             if not 0 < ttl <= MAX_TTL_MS:
                 raise ClientRefusal(Err.BAD_ARGUMENTS)
         elif op == Op.CREATE_TTL:
             raise ClientRefusal(Err.BAD_ARGUMENTS)
-        error = ask.session_error
+        error = context.session_error
         if flags == 1 or flags == 3:
             if error == Err.UNKNOWN_SESSION:
                 error = Err.SESSION_EXPIRED
@@ -249,7 +307,9 @@ class Operations:
         if error:
             raise ClientRefusal(error)
 
-    def _set_data(self, op: int, body: bytes, ask: Ask, effects: list[Effect]) -> Record:
+    def _set_data(
+        self, op: int, body: bytes, context: RequestContext, effects: list[Effect]
+    ) -> Record:
         size = int_at(body, 0)
         path_end = 4 + size if size >= 0 else 4
         data_size = int_at(body, path_end)
@@ -258,54 +318,54 @@ class Operations:
         expected = int_at(body, data_end)
         if size < -1 or data_size < -1:
             raise Malformed("the path or the data has an invalid length")
-        if ask.session_error:
-            self._check_session(ask)
+        if context.session_error:
+            self.check_session(context)
         raw_path = body[4:path_end]
         try:
             path = raw_path.decode()
         except UnicodeDecodeError:
             raise ClientRefusal(Err.BAD_ARGUMENTS) from None
-        state = self.state
+        state = self._state
         node = state.get(path)
         if node is None:
             raise ClientRefusal(Err.NO_NODE if is_valid(path) else Err.BAD_ARGUMENTS)
         if node.acl is not None and self._checks_acl:
-            self._permit(node.acl, Perm.WRITE, ask.identities, path)
+            self._permit(node.acl, Perm.WRITE, context.identities, path)
         data = body[data_start:data_end] if data_size >= 0 else None
         if path.startswith(QUOTA):
             self._check_quota_text(path, data)
-        if self._enforces and state.book.limits:
+        if self._enforces and state.quotas.limits:
             grown = data_end - data_start - data_length(node.stat)
-            self._check_quota(path, 0, grown, ask.session)
+            self._check_quota(path, 0, grown, context.session)
         version: int = read_i32_be(node.stat, VERSION)
         if expected != -1 and expected != version:
             raise ClientRefusal(Err.BAD_VERSION)
-        if data_end + 4 > self._record_max:
-            self._refuse(op, path, data_end + 4, ask.session)
+        if data_end + 4 > self.record_max:
+            self.refuse_as_too_large(op, path, data_end + 4, context.session)
         if state.tenants.owners:
-            self._check_tenant(path, 0, data_end - data_start - data_length(node.stat), 0, ask)
+            self._check_tenant(path, 0, data_end - data_start - data_length(node.stat), 0, context)
         version = next_version(version)
-        ask.changed = True
-        state.set_data(path, node, data, version, ask.zxid, ask.time_ms, effects)
+        context.changed = True
+        state.set_data(path, node, data, version, context.zxid, context.time_ms, effects)
         return body[:data_end], int_(version)
 
-    def _delete(self, op: int, body: bytes, ask: Ask, effects: list[Effect]) -> Record:
+    def _delete(self, body: bytes, context: RequestContext, effects: list[Effect]) -> Record:
         size = int_at(body, 0)
         end = 4 + size if size >= 0 else 4
         expected = int_at(body, end)
-        if ask.session_error and size >= -1:
-            self._check_session(ask)
+        if context.session_error and size >= -1:
+            self.check_session(context)
         if size < 0:
             if size != -1:
                 raise Malformed("the path has an invalid length")
             raise BadForm("the path is null")
         path, parent_path = self._deletable(body[4:end])
-        state = self.state
+        state = self._state
         parent = state.get(parent_path)
         if parent is None:
             raise ClientRefusal(Err.NO_NODE)
         if parent.acl is not None and self._checks_acl:
-            self._permit(parent.acl, Perm.DELETE, ask.identities, path)
+            self._permit(parent.acl, Perm.DELETE, context.identities, path)
         node = state.get(path)
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
@@ -313,111 +373,120 @@ class Operations:
             raise ClientRefusal(Err.BAD_VERSION)
         if num_children(node.stat) != 0:
             raise ClientRefusal(Err.NOT_EMPTY)
-        ask.changed = True
-        state.delete(path, node, parent_path, parent, ask.zxid, effects)
+        context.changed = True
+        state.delete(path, node, parent_path, parent, context.zxid, effects)
         return body[:end], b""
 
-    def _delete_container(self, op: int, body: bytes, ask: Ask, effects: list[Effect]) -> Record:
+    def _delete_container(
+        self, body: bytes, context: RequestContext, effects: list[Effect]
+    ) -> Record:
         size = int_at(body, 0)
         if size < 0 or 4 + size > len(body):
             raise Malformed("the path is null or incomplete")
-        if ask.session:
+        if context.session:
             raise ClientRefusal(Err.NO_AUTH)
         path, parent_path = self._deletable(body[4 : 4 + size])
-        state = self.state
+        state = self._state
         node = state.get(path)
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
         if num_children(node.stat) != 0:
             raise ClientRefusal(Err.NOT_EMPTY)
-        if kind(owner(node.stat), self.settings) == NORMAL:
+        if kind(owner(node.stat), self._settings) == NORMAL:
             raise ClientRefusal(Err.BAD_VERSION)
         parent = state.get(parent_path)
         if parent is None:
             raise ClientRefusal(Err.NO_NODE)
-        ask.changed = True
-        state.delete(path, node, parent_path, parent, ask.zxid, effects)
+        context.changed = True
+        state.delete(path, node, parent_path, parent, context.zxid, effects)
         return body[: 4 + size], b""
 
-    def _set_acl(self, op: int, body: bytes, ask: Ask, effects: list[Effect]) -> Record:
+    def _set_acl(
+        self, op: int, body: bytes, context: RequestContext, effects: list[Effect]
+    ) -> Record:
         reader = Reader(body)
         path = reader.string()
         path_end = reader.pos
         acls.skip(reader)
         raw_acl = body[path_end : reader.pos]
         expected = reader.int_()
-        self._check_session(ask)
+        self.check_session(context)
         if path is None or not is_valid(path):
             raise ClientRefusal(Err.BAD_ARGUMENTS)
-        acl = self._fix_up(raw_acl, path, ask)
-        node = self.state.get(path)
+        acl = self._fix_up(raw_acl, path, context)
+        node = self._state.get(path)
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
         if node.acl is not None and self._checks_acl:
-            self._permit(node.acl, Perm.ADMIN, ask.identities, path)
+            self._permit(node.acl, Perm.ADMIN, context.identities, path)
         aversion: int = read_i32_be(node.stat, AVERSION)
         if expected != -1 and expected != aversion:
             raise ClientRefusal(Err.BAD_VERSION)
-        if self.state.tenants.owners and acl is not None and len(acl) > len(acls.expand(node.acl)):
-            self._check_tenant(path, 0, 0, len(acl), ask)
+        if self._state.tenants.owners and acl is not None and len(acl) > len(acls.expand(node.acl)):
+            self._check_tenant(path, 0, 0, len(acl), context)
         aversion = next_version(aversion)
         head = body[:path_end] + acls.expand(acl)
-        if len(head) + 4 > self._record_max:
-            self._refuse(op, path, len(head) + 4, ask.session)
-        ask.changed = True
-        self.state.set_acl(path, node, acl, aversion, ask.zxid, effects)
+        if len(head) + 4 > self.record_max:
+            self.refuse_as_too_large(op, path, len(head) + 4, context.session)
+        context.changed = True
+        self._state.set_acl(path, node, acl, aversion, context.zxid, effects)
         return head, int_(aversion)
 
-    def _check(self, op: int, body: bytes, ask: Ask, effects: list[Effect]) -> Record:
+    def _check(self, body: bytes, context: RequestContext) -> Record:
         reader = Reader(body)
         path = reader.string()
         end = reader.pos
         expected = reader.int_()
-        self._check_session(ask)
+        self.check_session(context)
         if path is None or not is_valid(path):
             raise ClientRefusal(Err.BAD_ARGUMENTS)
-        node = self.state.get(path)
+        node = self._state.get(path)
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
         if node.acl is not None and self._checks_acl:
-            self._permit(node.acl, Perm.READ, ask.identities, path)
+            self._permit(node.acl, Perm.READ, context.identities, path)
         version: int = read_i32_be(node.stat, VERSION)
         if expected != -1 and expected != version:
             raise ClientRefusal(Err.BAD_VERSION)
         return body[:end], int_(next_version(version))
 
-    def _reconfig(self, op: int, body: bytes, ask: Ask, effects: list[Effect]) -> Record:
+    def _reconfig(
+        self, op: int, body: bytes, context: RequestContext, effects: list[Effect]
+    ) -> Record:
         """Set /zookeeper/config to the next configuration."""
         reader = Reader(body)
         joining, leaving, members = reader.string(), reader.string(), reader.string()
         version = reader.long()
-        if not self.settings.reconfig_enabled:
+        if not self._settings.reconfig_enabled:
             raise ClientRefusal(Err.RECONFIG_DISABLED)
-        self._check_session(ask)
+        self.check_session(context)
         if self.next_configuration is None:
             raise BadForm("a standalone server cannot be reconfigured", Err.UNIMPLEMENTED)
-        text = self.next_configuration(joining, leaving, members, version, ask.zxid)
-        node = self.state.get(CONFIG)
+        text = self.next_configuration(joining, leaving, members, version, context.zxid)
+        node = self._state.get(CONFIG)
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
         if node.acl is not None and self._checks_acl:
-            self._permit(node.acl, Perm.WRITE, ask.identities, CONFIG)
+            self._permit(node.acl, Perm.WRITE, context.identities, CONFIG)
         record = string(CONFIG) + int_(len(text)) + text
-        if len(record) + 4 > self._record_max:
-            self._refuse(op, CONFIG, len(record) + 4, ask.session)
-        ask.changed = True
-        self.state.set_data(CONFIG, node, text, -1, ask.zxid, ask.time_ms, effects)
+        if len(record) + 4 > self.record_max:
+            self.refuse_as_too_large(op, CONFIG, len(record) + 4, context.session)
+        context.changed = True
+        self._state.set_data(CONFIG, node, text, -1, context.zxid, context.time_ms, effects)
         return record, int_(-1)
 
-    def _create_session(self, op: int, body: bytes, ask: Ask, effects: list[Effect]) -> Record:
-        ask.changed = True
-        self.state.create_session(ask.session, int_at(body, 0), effects)
+    def _create_session(
+        self, body: bytes, context: RequestContext, effects: list[Effect]
+    ) -> Record:
+        context.changed = True
+        self._state.create_session(context.session, int_at(body, 0), effects)
         return body[:4], b""
 
     # ---- parts of the checks
 
-    def _check_session(self, ask: Ask) -> None:
-        error = ask.session_error
+    def check_session(self, context: RequestContext) -> None:
+        """Raise ClientRefusal if the session has expired or moved."""
+        error = context.session_error
         if error and error != Err.EPHEMERAL_ON_LOCAL_SESSION:
             raise ClientRefusal(error)
 
@@ -425,20 +494,22 @@ class Operations:
         if not acls.check(acl, perm, identities, self.registry, path):
             raise ClientRefusal(Err.NO_AUTH)
 
-    def _fix_up(self, raw: bytes, path: str, ask: Ask) -> bytes | None:
-        """The list as it is stored. A short one that does not depend on who asks is remembered;
-        another one only until the end of its multi."""
+    def _fix_up(self, raw: bytes, path: str, context: RequestContext) -> bytes | None:
+        """Validate a request's ACL and return its stored form. The result for a short ACL without
+        `auth` is cached. Other results are cached only until the end of the multi."""
         if raw in self._fixed:
             return self._fixed[raw]
         if self._in_multi and raw in self._fixed_in_multi:
             return self._fixed_in_multi[raw]
         try:
-            acl = acls.accept(raw, ask.identities, self.registry, self.acl_limits)
+            acl = acls.accept(raw, context.identities, self.registry, self.acl_limits)
             if self._in_multi:
                 self._count_in_multi(max(int_at(raw, 0), int_at(acls.expand(acl), 0)))
                 self._fixed_in_multi[raw] = acl
         except TooLong as refusal:
-            self.acl_refusals.append(AclRefusal(ask.session, path, refusal.key, refusal.limit))
+            self._refusals.acls.append(
+                AclRefusal(context.session, path, refusal.key, refusal.limit)
+            )
             raise
         if len(raw) <= 256 and _AUTH not in raw:
             if len(self._fixed) >= 1024:
@@ -460,18 +531,20 @@ class Operations:
             raise ClientRefusal(Err.BAD_ARGUMENTS)
 
     def _check_quota(self, path: str, count: int, size: int, session: int) -> None:
-        found = self.state.book.check(path, count, size)
-        if found is not None:
-            prefix, limit = found
+        exceeded = self._state.quotas.check(path, count, size)
+        if exceeded is not None:
+            prefix, limit = exceeded
             hard = limit == "hard"
-            self.quota_exceeded.append(QuotaExceeded(session, path, prefix, hard))
+            self._refusals.quotas.append(QuotaExceeded(session, path, prefix, hard))
             if hard:
                 raise ClientRefusal(Err.QUOTA_EXCEEDED)
 
-    def _check_tenant(self, path: str, znodes: int, size: int, metadata: int, ask: Ask) -> None:
-        refusal = self.state.tenants.refusal(path, znodes, size, metadata, ask.identities)
+    def _check_tenant(
+        self, path: str, znodes: int, size: int, metadata: int, context: RequestContext
+    ) -> None:
+        refusal = self._state.tenants.refusal(path, znodes, size, metadata, context.identities)
         if refusal is not None:
-            self.tenant_refusals.append((ask.session, path, refusal))
+            self._refusals.tenants.append((context.session, path, refusal))
             raise ClientRefusal(refusal.code)
 
     def _deletable(self, raw: bytes) -> tuple[str, str]:
@@ -481,7 +554,10 @@ class Operations:
             raise ClientRefusal(Err.BAD_ARGUMENTS)
         return path, path[:slash] or ROOT
 
-    def _refuse(self, op: int, path: str | None, record_bytes: int, session: int) -> None:
+    def refuse_as_too_large(
+        self, op: int, path: str | None, record_bytes: int, session: int
+    ) -> None:
+        """Remember a request whose record exceeds `record_max`, and raise ClientRefusal."""
         size = record_bytes + HEADER_BYTES + DIGEST_BYTES
-        self.refusals.append(TooLarge(session, op, path, size))
+        self._refusals.too_large.append(TooLarge(session, op, path, size))
         raise ClientRefusal(Err.MARSHALLING_ERROR)

@@ -15,7 +15,7 @@ from zkd.tree.errors import ClientRefusal
 ROOT: Final = "/"
 SYSTEM: Final = "/zookeeper"
 SYSTEM_PREFIX: Final = "/zookeeper/"
-"""Below it: outside the tree's digest."""
+"""Nodes below this prefix are not in the tree's digest."""
 QUOTA: Final = "/zookeeper/quota"
 CONFIG: Final = "/zookeeper/config"
 
@@ -37,12 +37,12 @@ def is_valid(path: str) -> bool:
 
 
 def is_below(path: str, parent: str) -> bool:
-    """Whether a path is this one or below it."""
+    """Return whether `path` is `parent` or lies below it."""
     return f"{path}/".startswith(f"{parent.rstrip('/')}/")
 
 
 def parent_and_name(path: str) -> tuple[str, str]:
-    """What is before the last slash ("/" for children of the root) and what is behind it.
+    """Split a path into its parent ("/" for children of the root) and its name.
 
     Raises ClientRefusal(BAD_ARGUMENTS) for a path without a slash or with a NUL; the rest of the
     path is not looked at.

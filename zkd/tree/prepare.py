@@ -39,47 +39,41 @@ from zkd.tree import multi, rewrite
 from zkd.tree.acl import AclRegistry, Identity
 from zkd.tree.effects import Effect, settled
 from zkd.tree.errors import BadForm, ClientRefusal
-from zkd.tree.operations import Ask, Operations, QuotaExceeded, Record, TooLarge
+from zkd.tree.operations import (
+    SINGLE_OPS,
+    Operations,
+    Refusals,
+    RequestContext,
+)
 from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState
-
-__all__ = ["Prepared", "Preparer", "QuotaExceeded", "TooLarge"]
 
 Prepared = tuple[int, bytes, list[Effect], list[int] | None]
 """err, transaction, effects, results of a multi (RESULTS in zkd/base/bus/txns.py)."""
 
 LONG_CHANGES: Final = 1000
 TRUSTED: Final[Identity] = (acls.SUPER, "")
-"""Who may send a REWRITE."""
-
-SubPreparer = Callable[[int, bytes, Ask, list[Effect]], Record]
+"""The identity that a client needs to send a REWRITE."""
 
 
-class Preparer(Operations):
-    """Prepares the requests of all sessions, one after the other."""
+class Preparer:
+    """Turns the requests of all sessions into transactions, one after the other."""
 
     def __init__(self, state: TreeState, settings: TreeSettings, registry: AclRegistry) -> None:
-        super().__init__(state, settings, registry)
+        self.state = state
+        self.settings = settings
+        self.refusals = Refusals()
+        self.operations = Operations(state, settings, registry, self.refusals)
         self._digested = settings.digest_enabled
-        self._ask = Ask()
+        self._context = RequestContext()
         self.on_defect: Callable[[BaseException, int, int], None] | None = None
-        """Gets the exception, the opcode and the session. None: the exception is raised."""
+        """Called with the exception, the opcode and the session of a defect. If None, the exception
+        is raised."""
         self.on_bad_form: Callable[[int, int, str], None] | None = None
-        """Gets the session, the opcode and the reason of a request that is refused for its form."""
+        """Called with the session, the opcode and the reason of a request that is refused for its
+        form."""
         self.on_long_work: Callable[[int], None] | None = None
-        """Gets the zxid of a transaction before LONG_CHANGES or more changes are made for it."""
-        self._subs: dict[int, SubPreparer] = {
-            Op.CREATE: self._create,
-            Op.CREATE2: self._create,
-            Op.CREATE_CONTAINER: self._create,
-            Op.CREATE_TTL: self._create,
-            Op.DELETE: self._delete,
-            Op.SET_DATA: self._set_data,
-            Op.SET_ACL: self._set_acl,
-            Op.DELETE_CONTAINER: self._delete_container,
-            Op.CREATE_SESSION: self._create_session,
-            Op.RECONFIG: self._reconfig,
-        }
+        """Called with the zxid of a transaction before it makes LONG_CHANGES or more changes."""
 
     def prepare(
         self,
@@ -102,25 +96,25 @@ class Preparer(Operations):
         """
         state = self.state
         effects: list[Effect] = []
-        ask = self._ask
-        ask.session = session
-        ask.identities = identities
-        ask.zxid = zxid
-        ask.time_ms = time_ms
-        ask.session_error = session_error
-        ask.changed = False
+        context = self._context
+        context.session = session
+        context.identities = identities
+        context.zxid = zxid
+        context.time_ms = time_ms
+        context.session_error = session_error
+        context.changed = False
         try:
-            if op == Op.SET_DATA or op in self._subs:
-                head, tail = self._one(op, body, ask, effects)
-                txn = self._whole(session, xid, zxid, time_ms, op, [head, tail])
+            if op == Op.SET_DATA or op in SINGLE_OPS:
+                head, tail = self.operations.perform(op, body, context, effects)
+                txn = self._encode(session, xid, zxid, time_ms, op, [head, tail])
                 state.reached(zxid)
                 return 0, txn, effects, None
             if op == Op.MULTI:
-                return self._multi(body, xid, ask)
+                return self._multi(body, xid, context)
             if op == Op.CLOSE_SESSION:
                 return self._close_session(session, xid, zxid, time_ms)
             if op == Op.REWRITE and TRUSTED in identities:
-                return self._rewrite(body, xid, ask)
+                return self._rewrite(body, xid, context)
             self._bad_form(session, op, "the operation is not supported as a request of its own")
             code = Err.UNIMPLEMENTED
         except ClientRefusal as refusal:
@@ -134,7 +128,7 @@ class Preparer(Operations):
             if op != Op.MULTI or isinstance(malformed, multi.UnreadableMulti):
                 return code, b"", effects, None
         except DEFECTS as defect:
-            if ask.changed or op < 0 or self.on_defect is None:
+            if context.changed or op < 0 or self.on_defect is None:
                 raise
             self.on_defect(defect, op, session)
             code = Err.MARSHALLING_ERROR
@@ -144,39 +138,26 @@ class Preparer(Operations):
         if self.on_bad_form is not None:
             self.on_bad_form(session, op, reason)
 
-    def _one(self, op: int, body: bytes, ask: Ask, effects: list[Effect]) -> Record:
-        """Check one operation and make its change. The commonest are called directly, which is
-        quicker than by the table."""
-        if op == Op.SET_DATA:
-            return self._set_data(op, body, ask, effects)
-        if op == Op.CREATE or op == Op.CREATE2:
-            return self._create(op, body, ask, effects)
-        if op == Op.CHECK:
-            return self._check(op, body, ask, effects)
-        if op == Op.DELETE:
-            return self._delete(op, body, ask, effects)
-        return self._subs[op](op, body, ask, effects)
-
     def error(
         self, zxid: int, code: int, session: int = 0, xid: int = 0, time_ms: int = 0
     ) -> Prepared:
-        """An error transaction: it changes nothing, but uses up the zxid."""
+        """Return an error transaction, which changes nothing but uses up the zxid."""
         self.state.reached(zxid)
         header = _header(session, xid, zxid, time_ms, Op.ERROR)
         write_i32_be(header, code)
         return code, header.getvalue(), [], None
 
-    def _whole(
+    def _encode(
         self, session: int, xid: int, zxid: int, time_ms: int, op: int, parts: list[bytes]
     ) -> bytes:
-        """A transaction: header, record, and the digest of the tree as it is now."""
+        """Encode a transaction: header, record, and the present digest of the tree."""
         txn = _header(session, xid, zxid, time_ms, op)
         for part in parts:
             txn.write(part)
-        self._end(txn)
+        self._write_digest(txn)
         return txn.getvalue()
 
-    def _end(self, txn: BytesWriter) -> None:
+    def _write_digest(self, txn: BytesWriter) -> None:
         """Write the digest of the tree as it is now behind the record, if there are digests."""
         if self._digested:
             write_i32_be(txn, DIGEST_VERSION)
@@ -194,58 +175,59 @@ class Preparer(Operations):
         state.close_session(session, paths, zxid, effects)
         effects = settled(effects)
         state.reached(zxid)
-        if not self.settings.close_session_txn or len(record) > self._record_max:
+        if not self.settings.close_session_txn or len(record) > self.operations.record_max:
             header = _header(session, xid, zxid, time_ms, Op.CLOSE_SESSION)
             return 0, header.getvalue(), effects, None  # a digest alone would be taken for a list
-        txn = self._whole(session, xid, zxid, time_ms, Op.CLOSE_SESSION, [record])
+        txn = self._encode(session, xid, zxid, time_ms, Op.CLOSE_SESSION, [record])
         return 0, txn, effects, None
 
-    def _rewrite(self, body: bytes, xid: int, ask: Ask) -> Prepared:
-        """A part of a restore: see rewrite.py. Its results are nobody's."""
+    def _rewrite(self, body: bytes, xid: int, context: RequestContext) -> Prepared:
+        """Prepare one batch of a restore (rewrite.py). It has no results for the client."""
         state = self.state
         effects: list[Effect] = []
-        self._check_session(ask)
+        self.operations.check_session(context)
         if body and self.on_long_work is not None:
-            self.on_long_work(ask.zxid)
+            self.on_long_work(context.zxid)
         state.begin()
         try:
-            kind, parts = rewrite.prepare(state, body, ask, effects)
+            kind, parts = rewrite.prepare(state, body, context, effects)
             size = sum(map(len, parts))
-            if size > self._record_max:
-                self._refuse(Op.REWRITE, None, size, ask.session)
+            if size > self.operations.record_max:
+                self.operations.refuse_as_too_large(Op.REWRITE, None, size, context.session)
         except BaseException:
             state.rollback()
             raise
-        ask.changed = True
+        context.changed = True
         state.commit()
-        txn = self._whole(ask.session, xid, ask.zxid, ask.time_ms, kind, list(parts))
-        state.reached(ask.zxid)
+        txn = self._encode(context.session, xid, context.zxid, context.time_ms, kind, list(parts))
+        state.reached(context.zxid)
         return 0, txn, effects, None
 
-    def _multi(self, body: bytes, xid: int, ask: Ask) -> Prepared:
-        """All operations or none; a failed one leaves a transaction that says which."""
+    def _multi(self, body: bytes, xid: int, context: RequestContext) -> Prepared:
+        """Prepare a multi: all operations or none. The transaction of a failed multi has an error
+        code for the failed operation and for each later one."""
         ops = multi.split(body)
         if len(ops) >= LONG_CHANGES and self.on_long_work is not None:
-            self.on_long_work(ask.zxid)
+            self.on_long_work(context.zxid)
         state = self.state
         effects: list[Effect] = []
         results: list[int] = []
         failed = 0
-        txn = _header(ask.session, xid, ask.zxid, ask.time_ms, Op.MULTI)
+        txn = _header(context.session, xid, context.zxid, context.time_ms, Op.MULTI)
         write_i32_be(txn, len(ops))
         state.begin()
-        self._in_multi = True
+        self.operations.begin_multi()
         try:
             for op, request in ops:
                 if not failed:
                     try:
-                        head, tail = self._one(op, request, ask, effects)
+                        head, tail = self.operations.perform(op, request, context, effects)
                         write_i32_be(txn, op)
                         write_i32_be(txn, len(head) + len(tail))
                         txn.write(head)
                         txn.write(tail)
                         results.append(multi.result(op))
-                        if len(txn) - HEADER_BYTES > self._record_max:
+                        if len(txn) - HEADER_BYTES > self.operations.record_max:
                             break  # refused below; `auth` can make it grow a thousandfold
                         continue
                     except ClientRefusal as refusal:
@@ -254,7 +236,7 @@ class Preparer(Operations):
                         if refusal.code == Err.OPERATION_TIMEOUT:
                             raise  # clients retry a request, not one of its results
                         if isinstance(refusal, BadForm):
-                            self._bad_form(ask.session, Op.MULTI, refusal.reason)
+                            self._bad_form(context.session, Op.MULTI, refusal.reason)
                         failed = refusal.code
                     state.rollback()
                     effects.clear()
@@ -267,25 +249,23 @@ class Preparer(Operations):
                 write_i32_be(txn, code)
                 results.append(code)
             size = len(txn) - HEADER_BYTES
-            if size > self._record_max:
-                self._refuse(Op.MULTI, None, size, ask.session)
+            if size > self.operations.record_max:
+                self.operations.refuse_as_too_large(Op.MULTI, None, size, context.session)
         except Exception:
             state.rollback()
-            ask.changed = False
+            context.changed = False
             raise
         finally:
-            self._in_multi = False
-            self._fixed_in_multi.clear()
-            self._entries_in_multi = 0
-        ask.changed = True
+            self.operations.end_multi()
+        context.changed = True
         state.commit()
-        self._end(txn)
-        state.reached(ask.zxid)
+        self._write_digest(txn)
+        state.reached(context.zxid)
         return 0, txn.getvalue(), settled(effects), results
 
 
 def _header(session: int, xid: int, zxid: int, time_ms: int, op: int) -> BytesWriter:
-    """A writer that has a TxnHeader."""
+    """Return a writer that already holds the TxnHeader."""
     out = BytesWriter()
     write_i64_be(out, session)
     write_i32_be(out, xid)

@@ -29,7 +29,7 @@ from zkd.tree import acl as acls
 from zkd.tree.effects import Effect
 from zkd.tree.ephemeral import CONTAINER, NORMAL, TTL, kind, ttl_ms, ttl_owner
 from zkd.tree.errors import ClientRefusal
-from zkd.tree.operations import Ask
+from zkd.tree.operations import RequestContext
 from zkd.tree.paths import CONFIG, ROOT, SPECIAL
 from zkd.tree.stat import next_version
 from zkd.tree.state import TreeState
@@ -44,7 +44,7 @@ SET_COUNTER: Final = b"n"
 SET_ACL: Final = b"a"
 
 PASSING: Final = "zkd-restore"
-"""The name of that child."""
+"""The name of the child that is created and deleted again to advance a counter or pzxid."""
 KEEP_COUNTER: Final = 0
 
 _numbers: Final = Struct(">qiii")
@@ -121,7 +121,7 @@ def later(wanted: int, present: int) -> int:
 
 
 def path_of(part: bytes) -> str:
-    """The path that a part is about."""
+    """Return the path that a part changes."""
     return Reader(part, 1).string() or ""
 
 
@@ -129,7 +129,7 @@ def path_of(part: bytes) -> str:
 
 
 def prepare(
-    state: TreeState, body: bytes, ask: Ask, effects: list[Effect]
+    state: TreeState, body: bytes, context: RequestContext, effects: list[Effect]
 ) -> tuple[int, list[bytes]]:
     """Make the changes; the type of the transaction, and its record in pieces.
 
@@ -137,8 +137,8 @@ def prepare(
     """
     reader = Reader(body)
     if body[:1] == SET_ACL:
-        return Op.SET_ACL, [_set_acl(state, reader, ask, effects)]
-    work = _Rewrite(state, ask, effects)
+        return Op.SET_ACL, [_set_acl(state, reader, context, effects)]
+    work = _Rewrite(state, context, effects)
     while reader.remaining():
         what, path = reader.raw(1), reader.string()
         if path is None or path[:1] != ROOT or path == CONFIG:
@@ -161,8 +161,10 @@ def prepare(
     return Op.MULTI, [INT.pack(len(work.parts)), *work.parts]
 
 
-def _set_acl(state: TreeState, reader: Reader, ask: Ask, effects: list[Effect]) -> bytes:
-    """The record."""
+def _set_acl(
+    state: TreeState, reader: Reader, context: RequestContext, effects: list[Effect]
+) -> bytes:
+    """Apply a SET_ACL part and return the record of its transaction."""
     reader.raw(1)
     path, acl, aversion = reader.string(), reader.buffer(), reader.int_()
     if path is None or path == CONFIG or reader.remaining():
@@ -171,7 +173,7 @@ def _set_acl(state: TreeState, reader: Reader, ask: Ask, effects: list[Effect]) 
     if node is None or _is_ephemeral(state, path):
         raise ClientRefusal(Err.NO_NODE)
     aversion = later(aversion, _versions(node.stat)[1])
-    state.set_acl(path, node, acl, aversion, ask.zxid, effects)
+    state.set_acl(path, node, acl, aversion, context.zxid, effects)
     return string(path) + acls.expand(acl) + INT.pack(aversion)
 
 
@@ -181,15 +183,15 @@ def _is_ephemeral(state: TreeState, path: str) -> bool:
 
 
 class _Rewrite:
-    """The parts of one multi."""
+    """Applies the parts of one request and collects the operations of its multi."""
 
-    def __init__(self, state: TreeState, ask: Ask, effects: list[Effect]) -> None:
+    def __init__(self, state: TreeState, context: RequestContext, effects: list[Effect]) -> None:
         self.state = state
-        self.ask = ask
+        self.context = context
         self.effects = effects
         self.parts: list[bytes] = []
         self._parents: dict[str, None] = {}
-        """Some node was created below these."""
+        """The parents below which a node was created."""
         self._deleted: dict[str, int] = {}
         """The last versions of deleted nodes. A client may have written one since the plan."""
 
@@ -222,7 +224,7 @@ class _Rewrite:
         raw_owner: int,
         counter: int,
     ) -> bool:
-        state, ask, settings = self.state, self.ask, self.state.settings
+        state, context, settings = self.state, self.context, self.state.settings
         parent = state.get(parent_path)
         if parent is None or state.get(path) is not None:
             return False
@@ -241,7 +243,7 @@ class _Rewrite:
             op, tail = Op.CREATE_CONTAINER, INT.pack(counter)
         else:
             op, tail = Op.CREATE, _tail(False, counter)
-        rest = (raw_owner, counter, ask.zxid, ask.time_ms, self.effects)
+        rest = (raw_owner, counter, context.zxid, context.time_ms, self.effects)
         state.create(path, parent_path, parent, data, acl, *rest)
         self._add(op, string(path) + buffer(data) + acls.expand(acl) + tail)
         return True
@@ -254,7 +256,7 @@ class _Rewrite:
     def set_data(self, path: str, data: bytes | None, version: int) -> None:
         node = self.state.get(path)
         if node is not None:
-            rest = (self.ask.zxid, self.ask.time_ms, self.effects)
+            rest = (self.context.zxid, self.context.time_ms, self.effects)
             self.state.set_data(path, node, data, version, *rest)
             self._add(Op.SET_DATA, string(path) + buffer(data) + INT.pack(version))
 
@@ -264,7 +266,7 @@ class _Rewrite:
         if node is None or parent is None or path in SPECIAL or node.stat[56:60] != b"\0\0\0\0":
             return
         self._deleted[path] = _versions(node.stat)[0]
-        self.state.delete(path, node, parent_path, parent, self.ask.zxid, self.effects)
+        self.state.delete(path, node, parent_path, parent, self.context.zxid, self.effects)
         self._add(Op.DELETE, string(path))
 
     def raise_counter(self, path: str, counter: int) -> None:
@@ -287,7 +289,7 @@ class _Rewrite:
         """Bring pzxid forward where creates have not."""
         for path in self._parents:
             node = self.state.get(path)
-            if node is not None and _fields(node.stat)[2] < self.ask.zxid:
+            if node is not None and _fields(node.stat)[2] < self.context.zxid:
                 self.pass_through(path, _fields(node.stat)[0])
 
     def _add(self, op: int, record: bytes) -> None:

@@ -17,6 +17,7 @@ from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.tree import acl as acls
 from zkd.tree.acl import AclRegistry, Identity
 from zkd.tree.errors import ClientRefusal, TooLong, Undecided
+from zkd.tree.multi import read_path_and_acl
 from zkd.tree.paths import parent_and_name
 
 SCREENED = {
@@ -43,10 +44,11 @@ def refusal(
     identities: Iterable[Identity],
     tree: _Tree,
     registry: AclRegistry,
-    limits: acls.Limits = acls.NO_LIMITS,
+    limits: acls.AclLimits = acls.NO_LIMITS,
 ) -> int:
-    """0, or the code of the error. `body` is the frame behind the RequestHeader. An ACL beyond
-    `limits` is not examined: the leader's limits decide."""
+    """Return the error code with which a write can be refused here, or 0 to forward it. `body` is
+    the frame behind the RequestHeader. An ACL beyond `limits` is not examined: the leader's limits
+    decide."""
     perm = SCREENED.get(op)
     if perm is None:
         return 0
@@ -75,15 +77,11 @@ def _path(
     body: bytes,
     identities: tuple[Identity, ...],
     registry: AclRegistry,
-    limits: acls.Limits,
+    limits: acls.AclLimits,
 ) -> str | None:
-    """The path of the request. Raises what is wrong with the ACL to be set."""
-    reader = Reader(body)
-    path = reader.string()
-    if op in (Op.CREATE, Op.CREATE2):
-        reader.buffer()
-    if op in (Op.CREATE, Op.CREATE2, Op.SET_ACL):
-        start = reader.pos
-        acls.skip(reader)
-        acls.accept(body[start : reader.pos], identities, registry, limits)
+    """Return the path of a request. Raises ClientRefusal if the ACL that it sets is invalid."""
+    if op in (Op.DELETE, Op.SET_DATA):
+        return Reader(body).string()
+    path, start, end = read_path_and_acl(op, Reader(body))
+    acls.accept(body[start:end], identities, registry, limits)
     return path

@@ -27,7 +27,7 @@ OWNER: Final = 44
 DATA_LENGTH: Final = 52
 NUM_CHILDREN: Final = 56
 PZXID: Final = 60
-"""Where the fields of a raw stat begin."""
+"""The offsets of the fields in a raw stat."""
 
 
 def owner(stat: bytes) -> int:
@@ -88,7 +88,7 @@ def with_data(old: bytes, zxid: int, time_ms: int, version: int, size: int) -> b
 
 
 def with_data_length(old: bytes, size: int) -> bytes:
-    """The raw stat with another length of data and no other trace of a change."""
+    """Return the raw stat with another dataLength; its versions and times stay."""
     return old[:DATA_LENGTH] + int_(size) + old[NUM_CHILDREN:]
 
 

@@ -1,45 +1,611 @@
-"""The tree after the last transaction prepared or applied."""
+"""The tree after the last transaction, and the changes that transactions make to it.
+
+The same methods of `TreeState` change the tree when a request is prepared (operations.py) and when
+a committed transaction is replayed (`replay`), so both give the same effects, digests and counts.
+
+Replay checks nothing: the transaction was validated where it was prepared. A snapshot that was
+taken while its server worked may hold more than its name says, so a create may find its znode and
+a delete may find children. The tree is right again after the last transaction that it held.
+
+Source: `DataTree.java` of Apache ZooKeeper 3.9.5; docs/development/storage-formats.md 3. One thing
+differs: the counter of creates is compared as a 32-bit serial number, so that it continues after
+2147483647. In Apache ZooKeeper it stops there, and names are used again.
+"""
 
 from __future__ import annotations
 
-from zkd.tree import apply as replay
+from typing import Final
+
+from librt.strings import read_i32_be, read_i64_be
+
+from zkd.base.checksums import crc32
+from zkd.base.jute.codec import Malformed, Reader, int_, int_at, long
+from zkd.base.jute.protocol import Err, Op
+from zkd.base.jute.txn import HEADER_BYTES, has_paths, part_error, read_digest
+from zkd.tree import acl as acls
+from zkd.tree import effects as fx
 from zkd.tree.base import Base
-from zkd.tree.effects import Effect
-from zkd.tree.mutable import MutableTree
-from zkd.tree.nodes import NODE_COST, PNode
+from zkd.tree.digest import stat_digest, wrapped
+from zkd.tree.effects import Effect, settled
+from zkd.tree.ephemeral import CONTAINER_OWNER, MAX_TTL_MS, NORMAL, TTL, kind, ttl_owner
+from zkd.tree.errors import ClientRefusal
+from zkd.tree.nodes import NodeStore, PNode
+from zkd.tree.paths import ROOT, SYSTEM_PREFIX
+from zkd.tree.quota import Quotas
 from zkd.tree.settings import TreeSettings
+from zkd.tree.stat import (
+    AVERSION,
+    CVERSION,
+    NUM_CHILDREN,
+    OWNER,
+    PZXID,
+    data_length,
+    num_children,
+    of_new,
+    owner,
+    with_children,
+    with_data,
+)
+from zkd.tree.tenant_usage import TenantUsage
 
-__all__ = ["NODE_COST", "PNode", "TreeState"]
+_WORLD_SIZE: Final = len(acls.WORLD_ALL)
 
 
-class TreeState(MutableTree):
-    """The tree of one server, which a `Preparer` changes or committed transactions do.
+class Applied:
+    """A replayed transaction: the fields of its header, its error code and its effects."""
 
-    `zxid`, `digest` (unsigned 64 bit), `node_count`, `data_bytes` and `sessions` (id to timeout in
-    ms) are those after the last transaction. `get(path)` gives a node, `ephemerals(session)` paths,
-    `pinned_bytes` the memory of own changes; `rebase(base)` unpins what base holds. Not for use by
-    several threads.
-    """
+    __slots__ = (
+        "cxid", "digest", "effects", "err", "results", "session", "time_ms", "type", "zxid",
+    )  # fmt: skip
+
+    def __init__(self, body: bytes) -> None:
+        """Read the header. Raises Malformed."""
+        if len(body) < HEADER_BYTES:
+            raise Malformed(f"a transaction of {len(body)} bytes has no header")
+        self.session: int = read_i64_be(body, 0)
+        self.cxid: int = read_i32_be(body, 8)
+        self.zxid: int = read_i64_be(body, 12)
+        self.time_ms: int = read_i64_be(body, 20)
+        self.type: int = read_i32_be(body, 28)
+        self.err = 0
+        self.effects: list[Effect] = []
+        self.results: list[int] | None = None
+        """The results of a multi, as RESULTS in zkd/base/bus/txns.py; otherwise None."""
+        self.digest: int | None = None
+        """The tree digest in the transaction; None if it has none."""
+
+
+class TreeState:
+    """The nodes, sessions and quotas of one server after the transaction `zxid`. A `Preparer` or
+    `apply` changes them. Not for use by several threads."""
 
     def __init__(self, base: Base, *, cache_bytes: int, settings: TreeSettings) -> None:
         """`cache_bytes` bounds the clean nodes; pinned ones come on top (`pinned_bytes`)."""
-        super().__init__(base, cache_bytes=cache_bytes, settings=settings)
+        self.settings = settings
+        self.nodes = NodeStore(base, cache_bytes, settings)
+        self.zxid = base.zxid
+        self.digest = base.digest
+        """The tree's digest, an unsigned 64-bit number."""
+        self.digest_known = settings.digest_enabled and base.digest != 0
+        """False if the base does not know its digest; `digest` then means nothing."""
         self.digest_mismatches = 0
+        self.node_count = base.node_count
+        self.data_bytes = base.data_bytes
+        self.ephemerals_created = self.ephemerals_deleted = 0
+        """These and the TTL counters count only the changes made through this object."""
+        self.ttl_created = self.ttl_deleted = 0
+        self.sessions: dict[int, int] = dict(base.sessions())
+        """Timeouts in ms, by session id."""
+        self.lost_sessions: set[int] = set()
+        """Sessions that have ended, but may still own ephemerals that could not be read."""
+        self.quotas = Quotas(self.nodes, self.set_stat)
+        self._limits = self.quotas.limits
+        self.tenants = TenantUsage(self.nodes)
+        self._tenant_paths = self.tenants.owners
+        self._digested = settings.digest_enabled
+        self._saved_totals = self._totals()
+
+    def get(self, path: str) -> PNode | None:
+        """Return the node at `path`, or None. Later transactions change the object in place."""
+        return self.nodes.get(path)
+
+    def specials(self) -> list[tuple[str, int]]:
+        """Return the path and the raw owner of each container and TTL node."""
+        return self.nodes.specials()
+
+    # ---- transactions
 
     def apply(self, body: bytes) -> list[Effect]:
-        """Apply a committed transaction; its effects. Raises Malformed."""
+        """Apply a committed transaction and return its effects. Raises Malformed."""
         return self.process(body).effects
 
-    def process(self, body: bytes) -> replay.Applied:
-        """Apply a committed transaction: header, error, effects, results. Raises Malformed.
+    def process(self, body: bytes) -> Applied:
+        """Apply a committed transaction and return its outcome. Raises Malformed.
 
-        Replaying what the tree already holds is harmless. A digest in the transaction that
-        differs from the tree's is counted, nothing else.
+        It is harmless to replay a transaction that the tree already holds. If the digest in the
+        transaction differs from the tree's, the mismatch is only counted.
         """
-        applied = replay.process(self, body)
+        applied = replay(self, body)
         if applied.zxid > self.zxid:
             self.reached(applied.zxid)
         expected = applied.digest
         if expected is not None and self._digested and expected != self.digest:
             self.digest_mismatches += 1
         return applied
+
+    def reached(self, zxid: int) -> None:
+        """Record that all changes of the transaction `zxid` have been made."""
+        self.zxid = zxid
+        self.nodes.reached(zxid)
+
+    def begin(self) -> None:
+        """Begin changes that `rollback` can undo. The caller must end them with `commit` or
+        `rollback`."""
+        self.nodes.begin()
+        self._saved_totals = self._totals()
+
+    def commit(self) -> None:
+        """Keep the changes since `begin`."""
+        self.nodes.commit()
+
+    def rollback(self) -> None:
+        """Undo the changes since `begin`."""
+        (
+            self.digest, self.node_count, self.data_bytes, self.ephemerals_created,
+            self.ephemerals_deleted, self.ttl_created, self.ttl_deleted,
+        ) = self._saved_totals  # fmt: skip
+        self.nodes.rollback()
+
+    def _totals(self) -> tuple[int, int, int, int, int, int, int]:
+        return (
+            self.digest, self.node_count, self.data_bytes, self.ephemerals_created,
+            self.ephemerals_deleted, self.ttl_created, self.ttl_deleted,
+        )  # fmt: skip
+
+    # ---- changes
+
+    def set_stat(self, path: str, node: PNode, stat: bytes, zxid: int) -> None:
+        """Replace a node's stat, and update the tree's size and digest."""
+        self.nodes.save(path, node)
+        self.data_bytes += data_length(stat) - data_length(node.stat)
+        node.stat = stat
+        self._redigest(node)
+        self.nodes.touch(path, node, zxid)
+
+    def _redigest(self, node: PNode) -> None:
+        """Update the digests of a node and of the tree after the node's stat has changed."""
+        if node.pcrc is not None:
+            after = stat_digest(node.stat, node.pcrc)
+            self.digest = wrapped(self.digest - node.digest + after)
+            node.digest = after
+
+    def create(
+        self,
+        path: str,
+        parent_path: str,
+        parent: PNode,
+        data: bytes | None,
+        acl: bytes | None,
+        raw_owner: int,
+        cversion: int,
+        zxid: int,
+        time_ms: int,
+        effects: list[Effect],
+    ) -> None:
+        """Add a node that is absent, below `parent`, whose counter of creates becomes `cversion`.
+
+        The parent's counter and pzxid move together, and only forward.
+        """
+        node = self.nodes.vacant(path)
+        self.nodes.save(path, node)
+        self.nodes.save(parent_path, parent)
+        size = len(data) if data else 0
+        stat = of_new(zxid, time_ms, raw_owner, size)
+        old = parent.stat
+        count: int = read_i32_be(old, CVERSION)
+        children: int = read_i32_be(old, NUM_CHILDREN)
+        if 0 < (cversion - count & 0xFFFFFFFF) < 0x80000000:
+            pstat = with_children(old, cversion, children + 1, zxid)
+        else:
+            pstat = with_children(old, count, children + 1, read_i64_be(old, PZXID))
+        parent.stat = pstat
+
+        if self._digested and not path.startswith(SYSTEM_PREFIX):
+            pcrc = crc32(path.encode())
+            if data:
+                pcrc = crc32(data, pcrc)
+            digest = stat_digest(stat, pcrc)
+            node.pcrc, node.digest = pcrc, digest
+            before = parent.digest
+            after = stat_digest(pstat, parent.pcrc or 0)
+            parent.digest = after
+            self.digest = wrapped(self.digest + digest - before + after)
+        else:
+            node.pcrc, node.digest = None, 0
+            if parent.pcrc is not None:
+                self._redigest(parent)
+        node.stat, node.acl, node.born, node.top = stat, acl, zxid, ""
+        if parent.top is not None:
+            name = path[path.rfind("/") + 1 :]
+            if name > parent.top:
+                parent.top = name
+        self.nodes.touch(parent_path, parent, zxid)
+        self.nodes.touch(path, node, zxid)
+
+        self.node_count += 1
+        self.data_bytes += len(path) + size
+        if self._tenant_paths:
+            self.tenants.charge(path, 1, size)
+        effects.append((fx.CREATED, path, stat, data, acl))
+        effects.append((fx.STAT, parent_path, pstat))
+        if raw_owner:
+            owner_kind = kind(raw_owner, self.settings)
+            self.ephemerals_created += owner_kind == NORMAL
+            self.ttl_created += owner_kind == TTL
+            self.nodes.add_owned(path, raw_owner)
+        if self._limits or node.pcrc is None:
+            self.quotas.created(path, data, zxid, effects)
+
+    def set_data(
+        self,
+        path: str,
+        node: PNode,
+        data: bytes | None,
+        version: int,
+        zxid: int,
+        time_ms: int,
+        effects: list[Effect],
+    ) -> None:
+        """Replace the data of a node that exists."""
+        self.nodes.save(path, node)
+        old = node.stat
+        size = len(data) if data else 0
+        stat = with_data(old, zxid, time_ms, version, size)
+        node.stat = stat
+        if node.pcrc is not None:
+            pcrc = crc32(path.encode()) if path != ROOT else 0
+            if data:
+                pcrc = crc32(data, pcrc)
+            node.pcrc = pcrc
+            before = node.digest
+            after = stat_digest(stat, pcrc)
+            node.digest = after
+            self.digest = wrapped(self.digest - before + after)
+        self.nodes.touch(path, node, zxid)
+        grown = size - data_length(old)
+        self.data_bytes += grown
+        if self._tenant_paths:
+            self.tenants.charge(path, 0, grown)
+        effects.append((fx.CHANGED, path, stat, data))
+        if self._limits or node.pcrc is None:
+            self.quotas.changed(path, data, grown, zxid, effects)
+
+    def set_acl(
+        self,
+        path: str,
+        node: PNode,
+        acl: bytes | None,
+        aversion: int,
+        zxid: int,
+        effects: list[Effect],
+    ) -> None:
+        """Replace the ACL of a node that exists."""
+        self.nodes.save(path, node)
+        old = node.stat
+        node.stat = stat = old[:AVERSION] + int_(aversion) + old[OWNER:]
+        self._redigest(node)
+        node.acl = acl
+        self.nodes.touch(path, node, zxid)
+        effects.append((fx.ACL, path, stat, acl))
+
+    def delete(
+        self,
+        path: str,
+        node: PNode,
+        parent_path: str,
+        parent: PNode,
+        zxid: int,
+        effects: list[Effect],
+    ) -> None:
+        """Remove a node that exists. If it has children, `create` and `keep_children` follow."""
+        prefix = self._delete(path, node, parent_path, parent, zxid, effects)
+        if prefix is not None:
+            self.quotas.publish(prefix, zxid, effects)
+
+    def _delete(
+        self,
+        path: str,
+        node: PNode,
+        parent_path: str,
+        parent: PNode,
+        zxid: int,
+        effects: list[Effect],
+    ) -> str | None:
+        """Remove a node, but leave the quota's stats node alone. Return the subtree whose usage the
+        caller must publish, or None."""
+        self.nodes.save(path, node)
+        self.nodes.save(parent_path, parent)
+        old = node.stat
+        raw_owner = owner(old)
+        size = data_length(old)
+        node.stat, node.acl = b"", None
+        self.nodes.touch(path, node, zxid)
+
+        pstat = parent.stat
+        children: int = read_i32_be(pstat, NUM_CHILDREN)
+        pzxid: int = read_i64_be(pstat, PZXID)
+        if zxid > pzxid:
+            pzxid = zxid
+        pstat = with_children(pstat, read_i32_be(pstat, CVERSION), children - 1, pzxid)
+        parent.stat = pstat
+        if parent.pcrc is not None:
+            after = stat_digest(pstat, parent.pcrc)
+            self.digest = wrapped(self.digest - node.digest - parent.digest + after)
+            parent.digest = after
+        self.nodes.touch(parent_path, parent, zxid)
+
+        self.node_count -= 1
+        self.data_bytes -= len(path) + size
+        if self._tenant_paths:
+            self.tenants.charge(path, -1, -size)
+        effects.append((fx.DELETED, path, raw_owner))
+        effects.append((fx.STAT, parent_path, pstat))
+        if raw_owner:
+            owner_kind = kind(raw_owner, self.settings)
+            self.ephemerals_deleted += owner_kind == NORMAL
+            self.ttl_deleted += owner_kind == TTL
+            self.nodes.remove_owned(path, raw_owner)
+        if self._limits or node.pcrc is None:
+            return self.quotas.deleted(path, size)
+        return None
+
+    def raise_pzxid(self, path: str, node: PNode, zxid: int, effects: list[Effect]) -> None:
+        """Advance a parent's pzxid. This is all that a replayed delete does if it removes
+        nothing."""
+        if zxid > read_i64_be(node.stat, PZXID):
+            stat = node.stat[:PZXID] + long(zxid)
+            self.set_stat(path, node, stat, zxid)
+            effects.append((fx.STAT, path, stat))
+
+    def keep_children(self, path: str, children: int, zxid: int, effects: list[Effect]) -> None:
+        """Give a node the number of children of the node that a replayed create has replaced."""
+        node = self.nodes.in_table(path)
+        node.born = 0  # base may have these children
+        node.top = None
+        stat = with_children(node.stat, 0, children, zxid)
+        self.set_stat(path, node, stat, zxid)
+        effects.append((fx.STAT, path, stat))
+
+    def create_session(self, session: int, timeout_ms: int, effects: list[Effect]) -> None:
+        """Add a session."""
+        self.sessions[session] = timeout_ms
+        effects.append((fx.SESSION, session, timeout_ms))
+
+    def ephemerals(self, session: int) -> set[str]:
+        """The paths of a session's ephemerals, also if its ID looks like a TTL (ephemeral.py)."""
+        if session < 0 and kind(session, self.settings) == TTL and session in self.sessions:
+            return {path for path, raw in self.specials() if raw == session}
+        return self.nodes.ephemerals(session)
+
+    def close_session(
+        self, session: int, paths: list[str], zxid: int, effects: list[Effect]
+    ) -> None:
+        """Remove a session and its ephemerals: first `paths`, in that order, then all others.
+
+        A path that is gone still moves its parent's pzxid, and so does one that has children in a
+        fuzzy snapshot, which stays. QUOTA comes last, once a subtree. An ephemeral that cannot be
+        read, or whose parent cannot, stays until the session is closed again (`closable_sessions`).
+        """
+        self.lost_sessions.discard(session)
+        usage: dict[str, None] = {}
+        for path in [*paths, *sorted(self.ephemerals(session).difference(paths))]:
+            slash = path.rfind("/")
+            parent_path = path[:slash] or ROOT
+            try:
+                parent = self.get(parent_path)
+                node = self.get(path)
+            except ClientRefusal:  # the base has reported it
+                self.lost_sessions.add(session)
+                continue
+            if slash < 0 or parent is None:
+                continue
+            if node is None or num_children(node.stat):
+                self.raise_pzxid(parent_path, parent, zxid, effects)
+                continue
+            prefix = self._delete(path, node, parent_path, parent, zxid, effects)
+            if prefix is not None:
+                usage[prefix] = None
+        self.sessions.pop(session, None)
+        effects.append((fx.CLOSED, session, self.digest if self.digest_known else 0))
+        for prefix in usage:
+            self.quotas.publish(prefix, zxid, effects)
+
+    def closable_sessions(self) -> list[int]:
+        """Return the lost sessions that have an ephemeral that can be deleted now. Lost sessions
+        without ephemerals are forgotten."""
+        closable: list[int] = []
+        for session in sorted(self.lost_sessions):
+            paths = self.ephemerals(session)
+            if not paths or session in self.sessions:
+                self.lost_sessions.discard(session)
+            elif any(self._is_deletable(path) for path in paths):
+                closable.append(session)
+        return closable
+
+    def _is_deletable(self, path: str) -> bool:
+        """Whether `close_session` would delete a node."""
+        try:
+            parent, node = self.get(path[: path.rfind("/")] or ROOT), self.get(path)
+        except ClientRefusal:
+            return False
+        return parent is not None and node is not None and not num_children(node.stat)
+
+
+# ---- replay
+
+
+def replay(state: TreeState, body: bytes) -> Applied:
+    """Apply one transaction. Raises Malformed, and then has changed nothing."""
+    txn = Applied(body)
+    op = txn.type
+    reader = Reader(body, HEADER_BYTES)
+    if op == Op.ERROR:
+        txn.err = reader.int_()
+        return txn
+    if op == Op.MULTI:
+        txn.results = _replay_multi(state, reader, txn)
+    elif op == Op.CREATE_SESSION:
+        state.create_session(txn.session, reader.int_(), txn.effects)
+    elif op == Op.CLOSE_SESSION:
+        paths = reader.vector(Reader.string) if has_paths(body) else None
+        state.close_session(
+            txn.session, [path for path in paths or () if path], txn.zxid, txn.effects
+        )
+    elif op == Op.RECONFIG:
+        _replay_set_data(state, reader, txn)
+    elif op == Op.SET_ACL:
+        _replay_set_acl(state, reader, txn)
+    elif op == Op.CHECK:
+        raise Malformed(f"unknown transaction type {op}")
+    else:
+        _replay_operation(state, op, reader, txn)
+    txn.digest = read_digest(reader)
+    txn.effects = settled(txn.effects)
+    return txn
+
+
+def _replay_operation(state: TreeState, op: int, reader: Reader, txn: Applied) -> int:
+    """Apply an operation that may be a part of a multi; returns the type of its result."""
+    if op == Op.SET_DATA:
+        _replay_set_data(state, reader, txn)
+        return op
+    if op in (Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL):
+        _replay_create(state, reader, txn, op)
+        return Op.CREATE if op == Op.CREATE else Op.CREATE2
+    if op in (Op.DELETE, Op.DELETE_CONTAINER):
+        _replay_delete(state, reader, txn)
+        return Op.DELETE
+    if op != Op.CHECK:
+        raise Malformed(f"unknown transaction type {op}")
+    _read_path(reader)
+    reader.int_()
+    return op
+
+
+def _replay_multi(state: TreeState, reader: Reader, txn: Applied) -> list[int]:
+    """Apply the operations of a multi and return their results. If one is an error, none is
+    applied."""
+    ops: list[int] = []
+    parts: list[Reader] = []
+    failed = -1
+    for place in range(reader.int_()):
+        op = reader.int_()
+        if op == Op.ERROR and failed < 0:
+            failed = place
+        ops.append(op)
+        parts.append(reader.part())
+    results: list[int] = []
+    if failed >= 0:
+        results += [Err.OK] * failed
+        for place in range(failed, len(ops)):
+            is_error = ops[place] == Op.ERROR
+            code = parts[place].int_() if is_error else Err.RUNTIME_INCONSISTENCY
+            results.append(part_error(code))
+        return results
+    state.begin()
+    try:
+        for place, part in enumerate(parts):
+            results.append(_replay_operation(state, ops[place], part, txn))
+    except Malformed:
+        state.rollback()
+        raise
+    state.commit()
+    return results
+
+
+def _read_path(reader: Reader) -> str:
+    path = reader.string()
+    if path is None or path.rfind("/") < 0:
+        raise Malformed("a transaction without a path")
+    return path
+
+
+def _parent(path: str) -> str:
+    return path[: path.rfind("/")] or ROOT
+
+
+def _read_acl(reader: Reader) -> bytes | None:
+    start = reader.pos
+    if reader.remaining() >= _WORLD_SIZE and acls.is_open_at(reader.buf, start):
+        reader.pos = start + _WORLD_SIZE
+        return None
+    acls.skip(reader)
+    return reader.buf[start : reader.pos]
+
+
+def _replay_create(state: TreeState, reader: Reader, txn: Applied, op: int) -> None:
+    path = _read_path(reader)
+    parent_path, effects = _parent(path), txn.effects
+    data = reader.buffer()
+    acl = _read_acl(reader)
+    cversion: int | None
+    if op == Op.CREATE_CONTAINER:
+        raw, cversion = CONTAINER_OWNER, reader.int_()
+    elif op == Op.CREATE_TTL:
+        cversion = reader.int_()
+        ttl_ms = reader.long()
+        if not 0 < ttl_ms <= MAX_TTL_MS:
+            raise Malformed(f"invalid TTL of {ttl_ms} ms")
+        raw = ttl_owner(ttl_ms)
+    else:
+        raw = txn.session if reader.boolean() else 0
+        old_form = op == Op.CREATE and reader.remaining() == 0
+        cversion = None if old_form else reader.int_()
+    parent = state.get(parent_path)
+    if parent is None:
+        return
+    if cversion is None or cversion == -1:
+        cversion = int_at(parent.stat, CVERSION) + 1
+    node = state.get(path)
+    if node is None:
+        state.create(
+            path, parent_path, parent, data, acl, raw, cversion, txn.zxid, txn.time_ms, effects
+        )
+    elif node is not parent:  # from a fuzzy snapshot: the transactions that follow make it again
+        children = num_children(node.stat)
+        state.delete(path, node, parent_path, parent, txn.zxid, effects)
+        state.create(
+            path, parent_path, parent, data, acl, raw, cversion, txn.zxid, txn.time_ms, effects
+        )
+        if children:
+            state.keep_children(path, children, txn.zxid, effects)
+
+
+def _replay_delete(state: TreeState, reader: Reader, txn: Applied) -> None:
+    path = _read_path(reader)
+    parent_path = _parent(path)
+    parent = state.get(parent_path)
+    node = state.get(path)
+    if parent is not None:
+        if node is None or node is parent or num_children(node.stat):
+            state.raise_pzxid(parent_path, parent, txn.zxid, txn.effects)
+        else:
+            state.delete(path, node, parent_path, parent, txn.zxid, txn.effects)
+
+
+def _replay_set_data(state: TreeState, reader: Reader, txn: Applied) -> None:
+    path = _read_path(reader)
+    data = reader.buffer()
+    version = reader.int_()
+    node = state.get(path)
+    if node is not None:
+        state.set_data(path, node, data, version, txn.zxid, txn.time_ms, txn.effects)
+
+
+def _replay_set_acl(state: TreeState, reader: Reader, txn: Applied) -> None:
+    path = _read_path(reader)
+    acl = _read_acl(reader)
+    aversion = reader.int_()
+    node = state.get(path)
+    if node is not None:
+        state.set_acl(path, node, acl, aversion, txn.zxid, txn.effects)

@@ -9,15 +9,12 @@ limited. Nothing of this is stored or sent, so transactions and digests do not d
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from zkd.base.jute.protocol import Err
-from zkd.tree.base import Base
+from zkd.tree.base import SubtreeCount
 from zkd.tree.nodes import NodeStore
-from zkd.tree.stat import data_length
 from zkd.tree.tenants import Tenant, TenantIdentities
-
-_ABSENT: Final = -1
 
 
 class TenantRefusal(NamedTuple):
@@ -29,34 +26,7 @@ class TenantRefusal(NamedTuple):
     code: int
 
 
-class SubtreeCount:
-    """The znodes and bytes of one subtree at the moment when this object was made."""
-
-    def __init__(self, path: str) -> None:
-        self.path = path
-        self.changed: dict[str, int] = {}
-        """Length of the data of each znode that the tree on disk may lack; -1 if it is deleted."""
-        self.result: tuple[int, int] | None = None
-        """Znodes and bytes; None until `run` has ended."""
-
-    def run(self, base: Base) -> None:
-        """Count, in any thread. `base` must have been opened before the tree changed again.
-
-        Raises what `base` raises for damaged data."""
-        znodes, size = base.usage(self.path)
-        for path, length in self.changed.items():
-            stored = base.node(path)
-            if stored is not None:
-                znodes -= 1
-                size -= data_length(stored[1])
-            if length != _ABSENT:
-                znodes += 1
-                size += length
-        self.changed = {}
-        self.result = (znodes, size)
-
-
-class TenantBook:
+class TenantUsage:
     """The usage of the tenants of one tree, which calls `charge` at every change."""
 
     def __init__(self, nodes: NodeStore) -> None:
@@ -70,7 +40,7 @@ class TenantBook:
         """None if no tenant confines its clients."""
 
     def configure(self, tenants: tuple[Tenant, ...]) -> list[SubtreeCount]:
-        """Take (new) tenants. Returns the counts that the caller has to run: of new subtrees."""
+        """Replace the tenants. Return a count for each new subtree, which the caller must run."""
         self.owners.clear()
         self.owners.update({path: tenant for tenant in tenants for path in tenant.paths})
         self._lengths = sorted({len(path) for path in self.owners})
@@ -83,7 +53,7 @@ class TenantBook:
             for path, node in self._nodes.changed().items():
                 count = new.get(self._subtree_of(path))
                 if count is not None:
-                    count.changed[path] = data_length(node.stat) if node.stat else _ABSENT
+                    count.note_change(path, node.stat)
         return list(new.values())
 
     def _subtree_of(self, path: str) -> str:
@@ -99,12 +69,12 @@ class TenantBook:
         return ""
 
     def charge(self, path: str, znodes: int, size: int) -> None:
-        """The tree has this many more znodes and bytes at `path`; both may be negative."""
+        """Add `znodes` and `size` bytes to the usage at `path`. Both may be negative."""
         subtree = self._subtree_of(path)
         if subtree:
-            self._nodes.note(self._changes, subtree)
-            before = self._changes[subtree]
-            self._changes[subtree] = (before[0] + znodes, before[1] + size)
+            self._nodes.save_entry(self._changes, subtree)
+            old_znodes, old_size = self._changes[subtree]
+            self._changes[subtree] = (old_znodes + znodes, old_size + size)
 
     def usage(self, tenant: Tenant) -> tuple[int, int] | None:
         """Znodes and bytes in the tenant's subtrees; None while one of them is being counted."""
@@ -113,9 +83,10 @@ class TenantBook:
             counted = self._counts[path].result
             if counted is None:
                 return None
-            changes = self._changes[path]
-            znodes += counted[0] + changes[0]
-            size += counted[1] + changes[1]
+            counted_znodes, counted_size = counted
+            added_znodes, added_size = self._changes[path]
+            znodes += counted_znodes + added_znodes
+            size += counted_size + added_size
         return znodes, size
 
     def refusal(
@@ -126,9 +97,9 @@ class TenantBook:
         metadata: int,
         identities: tuple[tuple[str, str], ...],
     ) -> TenantRefusal | None:
-        """Why this client may not add `znodes` znodes and `size` bytes of data at `path`; None if
-        it may. `metadata`: the bytes of the new path or ACL, whichever is longer; 0 if neither
-        grows."""
+        """Return why a client may not add `znodes` znodes and `size` bytes of data at `path`, or
+        None if it may. `metadata` is the length of the new path or ACL, whichever is longer; 0 if
+        neither grows."""
         if znodes <= 0 and size <= 0 and not metadata:
             return None
         owner = self.owners.get(self._subtree_of(path))
@@ -148,8 +119,9 @@ class TenantBook:
         used = self.usage(owner)
         if used is None:
             return None
-        if znodes > 0 and 0 < owner.znodes < used[0] + znodes:
+        used_znodes, used_size = used
+        if znodes > 0 and 0 < owner.znodes < used_znodes + znodes:
             return TenantRefusal(owner, "znodes", Err.QUOTA_EXCEEDED)
-        if size > 0 and 0 < owner.data_bytes < used[1] + size:
+        if size > 0 and 0 < owner.data_bytes < used_size + size:
             return TenantRefusal(owner, "bytes", Err.QUOTA_EXCEEDED)
         return None

@@ -17,7 +17,7 @@ _REMEMBERED: Final = 4096
 
 @dataclass(frozen=True, slots=True)
 class Tenant:
-    """One tenant of the configuration. A limit of 0 means no limit; `requests` counts a second."""
+    """One tenant of the configuration. A limit of 0 means no limit; `requests` is per second."""
 
     name: str
     paths: tuple[str, ...] = ()
@@ -30,18 +30,18 @@ class Tenant:
 
     @property
     def metadata_bytes(self) -> int:
-        """The limit for the path of one of its znodes, and for the ACL of one."""
+        """The maximum length of a znode's path, and of its ACL, in this tenant's subtrees."""
         if self.metadata is not None:
             return self.metadata
         return METADATA_BYTES if self.znodes or self.data_bytes else NO_LIMIT
 
     @property
     def confines(self) -> bool:
-        """Whether clients with its identities may add znodes and data only in its subtrees."""
+        """Whether the tenant's clients may add znodes and data only in the tenant's subtrees."""
         return bool(self.identities and (self.znodes or self.data_bytes))
 
     def key(self, setting: str) -> str:
-        """The name of one of its keys in the configuration, such as `tenant.shop.bytes`."""
+        """Return the configuration key of a setting of this tenant, such as `tenant.shop.bytes`."""
         return f"tenant.{self.name}.{setting}"
 
 
@@ -80,18 +80,21 @@ class TenantIdentities:
             if scheme == IP:
                 by_address = by_address or self._of_address(id_)
                 continue
-            found = self._logins.get((scheme, id_))
-            if found is not None:
-                return found
+            tenant = self._logins.get((scheme, id_))
+            if tenant is not None:
+                return tenant
         return by_address
 
     def claimed_by(self, identities: Iterable[tuple[str, str]]) -> list[Tenant]:
-        """The tenants that these identities only name, the one with the lowest rate first."""
+        """Return the tenants that these identities name without a proof, the lowest request rate
+        first."""
         if not self._names:
             return []
         names = (id_.partition(":")[0] for scheme, id_ in identities if scheme == DIGEST)
-        found = {name: self._names[name] for name in names if name in self._names}
-        return sorted(found.values(), key=lambda one: (not one.requests, one.requests, one.name))
+        claimed = {name: self._names[name] for name in names if name in self._names}
+        return sorted(
+            claimed.values(), key=lambda tenant: (not tenant.requests, tenant.requests, tenant.name)
+        )
 
     def _of_address(self, text: str) -> Tenant | None:
         if not self._networks:

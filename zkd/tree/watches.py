@@ -4,8 +4,8 @@ Two tables, as in Apache ZooKeeper: *data* (getData, exists, addWatch) and *chil
 addWatch persistent). A connection has at most one watch per table, path and mode; standard ones are
 used up when they fire. Watchers are opaque hashable objects, here called connections.
 
-    data[path], child[path]    a connection (one standard watch, by far the most frequent), or Many
-    _held[connection]          the paths it watches, per table
+    data[path], child[path]    a connection (one standard watch, by far the most frequent), or
+    _Watchers _held[connection]          the paths it watches, per table
 
 A path that one connection watches alone costs no container of its own. Nothing happens for an
 effect whose paths nobody watches but one or two look-ups.
@@ -21,10 +21,12 @@ from heapq import nlargest
 from itertools import islice
 from typing import Final, Generic, TypeVar
 
+from zkd.base.jute.codec import long_at
 from zkd.base.jute.protocol import Err, WatcherType
-from zkd.tree.effects import CHANGED, CREATED, DELETED, Effect
+from zkd.tree.effects import CHANGED, CREATED, DELETED, KIND, PATH, Effect
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.paths import ancestors
+from zkd.tree.stat import MZXID, PZXID
 
 C = TypeVar("C", bound=Hashable)
 
@@ -40,7 +42,9 @@ NODE_DATA_CHANGED: Final = 3
 NODE_CHILDREN_CHANGED: Final = 4
 
 CROWD: Final = 8
+"""A path with this watchers watchers in one table is always a candidate for `busiest`."""
 LOOKED_AT: Final = 5000
+"""The number of other paths of each table that `busiest` examines."""
 
 _STANDARD: Final = 1
 _PERSISTENT: Final = 2
@@ -48,7 +52,7 @@ _RECURSIVE: Final = 4
 _ALL: Final = 7
 
 Event = tuple[int, str, str, list[C]]
-"""Type, path, path of the node whose ACL must let a watcher read, watchers."""
+"""(type, path, path of the node that a watcher must be allowed to read, watchers)"""
 
 
 class NoRoom(Exception):
@@ -56,10 +60,10 @@ class NoRoom(Exception):
 
 
 class AtLimit(NoRoom):
-    """The reason is a limit of the `WatchManager` itself."""
+    """NoRoom because of a limit of the `WatchManager` itself."""
 
 
-class _Many(Generic[C]):
+class _Watchers(Generic[C]):
     """The watchers of a path, each with its modes; `path` is the one copy that all share."""
 
     __slots__ = ("modes", "path")
@@ -69,8 +73,8 @@ class _Many(Generic[C]):
         self.modes: dict[C, int] = {}
 
 
-class _Held:
-    """What one connection watches: paths of the data table, of the child table."""
+class _WatchedPaths:
+    """The paths that one connection watches in each table."""
 
     __slots__ = ("child", "data")
 
@@ -80,23 +84,23 @@ class _Held:
 
 
 class WatchManager(Generic[C]):
-    """The watches of many connections, by path. A limit of 0 means no limit."""
+    """The watches of watchers connections, by path. A limit of 0 means no limit."""
 
     def __init__(self, *, connection_limit: int = 0, path_limit: int = 0) -> None:
         self.connection_limit = connection_limit
-        """Most watches of one connection, over both tables."""
+        """The maximum number of watches of one connection, over both tables."""
         self.path_limit = path_limit
-        """Most connections on one path, in each table."""
+        """The maximum number of connections that watch one path, in each table."""
         self.count = 0
         """Watches in both tables; a connection counts once per path and table."""
         self.refused = 0
         self.counted: Callable[[C, str, int], None] | None = None
         """Called with connection, path and 1 or -1 for each change of `count`."""
-        self._data: dict[str, C | _Many[C]] = {}
-        self._child: dict[str, C | _Many[C]] = {}
-        self._held: dict[C, _Held] = {}
+        self._data: dict[str, C | _Watchers[C]] = {}
+        self._child: dict[str, C | _Watchers[C]] = {}
+        self._held: dict[C, _WatchedPaths] = {}
         self._recursive: dict[int, int] = {}
-        """Length of a path -> how many recursive watches there are on paths of that length."""
+        """The number of recursive watches, by the length of their paths."""
         self._data_count = 0
         self._crowded: set[str] = set()
         """Paths that have, or had, CROWD watchers in one table."""
@@ -109,7 +113,7 @@ class WatchManager(Generic[C]):
             self._check_limits(conn, path, kind)
         held = self._held.get(conn)
         if held is None:
-            held = self._held[conn] = _Held()
+            held = self._held[conn] = _WatchedPaths()
         if kind == DATA:
             self._add(self._data, held.data, conn, path, _STANDARD)
         elif kind == CHILD:
@@ -121,19 +125,19 @@ class WatchManager(Generic[C]):
             self._add(self._data, held.data, conn, path, _RECURSIVE)
 
     def _add(
-        self, table: dict[str, C | _Many[C]], held: set[str], conn: C, path: str, mode: int
+        self, table: dict[str, C | _Watchers[C]], held: set[str], conn: C, path: str, mode: int
     ) -> None:
         entry = table.get(path)
         if entry is None and mode == _STANDARD:
             table[path] = conn
-        elif entry is None or not isinstance(entry, _Many):
+        elif entry is None or not isinstance(entry, _Watchers):
             if entry == conn and mode == _STANDARD:
                 return
-            many: _Many[C] = _Many(path)
+            watchers: _Watchers[C] = _Watchers(path)
             if entry is not None:
-                many.modes[entry] = _STANDARD
-            table[path] = many
-            self._add_mode(many, conn, mode)
+                watchers.modes[entry] = _STANDARD
+            table[path] = watchers
+            self._add_mode(watchers, conn, mode)
         else:
             path = entry.path
             self._add_mode(entry, conn, mode)
@@ -146,13 +150,13 @@ class WatchManager(Generic[C]):
             if table is self._data:
                 self._data_count += 1
 
-    def _add_mode(self, many: _Many[C], conn: C, mode: int) -> None:
-        before = many.modes.get(conn, 0)
-        many.modes[conn] = before | mode
-        if len(many.modes) == CROWD:
-            self._crowded.add(many.path)
+    def _add_mode(self, watchers: _Watchers[C], conn: C, mode: int) -> None:
+        before = watchers.modes.get(conn, 0)
+        watchers.modes[conn] = before | mode
+        if len(watchers.modes) == CROWD:
+            self._crowded.add(watchers.path)
         if mode == _RECURSIVE and not before & _RECURSIVE:
-            self._count_recursive(many.path, 1)
+            self._count_recursive(watchers.path, 1)
 
     def _count_recursive(self, path: str, change: int) -> None:
         size = len(path)
@@ -178,7 +182,7 @@ class WatchManager(Generic[C]):
             self._refuse()
 
     def missing(self, conn: C, path: str, kind: int) -> int:
-        """By how much `count` would grow with this watch: 0, 1 or 2."""
+        """Return by how much this watch would increase `count`: 0, 1 or 2."""
         held = self._held.get(conn)
         data = kind != CHILD and (held is None or path not in held.data)
         child = kind in (CHILD, PERSISTENT) and (held is None or path not in held.child)
@@ -212,11 +216,11 @@ class WatchManager(Generic[C]):
             return bool(data & _RECURSIVE)
         raise ClientRefusal(Err.MARSHALLING_ERROR)
 
-    def _modes(self, table: dict[str, C | _Many[C]], conn: C, path: str) -> int:
+    def _modes(self, table: dict[str, C | _Watchers[C]], conn: C, path: str) -> int:
         entry = table.get(path)
         if entry is None:
             return 0
-        if isinstance(entry, _Many):
+        if isinstance(entry, _Watchers):
             return entry.modes.get(conn, 0)
         return _STANDARD if entry == conn else 0
 
@@ -233,7 +237,7 @@ class WatchManager(Generic[C]):
             self._remove(self._data, conn, path, _REMOVED_DATA[type_code])
         return True
 
-    def _remove(self, table: dict[str, C | _Many[C]], conn: C, path: str, modes: int) -> None:
+    def _remove(self, table: dict[str, C | _Watchers[C]], conn: C, path: str, modes: int) -> None:
         """Take `modes` from the connection's watch, and the watch away if none is left."""
         before = self._modes(table, conn, path)
         if not before & modes:
@@ -241,7 +245,7 @@ class WatchManager(Generic[C]):
         if before & modes & _RECURSIVE:
             self._count_recursive(path, -1)
         entry = table[path]
-        if isinstance(entry, _Many):
+        if isinstance(entry, _Watchers):
             left = before & ~modes
             if left:
                 entry.modes[conn] = left
@@ -253,8 +257,8 @@ class WatchManager(Generic[C]):
             del table[path]
         self._drop(table, conn, path)
 
-    def _drop(self, table: dict[str, C | _Many[C]], conn: C, path: str) -> None:
-        """The connection watches the path no longer in that table."""
+    def _drop(self, table: dict[str, C | _Watchers[C]], conn: C, path: str) -> None:
+        """Update the counts after a connection has stopped watching a path in one table."""
         held = self._held[conn]
         self.count -= 1
         if self.counted is not None:
@@ -268,7 +272,7 @@ class WatchManager(Generic[C]):
             del self._held[conn]
 
     def remove_connection(self, conn: C) -> None:
-        """The connection has ended."""
+        """Remove all watches of a connection that has ended."""
         if self.counted is not None:
             for path in self.paths_of(conn):
                 self.counted(conn, path, -1)
@@ -278,7 +282,7 @@ class WatchManager(Generic[C]):
         for table, paths in ((self._data, held.data), (self._child, held.child)):
             for path in paths:
                 entry = table[path]
-                if isinstance(entry, _Many):
+                if isinstance(entry, _Watchers):
                     if entry.modes.pop(conn) & _RECURSIVE:
                         self._count_recursive(path, -1)
                     if entry.modes:
@@ -297,10 +301,10 @@ class WatchManager(Generic[C]):
         """
         if not self.count:
             return ()
-        kind = effect[0]
+        kind = effect[KIND]
         if kind > CHANGED:
             return ()
-        path: str = effect[1]
+        path: str = effect[PATH]
         events: list[Event[C]] = []
         watchers = self._fire_data(path) if path in self._data or self._recursive else None
         if watchers:
@@ -320,23 +324,24 @@ class WatchManager(Generic[C]):
         return events
 
     def _fire_data(self, path: str) -> list[C]:
-        """Watchers of the path, and recursive ones of the path and above it; each once."""
+        """Fire a path's data watches and the recursive watches above it. Return each watcher
+        once."""
         watchers = self._fire(self._data, path) if path in self._data else []
         if not self._recursive:
             return watchers
-        found = dict.fromkeys(watchers)
+        unique = dict.fromkeys(watchers)
         for above in ancestors(path, self._recursive):
             entry = self._data.get(above)
-            if isinstance(entry, _Many):
+            if isinstance(entry, _Watchers):
                 for conn, modes in entry.modes.items():
                     if modes & _RECURSIVE:
-                        found[conn] = None
-        return list(found)
+                        unique[conn] = None
+        return list(unique)
 
-    def _fire(self, table: dict[str, C | _Many[C]], path: str) -> list[C]:
-        """All watchers of a path that is in the table; their standard watches go."""
+    def _fire(self, table: dict[str, C | _Watchers[C]], path: str) -> list[C]:
+        """Return all watchers of a path that is in the table, and remove their standard watches."""
         entry = table[path]
-        if not isinstance(entry, _Many):
+        if not isinstance(entry, _Watchers):
             del table[path]
             self._drop(table, entry, path)
             return [entry]
@@ -392,7 +397,7 @@ class WatchManager(Generic[C]):
             stat = lookup(path)
             if stat is None:
                 events.append((NODE_DELETED, path))
-            elif int.from_bytes(stat[8:16], signed=True) > relative_zxid:
+            elif long_at(stat, MZXID) > relative_zxid:
                 events.append((NODE_DATA_CHANGED, path))
             else:
                 restore(path, DATA, can_fire=True)
@@ -405,7 +410,7 @@ class WatchManager(Generic[C]):
             stat = lookup(path)
             if stat is None:
                 events.append((NODE_DELETED, path))
-            elif int.from_bytes(stat[60:68], signed=True) > relative_zxid:
+            elif long_at(stat, PZXID) > relative_zxid:
                 events.append((NODE_CHILDREN_CHANGED, path))
             else:
                 restore(path, CHILD, can_fire=True)
@@ -432,16 +437,16 @@ class WatchManager(Generic[C]):
             raise NoRoom
         self.add(conn, path, kind)
 
-    # ---- seen from outside (Apache ZooKeeper's words tell the data table alone)
+    # ---- statistics (Apache ZooKeeper's four-letter words show only the data table)
 
     def summary(self) -> tuple[int, int, int]:
-        """Connections, paths, watches of the data table: the word `wchs`."""
+        """Return the numbers of connections, paths and watches in the data table, for `wchs`."""
         connections = sum(1 for held in self._held.values() if held.data)
         return connections, len(self._data), self._data_count
 
     def busiest(self, most: int) -> dict[str, int]:
-        """The paths with most watchers, over both tables: of the first LOOKED_AT of each, and of
-        all that have a crowd."""
+        """Return the `most` paths with the most watchers over both tables. The candidates are the
+        first LOOKED_AT paths of each table and all paths with CROWD watchers."""
         self._crowded = {
             path
             for path in self._crowded
@@ -451,7 +456,7 @@ class WatchManager(Generic[C]):
         for table in (self._data, self._child):
             paths.update(islice(table, LOOKED_AT))
         sizes = {path: _size(self._data.get(path)) + _size(self._child.get(path)) for path in paths}
-        return dict(nlargest(most, sizes.items(), key=lambda one: one[1]))
+        return dict(nlargest(most, sizes.items(), key=lambda item: item[1]))
 
     def count_of(self, conn: C) -> int:
         """The number of a connection's watches, over both tables."""
@@ -473,7 +478,7 @@ class WatchManager(Generic[C]):
 def _size(entry: object) -> int:
     if entry is None:
         return 0
-    return len(entry.modes) if isinstance(entry, _Many) else 1
+    return len(entry.modes) if isinstance(entry, _Watchers) else 1
 
 
 _REMOVED_DATA: Final = {

@@ -12,9 +12,8 @@ from tree_support import TTL_OWNER, Server, raw_stat
 
 from zkd.base.jute.codec import string
 from zkd.base.jute.protocol import Err, Op
-from zkd.tree.containers import ContainerManager, ContainerSettings, is_candidate
+from zkd.tree.containers import ContainerManager, ContainerSettings, WallClock, is_candidate
 from zkd.tree.settings import TreeSettings
-from zkd.tree.wall_clock import WallClock
 
 EXTENDED = TreeSettings(extended_types_enabled=True)
 NOW = 1_000_000

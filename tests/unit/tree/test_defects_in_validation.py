@@ -64,7 +64,7 @@ def test_a_fault_of_the_machine_is_not_the_requests(error: Exception) -> None:
 def test_a_mistake_in_the_middle_of_a_change_is_raised() -> None:
     server, reported = failing(KeyError())
     server.create("/a", b"")
-    root = server.state.changed()["/"]
+    root = server.state.nodes.changed()["/"]
     root.stat = root.stat[:60]  # without the pzxid, which only the change reads
     with pytest.raises((IndexError, ValueError)):
         server.ask(Op.DELETE, wire.versioned("/a", -1))

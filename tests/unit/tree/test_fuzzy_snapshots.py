@@ -125,7 +125,7 @@ def assert_peer_has(peer: TreeState, truth: MemoryBase) -> None:
     for path in sorted({*PATHS, *truth.nodes} - {"/"}):
         above = path.rpartition("/")[0] or "/"
         if (parent := peer.get(above)) is not None:
-            assert peer.exists_below(parent, above, path) == (path in truth.nodes), path
+            assert peer.nodes.exists_below(parent, above, path) == (path in truth.nodes), path
         node, wanted = peer.get(path), truth.nodes.get(path)
         assert (node and (node.stat, node.acl)) == (wanted and wanted[1:]), path
     assert (peer.node_count, peer.data_bytes) == (truth.node_count + 1, truth.data_bytes)

@@ -45,8 +45,8 @@ class Counting(Registry):
 @pytest.fixture
 def server():
     made = Server()
-    made.preparer.registry = Counting()
-    made.preparer.limit_acls(acls.Limits(100, 5000))
+    made.preparer.operations.registry = Counting()
+    made.preparer.operations.limit_acls(acls.AclLimits(100, 5000))
     return made
 
 
@@ -64,29 +64,29 @@ def test_a_long_acl_is_refused_by_the_name_of_the_limit(server, acl, identities,
     assert server.create("/a", acl=acl, identities=identities)[0] == Err.INVALID_ACL
     assert server.set_acl("/", acl, identities=identities)[0] == Err.INVALID_ACL
     assert server.ask(Op.MULTI, creates([acl]), identities=identities)[3] == [Err.INVALID_ACL]
-    refusals = [(one.path, one.key, one.limit) for one in server.preparer.acl_refusals]
+    refusals = [(one.path, one.key, one.limit) for one in server.preparer.refusals.acls]
     assert refusals == [(path, key, limit) for path in ("/a", "/", "/m0")]
-    assert server.preparer.registry.asked == 0
+    assert server.preparer.operations.registry.asked == 0
 
 
 def test_an_acl_at_the_limit_is_accepted_and_a_new_limit_applies_at_once(server):
     assert server.create("/a", acl=addresses(100))[0] == 0
     assert server.create("/b", acl=AUTH, identities=CROWD[:100])[0] == 0
     assert server.create("/c", acl=addresses(2))[0] == 0
-    server.preparer.limit_acls(acls.Limits(1, 0))
+    server.preparer.operations.limit_acls(acls.AclLimits(1, 0))
     assert server.create("/d", acl=addresses(2))[0] == Err.INVALID_ACL
-    server.preparer.limit_acls(acls.Limits(0, 0))
+    server.preparer.operations.limit_acls(acls.AclLimits(0, 0))
     assert server.create("/e", acl=addresses(5000))[0] == 0
 
 
 def test_the_different_long_acls_of_a_multi_share_a_limit(server):
     results = server.ask(Op.MULTI, creates(addresses(100, n) for n in range(12)))[3]
     assert results == [0] * 10 + [Err.INVALID_ACL, Err.RUNTIME_INCONSISTENCY]
-    assert server.preparer.acl_refusals[0].key == "acl.limit.entries"
-    server.preparer.registry.asked = 0
+    assert server.preparer.refusals.acls[0].key == "acl.limit.entries"
+    server.preparer.operations.registry.asked = 0
     short = [addresses(10, n) for n in range(200)]
     assert set(server.ask(Op.MULTI, creates([addresses(100)] * 50 + short))[3]) == {Op.CREATE}
-    assert server.preparer.registry.asked == 100 + 10 * 200
+    assert server.preparer.operations.registry.asked == 100 + 10 * 200
 
 
 def test_the_expansion_of_auth_is_not_kept_for_the_next_client(server):
@@ -119,7 +119,9 @@ def test_a_longer_acl_is_restored_replicated_and_can_be_replaced(server):
 
 def test_a_follower_leaves_a_long_acl_to_the_leader(server):
     body, registry = rec.CreateRequest("/a", b"", addresses(101), 0).encode(), Counting()
-    assert screen.refusal(Op.CREATE, body, ANYONE, server.state, registry, acls.Limits(100, 0)) == 0
+    assert (
+        screen.refusal(Op.CREATE, body, ANYONE, server.state, registry, acls.AclLimits(100, 0)) == 0
+    )
     assert registry.asked == 0
 
 

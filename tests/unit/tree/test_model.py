@@ -290,4 +290,4 @@ def test_hostile_bytes_change_nothing_and_are_answered(seed: int) -> None:
         assert replica.state.apply(one[1]) == one[2]
     assert replica.state.digest == server.state.digest
     assert replica.state.digest_mismatches == 0
-    assert stat_of(replica.state.changed()["/"].stat) == server.stat("/")
+    assert stat_of(replica.state.nodes.changed()["/"].stat) == server.stat("/")

@@ -22,9 +22,9 @@ from zkd.base.jute import txn
 from zkd.base.jute.codec import buffer, int_, long, string
 from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.tree import acl as acls
-from zkd.tree.apply import process
 from zkd.tree.effects import CHANGED, CREATED
 from zkd.tree.settings import TreeSettings
+from zkd.tree.state import replay
 
 EXTENDED = TreeSettings(extended_types_enabled=True)
 
@@ -213,7 +213,10 @@ def test_what_nobody_could_read_back_is_refused_and_named() -> None:
     assert server.state.get("/m0") is None
     many = tuple(entry(1, "ip", f"10.0.0.{n}") for n in range(20))
     assert server.set_acl("/fits", many)[0] == Err.MARSHALLING_ERROR
-    named = [(one.session, one.op, one.path, one.size > 300) for one in server.preparer.refusals]
+    named = [
+        (one.session, one.op, one.path, one.size > 300)
+        for one in server.preparer.refusals.too_large
+    ]
     assert named == [
         (SESSION, Op.CREATE, "/large", True),
         (SESSION, Op.SET_DATA, "/fits", True),
@@ -260,6 +263,6 @@ def test_a_failed_multi_in_a_diff_of_apache_has_the_results_of_the_proposal() ->
     _, body, _, results = Server().ask(Op.MULTI, encode_multi(ops))
     proposed = txn.decode(body)
     parts = tuple(rec.Txn(Op.ERROR, part.data) for part in proposed.record.txns)
-    applied = process(Server().state, txn.encode(proposed.header, rec.MultiTxn(parts)))
+    applied = replay(Server().state, txn.encode(proposed.header, rec.MultiTxn(parts)))
     assert applied.results == results == [0, Err.BAD_VERSION, Err.RUNTIME_INCONSISTENCY]
     assert applied.effects == []

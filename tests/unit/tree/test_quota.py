@@ -146,7 +146,7 @@ def test_hard_limits_refuse_and_soft_ones_are_noted() -> None:
     assert server.create("/a/d", b"1")[0] == Err.QUOTA_EXCEEDED
     assert server.set_data("/a/c", b"12345678", 99)[0] == Err.QUOTA_EXCEEDED
     assert server.set_data("/a/c", b"12", 99)[0] == Err.BAD_VERSION
-    noted = [(one.path, one.prefix, one.hard) for one in server.preparer.quota_exceeded]
+    noted = [(one.path, one.prefix, one.hard) for one in server.preparer.refusals.quotas]
     assert noted == [("/a/c", "/a", False), ("/a/d", "/a", True), ("/a/c", "/a", True)]
     lax = with_quota(b"count=2,bytes=-1=;byteHardLimit=10", enforce=False)
     assert lax.create("/a/d", b"x" * 99)[0] == 0
@@ -267,7 +267,7 @@ def test_usage_is_what_a_count_of_the_subtree_gives(seed: int) -> None:
             answer = server.ask(Op.MULTI, encode_multi(ops))
         base.install(answer[2], server.zxid)
         if pick.random() < 0.05:
-            server.state.rebase(base.copy())
+            server.state.nodes.rebase(base.copy())
         count, size = base.usage("/a")
         assert base.nodes[STATS][0] == f"count={count},bytes={size}".encode()
         assert count <= 30

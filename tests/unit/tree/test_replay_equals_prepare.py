@@ -151,19 +151,19 @@ def test_replay_equals_preparation(seed: int) -> None:
         assert follower.digest == leader.state.digest
         truth.install(effects, leader.zxid)
         if pick.random() < 0.01:
-            leader.state.rebase(truth.copy())
+            leader.state.nodes.rebase(truth.copy())
         if pick.random() < 0.01:
-            follower.rebase(truth.copy())
+            follower.nodes.rebase(truth.copy())
         if number % 100 == 99:
             same(leader.state, truth, settings.digest_enabled)
             same(follower, truth, settings.digest_enabled)
     codes = {prepared[0] for prepared in leader.log}
     assert len(codes) >= 5, codes
-    leader.state.rebase(truth)
-    while leader.state.release():
+    leader.state.nodes.rebase(truth)
+    while leader.state.nodes.release():
         pass
-    assert leader.state.changed() == {}
-    assert leader.state.pinned_bytes == 0
+    assert leader.state.nodes.changed() == {}
+    assert leader.state.nodes.pinned_bytes == 0
     same(leader.state, truth, settings.digest_enabled)
 
 

@@ -168,5 +168,5 @@ def test_one_too_large_for_the_wire_is_refused_and_named() -> None:
     server = Server(TreeSettings(txn_max_bytes=1000))
     answer = server.ask(Op.REWRITE, rw.create("/a", b"x" * 1000, None), identities=SUPER)
     assert answer[0] == Err.MARSHALLING_ERROR
-    assert server.preparer.refusals[-1].op == Op.REWRITE
+    assert server.preparer.refusals.too_large[-1].op == Op.REWRITE
     assert server.state.get("/a") is None

@@ -25,8 +25,9 @@ from zkd.base.jute import txn
 from zkd.base.jute.codec import Malformed, int_, long, string
 from zkd.base.jute.protocol import Err, Op
 from zkd.tree import effects as fx
+from zkd.tree.nodes import NODE_COST
 from zkd.tree.settings import TreeSettings
-from zkd.tree.state import NODE_COST, TreeState
+from zkd.tree.state import TreeState
 
 EXTENDED = TreeSettings(extended_types_enabled=True)
 
@@ -40,7 +41,7 @@ def grown(server: Server) -> MemoryBase:
 
 
 def cached_nodes(state):
-    return len(state._nodes) - len(state.changed())
+    return len(state.nodes._nodes) - len(state.nodes.changed())
 
 
 def test_base_is_asked_once_for_a_node_and_for_its_absence() -> None:
@@ -84,8 +85,8 @@ def test_what_was_created_before_the_last_name_was_known_counts() -> None:
     server = Server(base=MemoryBase(dict(EMPTY) | {"/d": (b"", raw_stat(), None)}))
     server.set_data("/d", b"now it is pinned")
     server.create("/d/x")
-    server.state.rebase(grown(server))
-    while server.state.release():
+    server.state.nodes.rebase(grown(server))
+    while server.state.nodes.release():
         pass
     server.create("/d/y")
     assert server.create("/d/x")[0] == Err.NODE_EXISTS
@@ -125,13 +126,13 @@ def test_a_node_that_is_changed_again_and_again_takes_its_place_once() -> None:
     server.state.get("/quiet")
     for _ in range(100):
         server.set_data("/busy", b"x")
-        server.state.rebase(grown(server))
-        while server.state.release():
+        server.state.nodes.rebase(grown(server))
+        while server.state.nodes.release():
             pass
     assert cached_nodes(server.state) < 10
-    server.state.base.looked_up.clear()
+    server.state.nodes.base.looked_up.clear()
     server.state.get("/quiet")
-    assert server.state.base.looked_up == []
+    assert server.state.nodes.base.looked_up == []
 
 
 def test_nodes_that_fit_into_the_cache_are_read_once() -> None:
@@ -152,18 +153,18 @@ def test_the_cache_knows_its_size_after_changes_and_undone_changes() -> None:
     for path in ("/", "/n0", "/n1", "/n2", "/n3", "/n4", "/n5"):
         state.get(path)
     size = 7 * NODE_COST + 5 * 1000 + 1 + 6 * len("/n0")
-    assert (cached_nodes(state), state.cached_bytes) == (7, size)
+    assert (cached_nodes(state), state.nodes.cached_bytes) == (7, size)
     failing = [create_op("/n6"), (Op.DELETE, rec.DeleteRequest("/n2", 7))]
     assert server.ask(Op.MULTI, encode_multi(failing))[2] == []
     size += NODE_COST + len("/n6")  # which is known to be absent now
-    assert (cached_nodes(state), state.cached_bytes) == (8, size)
+    assert (cached_nodes(state), state.nodes.cached_bytes) == (8, size)
     server.set_data("/n1", b"x")
     server.create("/n5")
-    state.rebase(grown(server))
-    while state.release():
+    state.nodes.rebase(grown(server))
+    while state.nodes.release():
         pass
     size += len(state.get("/n5").acl or b"")
-    assert (cached_nodes(state), state.cached_bytes) == (8, size)
+    assert (cached_nodes(state), state.nodes.cached_bytes) == (8, size)
 
 
 def test_own_changes_are_never_evicted() -> None:
@@ -176,7 +177,7 @@ def test_own_changes_are_never_evicted() -> None:
         number == 7 for number in range(9)
     ]
     assert server.base.looked_up == []
-    assert server.state.pinned_bytes == 301 * NODE_COST + sum(
+    assert server.state.nodes.pinned_bytes == 301 * NODE_COST + sum(
         len(path) for path in ("/", *(f"/n{number}" for number in range(300)))
     )
 
@@ -192,14 +193,14 @@ def test_the_cache_counts_acls() -> None:
     for i in range(100):
         assert state.get(f"/n{i:03d}") is not None
         assert cached_nodes(state) < 13
-        assert state.cached_bytes < 1_200_000
+        assert state.nodes.cached_bytes < 1_200_000
 
 
 def test_own_changes_count_acls_until_the_base_holds_them() -> None:
     server = Server()
 
     def pinned() -> int:
-        return round(server.state.pinned_bytes / 90_000)
+        return round(server.state.nodes.pinned_bytes / 90_000)
 
     server.create("/a", acl=large_acl("a"))
     server.create("/b", acl=large_acl("b"))
@@ -208,16 +209,16 @@ def test_own_changes_count_acls_until_the_base_holds_them() -> None:
     assert pinned() == 1
     server.set_acl("/a", large_acl("c"))
     assert pinned() == 2
-    kept = server.state.pinned_bytes
+    kept = server.state.nodes.pinned_bytes
     failing = [(Op.DELETE, rec.DeleteRequest("/a", -1)), (Op.DELETE, rec.DeleteRequest("/no", -1))]
     server.ask(Op.MULTI, encode_multi(failing))
-    assert server.state.pinned_bytes == kept
+    assert server.state.nodes.pinned_bytes == kept
     server.delete("/b")
     assert pinned() == 1
-    server.state.rebase(grown(server))
-    while server.state.release():
+    server.state.nodes.rebase(grown(server))
+    while server.state.nodes.release():
         pass
-    assert server.state.pinned_bytes == 0
+    assert server.state.nodes.pinned_bytes == 0
     server.set_acl("/a", OPEN)
     assert pinned() == 0
 
@@ -229,18 +230,18 @@ def test_rebase_forgets_what_base_holds_and_no_more() -> None:
     base = grown(server)
     for number in range(600):
         server.create(f"/later{number}", flags=1 if number < 2 else 0)
-    server.state.rebase(base)
-    assert "/later0" in server.state.changed()
+    server.state.nodes.rebase(base)
+    assert "/later0" in server.state.nodes.changed()
     assert server.state.ephemerals(SESSION) == {"/early", "/later0", "/later1"}
     assert server.state.specials() == [("/t", stat_of(base.nodes["/t"][1])["owner"])]
     server.delete("/early")
     assert server.state.ephemerals(SESSION) == {"/later0", "/later1"}
     final = grown(server)
-    server.state.rebase(final)
-    while server.state.release():
+    server.state.nodes.rebase(final)
+    while server.state.nodes.release():
         pass
-    assert server.state.changed() == {}
-    assert server.state.pinned_bytes == 0
+    assert server.state.nodes.changed() == {}
+    assert server.state.nodes.pinned_bytes == 0
     assert server.state.get("/early") is None
     assert server.state.ephemerals(SESSION) == {"/later0", "/later1"}
 
@@ -250,20 +251,20 @@ def test_a_huge_backlog_is_forgotten_in_turns() -> None:
     for number in range(6000):
         server.create(f"/n{number}")
     base = grown(server)
-    before = server.state.pinned_bytes
-    server.state.rebase(base)
-    assert 0 < before - server.state.pinned_bytes < before / 4  # writes wait meanwhile
+    before = server.state.nodes.pinned_bytes
+    server.state.nodes.rebase(base)
+    assert 0 < before - server.state.nodes.pinned_bytes < before / 4  # writes wait meanwhile
     assert server.state.get("/n5999") is not None
-    while server.state.release():
+    while server.state.nodes.release():
         pass
-    assert server.state.pinned_bytes == 0
+    assert server.state.nodes.pinned_bytes == 0
     assert cached_nodes(server.state) <= 100
 
 
 def test_an_ephemeral_replaced_by_anothers_is_no_longer_its_first_owners() -> None:
     server = Server()
     server.create("/e", flags=1)
-    server.state.rebase(grown(server))
+    server.state.nodes.rebase(grown(server))
     server.delete("/e")
     server.create("/e", flags=1, session=OTHER)
     assert server.state.ephemerals(SESSION) == set()
@@ -330,7 +331,7 @@ def test_a_create_replaces_what_the_snapshot_already_holds_and_keeps_its_childre
         0,
         1,
     ]
-    assert state.exists_below(node, "/a", "/a/b")
+    assert state.nodes.exists_below(node, "/a", "/a/b")
 
 
 def test_a_delete_of_what_is_gone_moves_the_parents_pzxid() -> None:

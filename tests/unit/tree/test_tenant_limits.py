@@ -31,7 +31,7 @@ def test_paths_and_acls_in_a_subtree_are_limited():
     assert server.create("/apps/shop/" + "é" * 2100)[0] == Err.QUOTA_EXCEEDED
     assert server.create("/apps/shop/a", acl=acl(5000))[0] == Err.QUOTA_EXCEEDED
     assert server.set_acl("/apps/shop", acl(5000))[0] == Err.QUOTA_EXCEEDED
-    assert {one[2].setting for one in server.preparer.tenant_refusals} == {"metadata"}
+    assert {one[2].setting for one in server.preparer.refusals.tenants} == {"metadata"}
     assert server.create("/apps/shop/" + "a" * 4000, acl=acl(4000))[0] == 0
     assert server.set_acl("/apps/shop/old", acl(8000))[0] == 0
     assert server.create("/" + "a" * 5000, acl=acl(5000))[0] == 0

@@ -23,7 +23,7 @@ LINGER_MS: Final = 500
 
 
 class Bus:
-    """The inbox of one launch of a process, and the launches of all processes."""
+    """One process's inbox and outboxes, and the present launches of the other processes."""
 
     def __init__(
         self,
@@ -33,7 +33,8 @@ class Bus:
         listener: socket.socket | None = None,
         transport: str = UNIX,
     ) -> None:
-        """`listener`: for streams (places.listen). Raises ZMQError if the inbox cannot be made."""
+        """`listener` accepts stream connections (`places.listen`). Raises ZMQError if the inbox
+        cannot be created."""
         self.name = name
         self.launch = launch
         self.runtime_dir = runtime_dir
@@ -47,13 +48,13 @@ class Bus:
         self._lock = threading.Lock()
 
     def connect(self, name: str, launch: int) -> Outbox:
-        """A way for what clients wait for."""
+        """Open an outbox for messages that clients wait for."""
         if self._transport == ZEROMQ:
             return self.connect_queue(name, launch)
         return StreamOutbox(self.inbox, self.runtime_dir, name, launch)
 
     def connect_queue(self, name: str, launch: int) -> Outbox:
-        """A way for what may wait a moment."""
+        """Open an outbox for messages that may wait a moment."""
         return QueueOutbox(self._context, self.runtime_dir, name, launch)
 
     def send(self, name: str, launch: int, message: Message) -> None:
@@ -65,7 +66,8 @@ class Bus:
             self._keep_only(self.launches)
 
     def _keep_only(self, launches: dict[str, int], linger_ms: int = LINGER_MS) -> None:
-        """Close the outboxes of `send` to commands and to ended processes. Call with the lock."""
+        """Close the outboxes of `send`, except those to these launches. The caller must hold the
+        lock."""
         for key in self._kept.keys() - launches.items():
             self._kept.pop(key).close(linger_ms)
 
@@ -92,7 +94,8 @@ class Bus:
             self.inbox.listen_again(runtime_dir)
 
     def close(self, linger_ms: int = LINGER_MS) -> None:
-        """End the inbox and all outboxes. Single messages may wait so long for their receivers."""
+        """Close the inbox and all outboxes. Messages of `send` wait up to `linger_ms` for their
+        receivers."""
         with self._lock:
             self._keep_only({}, linger_ms)
         self.inbox.close()

@@ -14,11 +14,11 @@ from typing import Final
 UNIX: Final = "unix"
 ZEROMQ: Final = "zeromq"
 TRANSPORTS: Final = (UNIX, ZEROMQ)
-"""What `bus.transport` can be: what carries the messages on the way of a write."""
+"""The values of `bus.transport`, which selects the sockets for the messages of a write."""
 SOCKETS_NAME = "run"
-"""In dataDir: the sockets between the processes, if no other place takes them."""
+"""The directory in dataDir that holds the sockets if no other place can."""
 SOCKETS_RECORD = "runtime.dir"
-"""In dataDir: a file that names the directory of the sockets while the server runs."""
+"""The file in dataDir that names the directory of the sockets while the server runs."""
 SOCKET_PATH_MAX = 107
 """Longest path of a Unix socket in bytes (unix(7))."""
 SOCKET_NAME_MAX = 27
@@ -33,7 +33,7 @@ def short_enough(directory: Path) -> bool:
 
 
 def reach(directory: Path) -> str:
-    """The directory by a name that leaves room for a socket's name.
+    """Return a name of the directory that is short enough to append a socket's name.
 
     The name of a long path is /proc/self/fd/N, which is valid in this process and in its forks. It
     stays the same when the directory is removed and made again, because ZeroMQ connects again by
@@ -62,17 +62,18 @@ def place(runtime_dir: Path, name: str, launch: int) -> str:
 
 
 def direct_place(runtime_dir: Path, name: str, launch: int) -> str:
-    """The path of its direct inbox."""
+    """Return the path of the listener for a process's stream connections."""
     return place(runtime_dir, name, launch) + "d"
 
 
 def trusted_place(runtime_dir: Path, name: str) -> str:
-    """Where a front-end takes the admin process for a client, in all its launches."""
+    """Return the path of a front-end's socket for trusted clients, such as the admin process. It is
+    the same in all launches."""
     return f"{reach(runtime_dir)}/{name.replace(' ', '-')}.trusted"
 
 
 def trusted_places(runtime_dir: Path) -> list[Path]:
-    """Those that there are or have been."""
+    """Return the paths of all sockets for trusted clients, including those of ended front-ends."""
     return sorted(Path(reach(runtime_dir)).glob("*.trusted")) if runtime_dir.is_dir() else []
 
 
@@ -83,8 +84,8 @@ def is_there(path: str) -> bool:
 
 
 def listen(runtime_dir: Path, name: str, launch: int) -> socket.socket:
-    """The listener of a process's direct inbox. Bound before the process is there, so that nobody
-    connects too early. Raises OSError."""
+    """Bind the listener for a process's stream connections. The supervisor calls this before the
+    fork, so that no sender connects too early. Raises OSError."""
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     try:
         path = direct_place(runtime_dir, name, launch)

@@ -24,11 +24,11 @@ class Statistics(NamedTuple):
 
     parts: Collection[Part] = ()
     steps: Sequence[int] = ()
-    """Zxids: when did each transaction pass the peer and the storage process?"""
+    """The zxids for which to report when they passed the peer and the storage process."""
     clients: Sequence[int] = ()
-    """Sessions: from which address is or was each one connected?"""
+    """The sessions for which to report the address from which they are or were connected."""
     owners: Sequence[int] = ()
-    """Sessions: which address and user does each connected one have?"""
+    """The connected sessions for which to report the address and the user."""
 
 
 # -- orders: a process carries one out, and replies with the result and its basic figures --------
@@ -133,7 +133,7 @@ class AskMembers(NamedTuple):
     body: bytes
     timeout_s: float
     only: list[int] | None = None
-    """The server IDs that are meant; None for all."""
+    """The IDs of the servers that are asked; None for all."""
 
 
 Order = Reset | SetTraceMask | Shed | MoveLeader

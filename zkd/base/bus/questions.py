@@ -15,11 +15,11 @@ if TYPE_CHECKING:
     from zkd.base.bus.bus import Bus
 
 ANSWER_LIMIT_S: Final = 1.0
-"""How long the processes have time to answer."""
+"""The time that the processes have to answer."""
 
 
 class Question:
-    """One question, and what has been answered so far."""
+    """One query to several processes, with the answers that have arrived."""
 
     def __init__(
         self, ident: int, missing: Iterable[str], then: Callable[[Question], None]
@@ -27,14 +27,14 @@ class Question:
         self.ident = ident
         self.then = then
         self.answers: dict[str, dict[str, Any]] = {}
-        """By the name of the process."""
+        """The answers, by the name of the process."""
         self.missing = set(missing)
         """Processes that have not answered."""
         self.deadline = time.monotonic() + ANSWER_LIMIT_S
 
 
 class Questions:
-    """What one process has asked and still waits for."""
+    """The questions that this process has asked and that are still open."""
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
@@ -63,16 +63,18 @@ class Questions:
                 self.end(question)
 
     def end(self, question: Question) -> None:
-        """Wait no longer for those who have not answered."""
+        """End a question without waiting for the missing answers."""
         if self._open.pop(question.ident, None) is not None:
             question.then(question)
 
     def next_deadline(self) -> float:
-        """When `end_late` has something to do, by time.monotonic(); infinite if never."""
-        return min((one.deadline for one in self._open.values()), default=float("inf"))
+        """Return the time.monotonic() at which the caller must call `end_late`; infinity if no
+        question is open."""
+        return min((question.deadline for question in self._open.values()), default=float("inf"))
 
     def end_late(self) -> None:
         """End the questions whose time is over."""
         now = time.monotonic()
-        for question in [one for one in self._open.values() if now >= one.deadline]:
-            self.end(question)
+        for question in list(self._open.values()):
+            if now >= question.deadline:
+                self.end(question)

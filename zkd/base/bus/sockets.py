@@ -38,24 +38,28 @@ from zkd.base.bus.places import direct_place, is_there, listen, place
 RECONNECT_MS: Final = 5
 """How soon a connect to a ZeroMQ inbox that is not bound yet is tried again."""
 READ_BYTES: Final = 1 << 18
-"""How many bytes are read from a stream at once, but for the rest of a longer message."""
+"""The maximum number of bytes of one read from a stream. The rest of a longer message is read into
+a buffer of its own."""
 SEND_BUFFER_BYTES: Final = 1 << 20
-"""What a stream holds of messages that the receiver has not read yet; Linux may allow less
-(net.core.wmem_max). A sender with more to send has to be woken again and again."""
+"""The size of a stream's send buffer; Linux may allow less (net.core.wmem_max). A sender with more
+unread data has to be woken repeatedly."""
 APART_BYTES: Final = 1 << 16
-"""A message of this many bytes is sent without a copy that has its length in front."""
+"""The size from which a message is sent with sendmsg, to avoid the copy that puts its length in
+front."""
 EMPTY: Final = b""
 LENGTH_BYTES: Final = 4
 RING: Final = bytes(LENGTH_BYTES)
-"""An empty message, which is no message: it wakes the receiver."""
+"""An empty frame, which only wakes the receiver."""
 UNHEARD: Final = 0xFFFFFFFF
-"""In the place of a length: the stream need not be watched, its sender has a bell."""
+"""A mark in the place of a length: the receiver can stop polling this stream, because the sender
+rings a bell."""
 LEAST_ROOM: Final = 1 << 14
-"""So much of the buffer has to be free to read another stream into it."""
+"""The minimum number of free bytes in the shared buffer for a read; with fewer, a new buffer is
+used."""
 
 
 def _length(data: memoryview, at: int) -> int:
-    """The length that precedes a message."""
+    """Read the little-endian length that precedes a message."""
     return data[at] | data[at + 1] << 8 | data[at + 2] << 16 | data[at + 3] << 24
 
 
@@ -67,15 +71,15 @@ class _Stream:
     def __init__(self, sock: socket.socket) -> None:
         self.sock = sock
         self.rest = b""
-        """The beginning of a message that has not come whole, and whose length is not known."""
+        """The first bytes of a length that has not arrived completely."""
         self.long: memoryview | None = None
-        """Room for a message whose length is known and that has not come whole;"""
+        """The buffer of a message that has not arrived completely; None between messages."""
         self.have = 0
-        """This many bytes of it have come."""
+        """The number of bytes that `long` already holds."""
 
 
 class Inbox:
-    """What others send to this process, in each outbox's order."""
+    """Receives the messages for this process, in the order of each outbox."""
 
     def __init__(
         self,
@@ -97,23 +101,23 @@ class Inbox:
         self._epoll.register(self._zmq_fd, select.EPOLLIN)
         self._streams: dict[int, _Stream] = {}
         self._full: dict[int, StreamOutbox] = {}
-        """Outboxes that wait until their receiver takes more."""
+        """The outboxes that wait until their sockets are writable, by file descriptor."""
         self._unheard: list[_Stream] = []
-        """Streams that are not watched."""
+        """The streams that are not polled. They are read whenever anything else arrives."""
         self._ready: deque[Any] = deque()
         self._buffer = memoryview(bytearray(READ_BYTES))
         self.unread = False
-        """The last `recv` may have left a part of what had arrived."""
+        """Whether the last `recv` may have left bytes in a socket."""
         self._used = 0
-        """How much of it holds messages that are ready."""
+        """The number of bytes at the start of `_buffer` that hold messages in `_ready`."""
         if listener is not None:
             self._epoll.register(listener.fileno(), select.EPOLLIN)
         self.fd = self._epoll.fileno()
-        """Readable when something is there."""
+        """A file descriptor that is readable when `recv` has something to do."""
 
     def listen_again(self, runtime_dir: Path) -> None:
-        """Listen at the paths in this directory at which there is no socket any more. Connections
-        that there are stay. Raises OSError or ZMQError."""
+        """Listen again at each path in this directory whose socket has been removed. Existing
+        connections stay. Raises OSError or ZMQError."""
         path = place(runtime_dir, self._name, self._launch)
         if not is_there(path):
             self.socket.bind("ipc://" + path)
@@ -128,8 +132,8 @@ class Inbox:
             before.close()
 
     def recv(self, timeout_s: float = 0.0) -> Any:
-        """The next message, to be decoded before the next call; EMPTY if none comes in time, or if
-        somebody has only connected meanwhile."""
+        """Return the next frame, which the caller must decode before the next call. Return EMPTY if
+        none arrives in time, or if a sender has only connected."""
         ready = self._ready
         while not ready:
             self.unread = False
@@ -149,12 +153,13 @@ class Inbox:
         return ready.popleft()
 
     def read(self) -> Any:
-        """The next of the messages that the last `recv` has read; EMPTY if there is none left. A
-        system call less than asking for more: who comes back to `recv` soon finds it then."""
+        """Return the next frame that the last `recv` has already read, or EMPTY. This makes no
+        system call, so the caller must call `recv` again soon."""
         return self._ready.popleft() if self._ready else EMPTY
 
     def _take(self, stream: _Stream) -> bool:
-        """Read what has come, and cut it into messages. True if there may be more."""
+        """Read from a stream and split the bytes into frames. Return True if the socket may hold
+        more."""
         if stream.long is not None:
             self.unread = True
             return self._take_long(stream, stream.long)
@@ -185,7 +190,7 @@ class Inbox:
             start = pos + LENGTH_BYTES
             length = _length(data, pos)
             if length == UNHEARD:
-                self._epoll.modify(stream.sock.fileno(), 0)  # but for its end
+                self._epoll.modify(stream.sock.fileno(), 0)  # epoll still reports a hangup
                 self._unheard.append(stream)
                 pos = start
                 continue
@@ -202,8 +207,8 @@ class Inbox:
         return more
 
     def _take_long(self, stream: _Stream, message: memoryview) -> bool:
-        """Read more of a message that has not come whole, into its place. True if it is whole now:
-        there may be more behind it."""
+        """Read more of an incomplete message into its buffer. Return True if the message is
+        complete now, so the socket may hold more."""
         try:
             size = stream.sock.recv_into(message[stream.have :])
         except BlockingIOError:
@@ -224,7 +229,7 @@ class Inbox:
         self._epoll.unregister(stream.sock.fileno())
         del self._streams[stream.sock.fileno()]
         if stream in self._unheard:
-            self._unheard = [one for one in self._unheard if one is not stream]
+            self._unheard = [other for other in self._unheard if other is not stream]
         stream.sock.close()
 
     def _other(self, fd: int) -> None:
@@ -236,13 +241,13 @@ class Inbox:
             self._accept(self._listener)
 
     def _receive(self) -> None:
-        """Take all that ZeroMQ has: it signals only what comes after that."""
+        """Read all messages that ZeroMQ has, because its descriptor signals only later ones."""
         with contextlib.suppress(zmq.Again):
             while True:
                 self._ready.append(self.socket.recv(zmq.DONTWAIT))
 
     def _accept(self, listener: socket.socket) -> bool:
-        """Take a sender that connects; False if there is none."""
+        """Accept a sender's connection. Return False if none is waiting."""
         try:
             sock, _ = listener.accept()
         except BlockingIOError:
@@ -253,7 +258,8 @@ class Inbox:
         return True
 
     def wait_for(self, outbox: StreamOutbox, full: bool) -> None:
-        """Flush this outbox as soon as its receiver takes more, or no longer."""
+        """With `full`, flush the outbox whenever its socket is writable; otherwise stop doing
+        so."""
         fd = outbox.sock.fileno()
         if full and fd not in self._full:
             self._full[fd] = outbox
@@ -272,7 +278,7 @@ class Inbox:
 
 
 class Outbox:
-    """One way to one launch of another process. No method blocks."""
+    """Sends messages to one launch of another process. No method blocks."""
 
     def __init__(self, name: str, launch: int) -> None:
         self.name = name
@@ -291,16 +297,17 @@ class Outbox:
         raise NotImplementedError
 
     def send_unheard(self, frame: bytes) -> None:
-        """Queue an encoded message that the receiver needs only with another one, from anybody."""
+        """Queue an encoded message without waking the receiver, which reads it with the next
+        message from any sender."""
         self.send_frame(frame)
 
     def close(self, linger_ms: int = 0) -> None:
-        """End it. What is still queued is dropped after this time."""
+        """Close the outbox. Messages that are still queued after `linger_ms` are dropped."""
         raise NotImplementedError
 
 
 class QueueOutbox(Outbox):
-    """A way through ZeroMQ."""
+    """An outbox on a ZeroMQ PUSH socket."""
 
     def __init__(
         self, context: zmq.Context[Any], runtime_dir: Path, name: str, launch: int
@@ -324,7 +331,7 @@ class QueueOutbox(Outbox):
 
 
 class StreamOutbox(Outbox):
-    """A way through a Unix stream socket, without threads."""
+    """An outbox on a Unix stream socket, which needs no threads."""
 
     def __init__(self, inbox: Inbox, runtime_dir: Path, name: str, launch: int) -> None:
         super().__init__(name, launch)
@@ -356,7 +363,8 @@ class StreamOutbox(Outbox):
             self._ring()
 
     def _get_bell(self) -> None:
-        """Connect the bell. If that fails, the stream stays watched."""
+        """Connect the second socket, which wakes the receiver. If that fails, the receiver keeps
+        polling the stream."""
         bell = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             bell.connect(self._place)
@@ -368,7 +376,7 @@ class StreamOutbox(Outbox):
         self._write(UNHEARD.to_bytes(LENGTH_BYTES, "little"))
 
     def _ring(self) -> None:
-        """Wake the receiver. If the bell takes no more, it has not heard it yet."""
+        """Wake the receiver. A full bell socket is no error: the receiver has unread rings."""
         assert self._bell is not None
         with contextlib.suppress(OSError):
             self._bell.send(RING)
@@ -408,7 +416,7 @@ class StreamOutbox(Outbox):
             self._inbox.wait_for(self, True)
 
     def _write_apart(self, length: bytes, frame: bytes) -> None:
-        """Send a long message and its length, which lie apart in memory."""
+        """Send a long frame and its length without joining them."""
         sent = 0
         if self._open and not self._waiting:
             try:
@@ -424,7 +432,7 @@ class StreamOutbox(Outbox):
             self._write(memoryview(frame)[sent - LENGTH_BYTES :])
 
     def flush(self) -> None:
-        """Send on what was kept."""
+        """Send as much of the queued data as the socket takes."""
         self._send_waiting()
         if self._bell is not None:
             self._ring()
@@ -446,7 +454,7 @@ class StreamOutbox(Outbox):
         self._inbox.wait_for(self, False)
 
     def _gone(self) -> None:
-        """The receiver is no more: so is what was meant for it."""
+        """Drop the queued data and all later messages, because the receiver has ended."""
         self._inbox.wait_for(self, False)
         self._waiting.clear()
         self._open = False

@@ -59,8 +59,8 @@ class TxnChange:
 
     @property
     def data(self) -> bytes | None:
-        """The data that were written; None for null, and for an operation without data. In a
-        history it may be a placeholder (zkd/base/omitted.py)."""
+        """The data that was written; None for null, and for an operation without data. In a history
+        it may be a placeholder (zkd/base/omitted.py)."""
         return getattr(self.record, "data", None)
 
     @property
@@ -123,18 +123,25 @@ def changes(transaction: DecodedTxn) -> list[TxnChange]:
         return [*deletes, TxnChange(header, Op.CLOSE_SESSION, "", None)]
     if not isinstance(record, rec.MultiTxn):
         return [TxnChange(header, header.type, getattr(record, "path", None) or "", record)]
-    found = []
+    operations = []
     for part in record.txns or ():
         if part.type not in _IN_MULTI:
             raise Malformed(f"type {part.type} is not allowed in a multi")
         inner = decode_record(part.type, Reader(part.data or b""))
         if isinstance(inner, rec.ErrorTxn):
             inner = rec.ErrorTxn(part_error(inner.err))
-        found.append(TxnChange(header, part.type, getattr(inner, "path", None) or "", inner))
-    return found
+        operations.append(TxnChange(header, part.type, getattr(inner, "path", None) or "", inner))
+    return operations
 
 
-def refusal(found: Iterable[TxnChange]) -> int:
+def refusal(operations: Iterable[TxnChange]) -> int:
     """Return the code with which the transaction of these changes was refused, or 0. For a multi
     this is the code of the part that has failed."""
-    return next((one.error for one in found if one.error not in (0, Err.RUNTIME_INCONSISTENCY)), 0)
+    return next(
+        (
+            change.error
+            for change in operations
+            if change.error not in (0, Err.RUNTIME_INCONSISTENCY)
+        ),
+        0,
+    )

@@ -31,14 +31,15 @@ NO_LIMIT: Final = 0x7FFFFFFF
 
 
 class Malformed(Exception):
-    """The bytes are not what they should be (a client gets MARSHALLINGERROR)."""
+    """The bytes cannot be decoded. A client gets MARSHALLINGERROR."""
 
 
 _SURROGATES: Final = re.compile(f"[{chr(0xD800)}-{chr(0xDFFF)}]").sub
 
 
 def text(raw: bytes) -> str:
-    """Bytes as Java reads them as UTF-8: invalid bytes become U+FFFD, an encoded surrogate one."""
+    """Decode UTF-8 as Java does: invalid bytes become U+FFFD, and an encoded surrogate becomes a
+    single U+FFFD."""
     try:
         return raw.decode()
     except UnicodeDecodeError:
@@ -50,14 +51,15 @@ def text(raw: bytes) -> str:
 
 
 def int_at(data: bytes, at: int) -> int:
-    """The signed 32-bit number at this place. Compiled it costs a fiftieth of a Struct's."""
+    """Read the signed 32-bit number at offset `at`. Compiled, this is fifty times as fast as a
+    Struct."""
     if at < 0 or at + 4 > len(data):
         raise Malformed(f"expected an int at offset {at} of {len(data)} bytes")
     return read_i32_be(data, at)
 
 
 def long_at(data: bytes, at: int) -> int:
-    """The signed 64-bit number at this place."""
+    """Read the signed 64-bit number at offset `at`."""
     if at < 0 or at + 8 > len(data):
         raise Malformed(f"expected a long at offset {at} of {len(data)} bytes")
     return read_i64_be(data, at)
@@ -112,7 +114,7 @@ class Reader:
         return read_i64_be(self.buf, pos)
 
     def boolean(self) -> bool:
-        """One byte; everything but 0 is true, as in Java."""
+        """Read one byte; every value except 0 is true, as in Java."""
         pos = self.pos
         if pos >= self.end:
             raise Malformed(f"expected a boolean at offset {pos}, found 0 bytes")
@@ -120,7 +122,7 @@ class Reader:
         return self.buf[pos] != 0
 
     def buffer(self) -> bytes | None:
-        """Bytes with their length in front; null is None."""
+        """Read a length and that many bytes; null is None."""
         size = self.int_()
         if size == -1:
             return None
@@ -140,7 +142,8 @@ class Reader:
         return True
 
     def part(self) -> Reader:
-        """A reader of the next buffer, without a copy of it; null is empty."""
+        """Pass over the next buffer and return a reader of it, without a copy. Null counts as
+        empty."""
         begin = self.pos + 4
         self.skip()
         part = Reader(self.buf, begin, self.limit)
@@ -153,7 +156,8 @@ class Reader:
         return None if data is None else text(data)
 
     def vector(self, item: Callable[[Reader], T]) -> list[T] | None:
-        """Items with their number in front; -1 is null, other negative numbers are empty.
+        """Read a count and that many items. The count -1 is null, and other negative counts are
+        empty.
 
         Every item must take at least one byte.
         """
@@ -225,7 +229,8 @@ def wrap_long(value: int) -> int:
 
 
 def last_frame(data: bytes) -> int:
-    """Where the last of some whole frames begins, each behind its length; 0 for anything else."""
+    """Return the offset of the last frame, if `data` consists of whole frames with their lengths in
+    front; otherwise 0."""
     at = 0
     size = len(data)
     while True:

@@ -32,7 +32,7 @@ MESSAGE_MAX: Final = 512 * 1024
 MESSAGE_MIN: Final = 28
 """Shortest notification. Shorter messages are zkd's own."""
 VERSION: Final = 0x2
-"""Notifications with a configuration."""
+"""The version of notifications that carry a configuration."""
 
 LOOKING: Final = 0
 FOLLOWING: Final = 1
@@ -52,22 +52,24 @@ _DOUBT_MARK = b"lead"
 _WILDCARDS = WILDCARDS | {""}
 _INITIAL = Struct(">qqi")
 _VOTE = Struct(">iqqqq")
-"""state, leader, zxid, round, epoch of the leader."""
+"""The fields state, leader, zxid, round, and the leader's epoch."""
 _VOTE_BYTES = 40
-"""The vote and a version, which is 0 whatever its four bytes say."""
+"""The length of a notification with a vote and a version. At this length the version counts as 0,
+whatever its four bytes say."""
 _HEAD_BYTES = 44
 
 
 class Initial(NamedTuple):
-    """Who connects, and where its own election port is (nothing: it does not say)."""
+    """The first message of a connection: the sender's server ID and the addresses of its election
+    port, which may be missing."""
 
     sid: int
     addresses: tuple[tuple[str, int], ...] = ()
 
 
 def encode_initial(sid: int, addresses: Sequence[tuple[str, int]], *, many: bool) -> bytes:
-    """The first message. `many`: in the form for several addresses (multiAddress.enabled); else
-    only the first address is sent."""
+    """Encode the first message of a connection. With `many` (multiAddress.enabled) it has all
+    addresses, otherwise only the first."""
     sent = addresses if many else addresses[:1]
     texts = [f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in sent]
     raw = "|".join(texts).encode()
@@ -75,8 +77,8 @@ def encode_initial(sid: int, addresses: Sequence[tuple[str, int]], *, many: bool
 
 
 def read_initial(buf: bytes) -> tuple[Initial, int] | None:
-    """The first message of a connection and how long it is; None if bytes are missing. Raises
-    Malformed, for a bad version or length as soon as it is there."""
+    """Return the first message of a connection and its length, or None if bytes are missing. Raises
+    Malformed as soon as a bad version or length has arrived."""
     if len(buf) < 8:
         return None
     if foreign := _other_protocol(buf[:8]):
@@ -122,7 +124,7 @@ def _address(text: str) -> tuple[str, int]:
 
 
 class Notification(NamedTuple):
-    """A vote, and what its sender is doing."""
+    """A vote with its sender's state, as in FastLeaderElection."""
 
     state: int
     leader: int
@@ -132,12 +134,13 @@ class Notification(NamedTuple):
     peer_epoch: int
     """The epoch of the proposed leader."""
     version: int = VERSION
-    """0: from a server before 3.4.6, or the like; less of such a vote is compared."""
+    """The version of the message. It is 0 from servers before 3.4.6, and fewer fields of such a
+    vote are compared."""
     config: str = ""
-    """The sender's committed configuration, as text; empty if it tells none."""
+    """The sender's committed configuration as text; empty if the message has none."""
 
     def encode(self) -> bytes:
-        """Without the length in front. Versions below 2 carry no configuration."""
+        """Encode the notification without its length. Versions below 2 carry no configuration."""
         head = _VOTE.pack(self.state, self.leader, self.zxid, self.round, self.peer_epoch)
         if self.version < VERSION:
             return head + INT.pack(self.version)
@@ -146,8 +149,8 @@ class Notification(NamedTuple):
 
     @classmethod
     def read(cls, data: bytes) -> Notification | None:
-        """From a message without its length; None for what must be dropped: too short, between
-        the known lengths, or of a configuration that is longer than the message."""
+        """Decode a message without its length. Return None if it must be dropped: it is too short,
+        has an unknown length, or claims a configuration that is longer than the message."""
         size = len(data)
         if size == MESSAGE_MIN:
             state, leader, zxid, round_ = Struct(">iqqq").unpack(data)
@@ -180,24 +183,25 @@ class Doubt(NamedTuple):
     """The time of the question by the asker's clock. The answer repeats it."""
 
     def encode(self) -> bytes:
-        """Without the length in front."""
+        """Encode the message without its length."""
         return _DOUBT.pack(_DOUBT_MARK, *self)
 
     @classmethod
     def read(cls, data: bytes) -> Doubt | None:
-        """From a message without its length; None if it is another message."""
+        """Decode a message without its length. Return None if it is not a `Doubt`."""
         if len(data) != _DOUBT.size or not data.startswith(_DOUBT_MARK):
             return None
         return cls(*_DOUBT.unpack(data)[1:])
 
 
 def frame(message: bytes) -> bytes:
-    """A notification as it goes over the wire."""
+    """Put the length in front of a message."""
     return INT.pack(len(message)) + message
 
 
 class MessageDecoder:
-    """Finds notifications in a stream that comes in pieces of any size; bounded."""
+    """Splits a stream that arrives in pieces of any size into messages of at most MESSAGE_MAX
+    bytes."""
 
     __slots__ = ("_buffer",)
 

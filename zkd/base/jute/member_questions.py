@@ -23,18 +23,20 @@ from zkd.base.jute.election import Initial
 
 QUESTION_BYTES_MAX: Final = 256 << 10
 ANSWER_BYTES_MAX: Final = 8 << 20
-"""The limits of a packed body."""
+"""The maximum sizes of the packed bodies."""
 JSON_BYTES_MAX: Final = 32 << 20
-"""The limit of a body's JSON."""
+"""The maximum size of a body's JSON."""
 TIMEOUT_S_MAX: Final = 60.0
 COMPRESS_FROM_BYTES: Final = 4096
 TEXT_MAX: Final = 1000
-"""The characters of a `Silence` that are kept."""
+"""The maximum number of characters in the text of a `Silence`."""
 FRAMES_AT_ONCE_MAX: Final = 128
-"""More frames in one read are a flood: a member has far fewer questions open."""
+"""The maximum number of frames in one read. A member has far fewer questions open, so more are a
+flood."""
 
 MARK: Final = b"\xffzkd-ask"
-"""In the place of the election protocol's version. It is negative, so it is no server ID."""
+"""The first bytes of a connection for questions, in the place of the election protocol's version.
+As a long they are negative, so they are no server ID."""
 WELCOME: Final = 1
 QUESTION: Final = 2
 ANSWER: Final = 3
@@ -68,10 +70,10 @@ def pack_question(topic: str, arguments: Any, *, compress: bool = True) -> bytes
 
 def read_question(body: bytes) -> tuple[str, Any]:
     """The topic and the arguments of a question. Raises Malformed."""
-    found = _unpack(body)
-    if not isinstance(found.get("topic"), str):
+    content = _unpack(body)
+    if not isinstance(content.get("topic"), str):
         raise Malformed("the question has no topic")
-    return found["topic"], found.get("arguments")
+    return content["topic"], content.get("arguments")
 
 
 def pack_answer(answer: Any, *, compress: bool = True) -> bytes:
@@ -80,20 +82,22 @@ def pack_answer(answer: Any, *, compress: bool = True) -> bytes:
 
 
 def pack_silence(reason: Reason, text: str) -> bytes:
-    """The body that stands in the place of an answer."""
+    """Encode a `Silence` as the body of an ANSWER."""
     return _pack({"reason": reason, "text": text[:TEXT_MAX]}, ANSWER_BYTES_MAX, compress=False)
 
 
 def read_answer(body: bytes) -> Any:
     """The answer in a body, or a `Silence`. Raises Malformed."""
-    found = _unpack(body)
-    if "answer" in found:
-        return found["answer"]
-    reason, text = found.get("reason"), found.get("text")
+    content = _unpack(body)
+    if "answer" in content:
+        return content["answer"]
+    reason, text = content.get("reason"), content.get("text")
     if not isinstance(reason, str) or not isinstance(text, str):
         raise Malformed("it contains neither an answer nor a reason")
     known: tuple[Reason, ...] = get_args(Reason)
-    return Silence(next((one for one in known if one == reason), "error"), visible(text[:TEXT_MAX]))
+    return Silence(
+        next((name for name in known if name == reason), "error"), visible(text[:TEXT_MAX])
+    )
 
 
 def _pack(value: dict[str, Any], limit: int, compress: bool) -> bytes:
@@ -117,12 +121,12 @@ def _unpack(body: bytes) -> dict[str, Any]:
             text = stream.decompress(text, JSON_BYTES_MAX + 1)
             if not stream.eof or len(text) > JSON_BYTES_MAX:
                 raise ValueError(f"it is cut off, or exceeds the limit of {JSON_BYTES_MAX} bytes")
-        found = json.loads(text, parse_constant=lambda _: None)
+        content = json.loads(text, parse_constant=lambda _: None)
     except (ValueError, RecursionError, zlib.error) as error:
         raise Malformed(f"its JSON cannot be read: {error}") from None
-    if not isinstance(found, dict):
+    if not isinstance(content, dict):
         raise Malformed("its JSON is not an object")
-    return found
+    return content
 
 
 # ---- frames
@@ -134,8 +138,8 @@ def encode_greeting(sid: int) -> bytes:
 
 
 def read_greeting(data: bytes) -> tuple[Initial, int] | None:
-    """Who connects, and the length of the message; None if bytes are missing. `data` begins with
-    MARK."""
+    """Return the sender and the length of its greeting, or None if bytes are missing. `data` must
+    begin with MARK."""
     end = len(MARK) + LONG.size
     return (Initial(*LONG.unpack_from(data, len(MARK))), end) if len(data) >= end else None
 
@@ -154,7 +158,7 @@ class Frame(NamedTuple):
 
 
 class Question(NamedTuple):
-    """The rest of a QUESTION frame."""
+    """The content of a QUESTION frame, behind its kind and number."""
 
     receiver: int
     identity: bytes
@@ -162,12 +166,12 @@ class Question(NamedTuple):
     body: bytes
 
     def encode(self) -> bytes:
-        """The reverse of `read`."""
+        """Encode the question as `Frame.rest`."""
         return _RECEIVER.pack(self.receiver, len(self.identity)) + self.identity + self.body
 
     @classmethod
     def read(cls, rest: bytes) -> Question:
-        """Raises Malformed."""
+        """Decode `Frame.rest`. Raises Malformed."""
         if len(rest) >= _RECEIVER.size:
             receiver, size = _RECEIVER.unpack_from(rest)
             end = _RECEIVER.size + size

@@ -42,10 +42,11 @@ REQUESTS: Final[dict[int, type[rec.Record]]] = {
     Op.GET_ALL_CHILDREN_NUMBER: rec.PathRequest,
     Op.GET_CHILDREN_PAGE: rec.GetChildrenPageRequest,
 }
-"""The body of a request; ping, whoAmI and closeSession have none, multis have their own form."""
+"""The record type of each request's body. ping, whoAmI and closeSession have no body, and multis
+have their own form."""
 
 MULTI_READ_OPS: Final = frozenset({Op.GET_DATA, Op.GET_CHILDREN})
-"""What a multiRead may hold."""
+"""The operations that a multiRead may hold."""
 
 _END: Final = rec.MultiHeader(-1, True, -1).encode()
 

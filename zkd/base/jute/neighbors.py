@@ -24,7 +24,7 @@ _MOVED = Struct(">qi")
 
 
 class Stage:
-    """How near a member is to feeding its region."""
+    """The stages through which a member becomes the relay of its region."""
 
     NONE: Final = 0
     ASKING: Final = 1
@@ -34,19 +34,20 @@ class Stage:
 
 
 class Status(NamedTuple):
-    """What a member tells its neighbours (docs/development/regions.md)."""
+    """A member's state, as it reports it to the other members of its region
+    (docs/development/regions.md)."""
 
     sid: int
     stage: int = Stage.NONE
     leader: int = ANY_LEADER
     epoch: int = 0
     zxid: int = 0
-    """The end of its log when its role began."""
+    """The last zxid in the member's log when its role began."""
     attempt: int = 0
-    """A number that differs between its roles."""
+    """A number that differs for each role of the member."""
     voter: bool = False
     steady: bool = False
-    """It has served for syncLimit, without hanging."""
+    """Whether the member has served for syncLimit without hanging."""
 
     def encode(self) -> bytes:
         return _STATUS.pack(*self)
@@ -84,11 +85,11 @@ def read_moved(data: bytes | None) -> tuple[int, int]:
 
 
 def delay(ms: int) -> bytes | None:
-    """The data of SYNC and COMMIT on a relay's side connection: how late or how old they are."""
+    """Encode the data of SYNC and COMMIT on a relay's side connection: their delay or age in ms."""
     return LONG.pack(ms) if ms else None
 
 
 def read_delay(data: bytes | None) -> int:
-    """The milliseconds of `delay`, small enough to be added to and passed on."""
+    """Decode the result of `delay`. The value is capped, so that a sum still fits into a long."""
     ms: int = LONG.unpack_from(data)[0] if data and len(data) >= LONG.size else 0
     return min(max(0, ms), 1 << 40)

@@ -45,9 +45,10 @@ class Op:
     WHO_AM_I: Final = 107
     ERROR: Final = -1
     GET_CHILDREN_PAGE: Final = 0x7A6B0001
-    """zkd's own: docs/clients.md."""
+    """An extension of zkd that lists children in pages (docs/clients.md)."""
     REWRITE: Final = 0x7A6B0002
-    """zkd's own, between its processes and servers: zkd/tree/rewrite.py."""
+    """An extension of zkd for restores, used only between its processes and servers
+    (zkd/tree/rewrite.py)."""
     CREATE_SESSION: Final = -10
     CLOSE_SESSION: Final = -11
 
@@ -133,4 +134,4 @@ MULTI_OPS: Final = frozenset(
         Op.CHECK,
     }
 )
-"""What a multi may hold."""
+"""The operations that a multi may hold."""

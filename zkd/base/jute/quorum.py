@@ -72,9 +72,10 @@ NAMES: Final[dict[int, str]] = {
 
 PROTOCOL_VERSION: Final = 0x10000
 IDS_MAX: Final = 4096
-"""Identities of one client that a packet may carry."""
+"""The maximum number of identities in one packet."""
 ENCODED_IDS: Final = 256
-"""Of this many clients the encoded identities are kept: each of their requests carries them."""
+"""The number of clients whose encoded identities are cached, because each of their requests carries
+them."""
 
 _LEARNER_INFO = Struct(">qiq")
 _TOUCH = Struct(">qi")
@@ -82,9 +83,9 @@ _VALID = Struct(">q?")
 _BEAT = Struct(">q?")
 _VOTE = Struct(">qqqq")
 _HEAD_BYTES: Final = 16
-"""Type, zxid, length of the data."""
+"""The length of a packet's type, zxid and data length."""
 _REQUEST_HEAD: Final = 16
-"""Session, cxid, operation."""
+"""The length of a REQUEST's session, cxid and operation."""
 
 
 def name(kind: int) -> str:
@@ -109,7 +110,7 @@ def encode_all(packets: Iterable[Packet]) -> bytes:
 
 
 def _write(out: BytesWriter, kind: int, zxid: int, data: bytes | None, ids: bytes) -> None:
-    """Add a packet. `ids`: its authinfo, encoded."""
+    """Append a packet to `out`. `ids` is its encoded authinfo."""
     write_i32_be(out, kind)
     write_i64_be(out, zxid)
     if data is None:
@@ -137,7 +138,7 @@ def encode_proposals(txns: Iterable[tuple[int, bytes]], kind: int = Kind.PROPOSA
 
 
 def encode_history(txns: Iterable[tuple[int, bytes]]) -> bytes:
-    """PROPOSAL and COMMIT of each (zxid, body): how a learner is brought up to date."""
+    """Encode a PROPOSAL and a COMMIT for each (zxid, body), as in a DIFF."""
     out = BytesWriter()
     for zxid, body in txns:
         _write(out, Kind.PROPOSAL, zxid, body, NULL)
@@ -156,7 +157,7 @@ def encode_acks(zxids: Iterable[int]) -> bytes:
 
 
 def _encode_bare(kind: int, zxids: Iterable[int]) -> bytes:
-    """Packets that are a type and a zxid."""
+    """Encode one packet without data for each zxid."""
     out = BytesWriter()
     for zxid in zxids:
         _write(out, kind, zxid, None, NULL)
@@ -177,7 +178,7 @@ class PacketDecoder:
         self.limit = limit
         """Longest data, and longest authinfo, in bytes: jute.maxbuffer and its extra size."""
         self.stopped = False
-        """A SNAP was found: the bytes behind it are not packets."""
+        """Whether decoding has stopped behind a SNAP, whose following bytes are not packets."""
         self._buffer = bytearray()
         self._need = 1
         self._ids: Authinfo = None
@@ -185,8 +186,8 @@ class PacketDecoder:
         self._ids_bytes = NULL
 
     def feed(self, data: bytes) -> list[Packet]:
-        """The packets that are complete with `data`, in order. Raises Malformed; nothing that
-        comes later has a meaning then."""
+        """Add `data` to the stream and return the packets that are now complete. After Malformed
+        the caller must close the connection."""
         held = self._buffer
         if held or self.stopped:
             held += data
@@ -201,7 +202,8 @@ class PacketDecoder:
         return packets
 
     def take_rest(self) -> bytes:
-        """What was fed and is in no packet yet; the decoder is empty then, and not stopped."""
+        """Remove and return the bytes that are not part of a returned packet, and clear
+        `stopped`."""
         rest = bytes(self._buffer)
         self._buffer.clear()
         self._need = 1
@@ -209,11 +211,13 @@ class PacketDecoder:
         return rest
 
     def go_on(self, data: bytes = b"") -> list[Packet]:
-        """Behind the bytes that followed a SNAP: `data` and what comes now are packets again."""
+        """Resume decoding after a SNAP: the held bytes and `data` are packets again. Return the
+        complete ones."""
         return self.feed(self.take_rest() + data)
 
     def _parse(self, buf: bytes, packets: list[Packet]) -> int:
-        """Add the complete packets of `buf`; where the rest begins. Sets how much it needs."""
+        """Append the complete packets of `buf` to `packets`, and return the offset of the rest.
+        Sets `_need` to the minimum length of the next packet."""
         pos, end = 0, len(buf)
         while True:
             at = pos + _HEAD_BYTES
@@ -252,7 +256,8 @@ class PacketDecoder:
                 return pos
 
     def _checked(self, buf: bytes, pos: int) -> int:
-        """How many bytes the packet at `pos` needs at least, by its head."""
+        """Return the minimum length of the packet at `pos`. Raises Malformed if its data length is
+        invalid."""
         size: int = read_i32_be(buf, pos + 12)
         if size < -1 or size > self.limit:
             raise Malformed(
@@ -263,8 +268,8 @@ class PacketDecoder:
         return _HEAD_BYTES + max(size, 0) + 4
 
     def _authinfo(self, buf: bytes, pos: int, kind: int) -> tuple[Authinfo, int]:
-        """The identities at `pos` and where they end; (None, at least this many) if some bytes are
-        missing."""
+        """Return the identities at `pos` and the offset of their end. If bytes are missing, return
+        None and the earliest possible end."""
         count: int = read_i32_be(buf, pos)
         if count > IDS_MAX:
             raise Malformed(f"a packet of {name(kind)} claims {count} identities")
@@ -290,10 +295,10 @@ class PacketDecoder:
 
 
 class LearnerInfo(NamedTuple):
-    """FOLLOWERINFO and OBSERVERINFO."""
+    """The data of FOLLOWERINFO and OBSERVERINFO."""
 
     sid: int | None
-    """None: the learner does not say; the leader invents a negative one."""
+    """The learner's server ID. If it is None, the leader assigns a negative one."""
     protocol_version: int = PROTOCOL_VERSION
     config_version: int = 0
     """The version of the configuration that the learner has committed."""
@@ -301,13 +306,13 @@ class LearnerInfo(NamedTuple):
     """The identity of the learner's data, as JSON. Apache ZooKeeper sends and reads none."""
 
     def encode(self) -> bytes:
-        """20 bytes and the identity; `sid` must be known."""
+        """Encode the three numbers and the identity. `sid` must not be None."""
         numbers = _LEARNER_INFO.pack(self.sid, self.protocol_version, self.config_version)
         return numbers + self.identity
 
     @classmethod
     def read(cls, data: bytes | None) -> LearnerInfo:
-        """Also the shorter forms of old servers: without configuration, without version."""
+        """Decode the data, including the shorter forms of old servers, which lack the versions."""
         if data is None:
             return cls(None, 1)
         if len(data) >= _LEARNER_INFO.size:
@@ -320,7 +325,8 @@ class LearnerInfo(NamedTuple):
 
 
 def read_int(data: bytes | None, what: str) -> int:
-    """The int of LEADERINFO (protocol version) or ACKEPOCH (current epoch, -1: accepted before)."""
+    """Read the int of LEADERINFO (the protocol version) or of ACKEPOCH (the current epoch; -1 if
+    the new epoch was accepted before). `what` names the packet in an error."""
     if data is None or len(data) < 4:
         raise Malformed(f"{what} without its number")
     return int(INT.unpack_from(data)[0])
@@ -334,12 +340,13 @@ def read_long(data: bytes | None, what: str) -> int:
 
 
 def beat(echo_ms: int, busy: bool) -> bytes:
-    """The data of BEAT: the receiver's time as the sender knows it, or -1; whether it is busy."""
+    """Encode the data of BEAT. `echo_ms` is the receiver's time as the sender knows it, or -1;
+    `busy` describes the sender."""
     return _BEAT.pack(echo_ms, busy)
 
 
 def read_beat(data: bytes) -> tuple[int, bool]:
-    """The reverse of `beat`. Later versions may append fields."""
+    """Decode the data of BEAT as (echo_ms, busy). Later releases may append fields."""
     if len(data) < _BEAT.size:
         raise Malformed(f"BEAT with {len(data)} bytes")
     echo_ms, busy = _BEAT.unpack_from(data)
@@ -347,12 +354,13 @@ def read_beat(data: bytes) -> tuple[int, bool]:
 
 
 def touches(table: Mapping[int, int]) -> bytes:
-    """A learner's answer to PING: session -> timeout in ms. Never null, b"" if there are none."""
+    """Encode a learner's answer to PING from the timeouts in ms by session. It is never null, and
+    b"" without sessions."""
     return b"".join([_TOUCH.pack(session, timeout) for session, timeout in table.items()])
 
 
 def read_touches(data: bytes | None) -> list[tuple[int, int]]:
-    """(session, timeout in ms) of a PING."""
+    """Decode a learner's answer to PING as pairs of session and timeout in ms."""
     if not data:
         return []
     if len(data) % _TOUCH.size:
@@ -361,7 +369,7 @@ def read_touches(data: bytes | None) -> list[tuple[int, int]]:
 
 
 def request(session: int, cxid: int, op: int, body: bytes) -> bytes:
-    """REQUEST: a client's request as its learner forwards it."""
+    """Encode the data of REQUEST, with which a learner forwards a client's request."""
     out = BytesWriter()
     write_i64_be(out, session)
     write_i32_be(out, cxid)
@@ -371,19 +379,19 @@ def request(session: int, cxid: int, op: int, body: bytes) -> bytes:
 
 
 def read_request(data: bytes | None) -> tuple[int, int, int, bytes]:
-    """(session, cxid, operation, body)."""
+    """Decode the data of REQUEST as (session, cxid, operation, body)."""
     if data is None or len(data) < _REQUEST_HEAD:
         raise Malformed("a REQUEST without its header")
     return read_i64_be(data, 0), read_i32_be(data, 8), read_i32_be(data, 12), data[_REQUEST_HEAD:]
 
 
 def revalidate(session: int, timeout_ms: int) -> bytes:
-    """REVALIDATE: a learner asks for a session."""
+    """Encode a learner's REVALIDATE, which asks whether a session is still valid."""
     return _TOUCH.pack(session, timeout_ms)
 
 
 def read_revalidate(data: bytes | None) -> tuple[int, int]:
-    """(session, timeout in ms)."""
+    """Decode a learner's REVALIDATE as (session, timeout in ms)."""
     if data is None or len(data) < _TOUCH.size:
         raise Malformed("a REVALIDATE without its session")
     session, timeout = _TOUCH.unpack_from(data)
@@ -391,12 +399,12 @@ def read_revalidate(data: bytes | None) -> tuple[int, int]:
 
 
 def revalidated(session: int, valid: bool) -> bytes:
-    """REVALIDATE: the leader's answer."""
+    """Encode the leader's answer to REVALIDATE."""
     return _VALID.pack(session, valid)
 
 
 def read_revalidated(data: bytes | None) -> tuple[int, bool]:
-    """(session, valid)."""
+    """Decode the leader's answer to REVALIDATE as (session, valid)."""
     if data is None or len(data) < _VALID.size:
         raise Malformed("an answer to REVALIDATE without its session")
     session, valid = _VALID.unpack_from(data)
@@ -404,24 +412,26 @@ def read_revalidated(data: bytes | None) -> tuple[int, bool]:
 
 
 def differs(digest: int) -> bytes:
-    """DIFFERS: the digest of a follower's tree after the packet's zxid, unlike the leader's."""
+    """Encode the data of DIFFERS: a follower's tree digest after the packet's zxid, which differs
+    from the leader's."""
     return digest.to_bytes(8, "big")
 
 
 def read_differs(data: bytes | None) -> int:
-    """See `differs`."""
+    """Decode the digest in DIFFERS."""
     if data is None or len(data) != 8:
         raise Malformed("DIFFERS without a digest")
     return int.from_bytes(data, "big")
 
 
 def appoint(leader: int, zxid: int, round_: int, peer_epoch: int) -> bytes:
-    """HAND_OVER: the vote of an election that nobody held."""
+    """Encode the data of HAND_OVER: the vote that the receivers adopt instead of holding an
+    election."""
     return _VOTE.pack(leader, zxid, round_, peer_epoch)
 
 
 def read_appointed(data: bytes) -> tuple[int, int, int, int]:
-    """See `appoint`."""
+    """Decode the vote in HAND_OVER as (leader, zxid, round, peer epoch)."""
     if len(data) != _VOTE.size:
         raise Malformed("HANDOVER with an incomplete vote")
     leader, zxid, round_, peer_epoch = _VOTE.unpack(data)
@@ -429,5 +439,6 @@ def read_appointed(data: bytes) -> tuple[int, int, int, int]:
 
 
 def designate(leader: int, body: bytes = b"") -> bytes:
-    """COMMITANDACTIVATE: who leads from now on; with the transaction: INFORMANDACTIVATE."""
+    """Encode the data of COMMITANDACTIVATE, which names the next leader. With a transaction's
+    `body` it is the data of INFORMANDACTIVATE."""
     return LONG.pack(leader) + body

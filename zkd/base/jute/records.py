@@ -65,7 +65,7 @@ def _codec_of(hint: Any) -> Codec:
 
 @dataclass_transform(frozen_default=True)
 class Record:
-    """What all records can do.
+    """The base class of records, which encodes, decodes and compares their declared fields.
 
     They are values, as frozen dataclasses are, without the code that a dataclass makes for each
     class: for fifty of them that took a tenth of a server's start.
@@ -112,13 +112,13 @@ class Record:
 
     def encode(self) -> bytes:
         """The record's bytes."""
-        return b"".join([one.write(getattr(self, name)) for name, one in self._codecs()])
+        return b"".join([codec.write(getattr(self, name)) for name, codec in self._codecs()])
 
     @classmethod
     def decode(cls: type[R], reader: Reader) -> R:
         """Read one record. Raises Malformed."""
         record = object.__new__(cls)  # every field is there: the checks of __init__ are not needed
-        record.__dict__.update({name: one.read(reader) for name, one in cls._codecs()})
+        record.__dict__.update({name: codec.read(reader) for name, codec in cls._codecs()})
         return record
 
     @classmethod
@@ -183,7 +183,7 @@ class MultiHeader(Record):
 
 
 class ConnectRequest(Record):
-    """Clients before 3.4 and some of today leave `readOnly` out: see `from_bytes`."""
+    """A client's handshake. Clients before 3.4, and some current ones, leave `readOnly` out."""
 
     protocolVersion: Int
     lastZxidSeen: Long
@@ -200,13 +200,14 @@ class ConnectRequest(Record):
 
 
 class PathRequest(Record):
-    """sync, getACL, deleteContainer, getAllChildrenNumber, getEphemerals (a prefix)."""
+    """The request of sync, getACL, deleteContainer and getAllChildrenNumber, and of getEphemerals,
+    whose path is a prefix."""
 
     path: UString
 
 
 class ReadRequest(Record):
-    """exists, getData, getChildren, getChildren2."""
+    """The request of exists, getData, getChildren and getChildren2."""
 
     path: UString
     watch: Bool
@@ -250,7 +251,8 @@ class CheckVersionRequest(Record):
 
 
 class WatchesRequest(Record):
-    """checkWatches and removeWatches: a type code; addWatch: a mode."""
+    """The request of checkWatches and removeWatches, with a `WatcherType`, and of addWatch, with a
+    mode."""
 
     path: UString
     type: Int
@@ -295,7 +297,8 @@ class SASLToken(Record):
 
 
 class ConnectResponse(Record):
-    """`readOnly` is left out for a client that left it out: cut off the last byte."""
+    """The answer to a handshake. If the client left `readOnly` out, the sender must cut off the
+    last byte."""
 
     protocolVersion: Int
     timeOut: Int
@@ -311,7 +314,7 @@ class ConnectResponse(Record):
 
 
 class CreateResponse(Record):
-    """Also of sync."""
+    """The response of create and of sync."""
 
     path: UString
 
@@ -322,7 +325,7 @@ class Create2Response(Record):
 
 
 class StatResponse(Record):
-    """exists, setData, setACL."""
+    """The response of exists, setData and setACL."""
 
     stat: Stat
 
@@ -338,7 +341,7 @@ class GetACLResponse(Record):
 
 
 class GetChildrenResponse(Record):
-    """Also of getEphemerals."""
+    """The response of getChildren and of getEphemerals."""
 
     children: Strings
 
@@ -349,7 +352,7 @@ class GetChildren2Response(Record):
 
 
 class GetChildrenPageRequest(Record):
-    """zkd's own (docs/clients.md)."""
+    """The request for one page of children, an extension of zkd (docs/clients.md)."""
 
     path: UString
     after: UString
@@ -357,7 +360,8 @@ class GetChildrenPageRequest(Record):
 
 
 class IntResponse(Record):
-    """getAllChildrenNumber: a number; addWatch and failures in a multi: an error code."""
+    """The response of getAllChildrenNumber, or the error code of addWatch or of a failed operation
+    in a multi."""
 
     value: Int
 

@@ -48,7 +48,7 @@ RECORDS: Final[dict[int, type[rec.Record]]] = {
 
 @dataclass(frozen=True, slots=True)
 class TxnHeader:
-    """Who asked for a transaction, and which it is."""
+    """The header of a transaction: the request's session and xid, and the zxid, time and type."""
 
     session: int
     cxid: int
@@ -57,7 +57,7 @@ class TxnHeader:
     type: int
 
     def encode(self) -> bytes:
-        """32 bytes."""
+        """Return the HEADER_BYTES of the header."""
         return HEADER.pack(self.session, self.cxid, self.zxid, self.time_ms, self.type)
 
     @classmethod
@@ -78,13 +78,13 @@ class DecodedTxn:
 
 
 def encode(header: TxnHeader, record: rec.Record | None, digest: int | None = None) -> bytes:
-    """The transaction's bytes; `digest` is the tree's, unsigned."""
+    """Encode a transaction. `digest` is the tree's digest, unsigned; None leaves it out."""
     tail = b"" if digest is None else DIGEST.pack(DIGEST_VERSION, digest)
     return header.encode() + (b"" if record is None else record.encode()) + tail
 
 
 def decode(body: bytes, limit: int = NO_LIMIT) -> DecodedTxn:
-    """Take a transaction apart. Raises Malformed, also for types that a log does not have.
+    """Decode a transaction. Raises Malformed, also for a type that does not occur in a log.
 
     `limit`: as in `Reader`.
     """
@@ -115,7 +115,7 @@ def decode_record(kind: int, reader: Reader) -> rec.Record:
 
 
 def part_error(stored: int) -> int:
-    """The result of a multi's part of the type error, from the first four bytes of the part.
+    """Return the error code of a multi's part of the type error, given the part's first four bytes.
 
     When Apache ZooKeeper applies a failed multi, it changes the type of the parts before the
     failure to error and keeps their bytes (`DataTree.processTxn`). A DIFF sends that form. Those
@@ -137,7 +137,7 @@ def has_paths(body: bytes) -> bool:
 
 
 def read_digest(reader: Reader) -> int | None:
-    """The digest behind a record, None if there is none or one of another version."""
+    """Read the digest behind a record. Return None if it is missing or has another version."""
     if reader.remaining() < DIGEST_BYTES:
         return None
     version, digest = reader.int_(), reader.long()

@@ -1,7 +1,7 @@
 """An independent model of Apache ZooKeeper's data, used to verify an import or export.
 
 It applies transactions by the rules of `DataTree.processTxn` and uses none of the server's code
-for that (zkd/tree/apply.py). The znodes are kept in a scratch SQLite file, with a hash in place of
+for that (zkd/tree/state.py). The znodes are kept in a scratch SQLite file, with a hash in place of
 their data, so memory does not grow with the tree.
 """
 

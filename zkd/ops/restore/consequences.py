@@ -22,9 +22,8 @@ from zkd.storage.treefile.schema import join
 from zkd.tree import acl as acls
 from zkd.tree import quota
 from zkd.tree.acl_change import gained
+from zkd.tree.base import SubtreeCount
 from zkd.tree.paths import QUOTA, parent_and_name
-from zkd.tree.stat import data_length
-from zkd.tree.tenant_usage import SubtreeCount
 from zkd.tree.tenants import Tenant
 
 HARD_QUOTA: Final = "hard_quota"
@@ -92,7 +91,7 @@ class Change(NamedTuple):
 
     @property
     def metadata(self) -> int:
-        """The bytes of a new path or a longer ACL, as `TenantBook.refusal` takes them."""
+        """The bytes of a new path or a longer ACL, as `TenantUsage.refusal` takes them."""
         size = 0 if self.after is None else len(self.after[2] or b"")
         if self.before is None:
             return max(size, len(self.path.encode()))
@@ -198,7 +197,5 @@ def _usage(present: CurrentTree, top: str) -> tuple[int, int]:
     count = SubtreeCount(top)
     for path, node in present.changed.items():
         if f"{path}/".startswith(f"{top}/"):
-            count.changed[path] = -1 if node is None else data_length(node[1])
-    count.run(present.reader)
-    assert count.result is not None
-    return count.result
+            count.note_change(path, b"" if node is None else node[1])
+    return count.run(present.reader)

@@ -79,8 +79,12 @@ class PeerMetrics(Metrics):
         self.gauge("znode_count", partial(of_tree, lambda tree: tree.node_count))
         self.gauge("approximate_data_size", partial(of_tree, lambda tree: tree.data_bytes))
         self.gauge("ephemerals_count", partial(of_tree, self._ephemerals))
-        self.gauge_set("zkd_pinned_bytes", lambda: {name: of_tree(lambda tree: tree.pinned_bytes)})
-        self.gauge_set("zkd_cache_bytes", lambda: {name: of_tree(lambda tree: tree.cached_bytes)})
+        self.gauge_set(
+            "zkd_pinned_bytes", lambda: {name: of_tree(lambda tree: tree.nodes.pinned_bytes)}
+        )
+        self.gauge_set(
+            "zkd_cache_bytes", lambda: {name: of_tree(lambda tree: tree.nodes.cached_bytes)}
+        )
         self.gauge_set("zkd_queued_txns", lambda: {name: held()})
         for what in ("count", "bytes"):
             for kind, read in (("limit", self._quota_limits), ("usage", self._quota_usage)):
@@ -208,7 +212,7 @@ class PeerMetrics(Metrics):
         (`QuotaMetricsUtils.java`)."""
         tree = self._tree()
         totals: dict[str, int] = {}
-        for prefix, limits in tree.book.limits.items() if tree is not None else ():
+        for prefix, limits in tree.quotas.limits.items() if tree is not None else ():
             hard, soft = (
                 (limits.count_hard, limits.count)
                 if what == "count"
@@ -221,8 +225,8 @@ class PeerMetrics(Metrics):
     def _quota_usage(self, what: str) -> dict[str, int]:
         tree = self._tree()
         totals: dict[str, int] = {}
-        for prefix in tree.book.limits if tree is not None else ():
-            usage = tree.book.usage_of(prefix) if tree is not None else None
+        for prefix in tree.quotas.limits if tree is not None else ():
+            usage = tree.quotas.usage_of(prefix) if tree is not None else None
             name = namespace(prefix)
             totals[name] = totals.get(name, 0) + (usage or {}).get(what, 0)
         return totals
@@ -233,8 +237,8 @@ class PeerMetrics(Metrics):
         totals: dict[str, int] = {}
         if tree is None or not tree.settings.enforce_quota:
             return totals
-        for prefix, limits in tree.book.limits.items():
-            usage, name = tree.book.usage_of(prefix) or {}, namespace(prefix)
+        for prefix, limits in tree.quotas.limits.items():
+            usage, name = tree.quotas.usage_of(prefix) or {}, namespace(prefix)
             for what, hard in (("count", limits.count_hard), ("bytes", limits.size_hard)):
                 if hard > 0:
                     totals[name] = max(totals.get(name, 0), 100 * usage.get(what, 0) // hard)

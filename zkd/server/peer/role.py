@@ -13,7 +13,7 @@ from zkd.base.bus.messages import THROTTLED
 if TYPE_CHECKING:
     from zkd.server.peer.sessions import FrontEndLink
     from zkd.server.peer.validator import Validator
-    from zkd.tree.apply import Applied
+    from zkd.tree.state import Applied
     from zkd.zab.outputs import Synced, Touched
 
 NOBODY: Final = (0, 0, 0)

@@ -144,7 +144,7 @@ class Standalone(Primary):
                 self._to_frontends(frame, wake=True)
             storage.seq += 1
             preparer = validator.preparer
-            if preparer.has_refusals():
+            if preparer.refusals.any():
                 validator.log_refusals()
         if validator.tree is not None and self._writes() != frontends.writes:
             self.grant(monotonic())

@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.telemetry.logs import Log
     from zkd.telemetry.metrics.registry import Metrics
-    from zkd.tree.tenant_usage import SubtreeCount, TenantBook, TenantRefusal
+    from zkd.tree.base import SubtreeCount
+    from zkd.tree.tenant_usage import TenantRefusal, TenantUsage
     from zkd.tree.tenants import Tenant
 
 READER_CACHE_BYTES: Final = 1 << 20
@@ -32,12 +33,12 @@ on."""
 
 
 class PeerTenants:
-    """Keeps the tree's `TenantBook` in line with the configuration, and reports on tenants."""
+    """Keeps the tree's `TenantUsage` in line with the configuration, and reports on tenants."""
 
     def __init__(self, config: Config, log: Log, metrics: Metrics) -> None:
         self._config = config
         self._log = log
-        self._book: TenantBook | None = None
+        self._book: TenantUsage | None = None
         self._tenants: tuple[Tenant, ...] = ()
         self._refused = metrics.counter_set("zkd_tenant_writes_refused_total")
         metrics.gauge_set("zkd_tenant_znodes", lambda: self._usage(0))
@@ -45,7 +46,7 @@ class PeerTenants:
         metrics.gauge_set("zkd_tenant_znodes_limit", lambda: self._limits(lambda t: t.znodes))
         metrics.gauge_set("zkd_tenant_bytes_limit", lambda: self._limits(lambda t: t.data_bytes))
 
-    def use(self, book: TenantBook | None) -> None:
+    def use(self, book: TenantUsage | None) -> None:
         """Use the book of a newly loaded tree; None while no tree is loaded."""
         self._book = book
         self.configure()

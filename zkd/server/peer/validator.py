@@ -24,11 +24,10 @@ from zkd.server.peer.sessions import Conn
 from zkd.server.peer.tenants import PeerTenants
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.telemetry.logs.malformed import MalformedRequests
-from zkd.tree.acl import Limits
-from zkd.tree.containers import ContainerManager, ContainerSettings
+from zkd.tree.acl import AclLimits
+from zkd.tree.containers import ContainerManager, ContainerSettings, WallClock
 from zkd.tree.prepare import Preparer
 from zkd.tree.state import TreeState
-from zkd.tree.wall_clock import WallClock
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -161,12 +160,14 @@ class Validator:
 
     def _limit_acls(self) -> None:
         config = self._config
-        self.preparer.limit_acls(Limits(config.acl_limit_entries, config.acl_limit_bytes))
+        self.preparer.operations.limit_acls(
+            AclLimits(config.acl_limit_entries, config.acl_limit_bytes)
+        )
 
     def drop(self) -> None:
         """Discard the tree's state. `tree` is None until the next `begin`."""
         if self.tree is not None:
-            base = self.tree.base
+            base = self.tree.nodes.base
             self.tree = None
             self._has_dropped = True
             self.tenants.use(None)
@@ -181,8 +182,8 @@ class Validator:
         """Read from the newest version of the tree's file. `release` then frees the changes that it
         has."""
         assert self.tree is not None
-        old = self.tree.base
-        self.tree.rebase(self.open_tree())
+        old = self.tree.nodes.base
+        self.tree.nodes.rebase(self.open_tree())
         self.backlog = True
         assert isinstance(old, TreeReader)
         old.close()
@@ -192,15 +193,15 @@ class Validator:
         tree = self.tree
         if tree is None:
             return
-        until = monotonic() + release_s(tree.pinned_bytes, self._config.cache_bytes)
-        self.backlog = tree.release(RELEASE_PATHS)
+        until = monotonic() + release_s(tree.nodes.pinned_bytes, self._config.cache_bytes)
+        self.backlog = tree.nodes.release(RELEASE_PATHS)
         while self.backlog and monotonic() < until:
-            self.backlog = tree.release(RELEASE_PATHS)
+            self.backlog = tree.nodes.release(RELEASE_PATHS)
 
     def writes(self) -> int:
         """Return the grant's rule for writes, from the memory that changes take."""
         assert self.tree is not None
-        return writes_at(self.tree.pinned_bytes, self._config.cache_bytes)
+        return writes_at(self.tree.nodes.pinned_bytes, self._config.cache_bytes)
 
     # -- transactions --------------------------------------------------------------------------
 
@@ -260,8 +261,8 @@ class Validator:
     def log_refusals(self) -> None:
         """Log the requests that were refused by a quota, a tenant's key or a limit of ACLs, or
         whose transaction would have been too large to be read again."""
-        while self.preparer.acl_refusals:
-            long_acl = self.preparer.acl_refusals.popleft()
+        while self.preparer.refusals.acls:
+            long_acl = self.preparer.refusals.acls.popleft()
             self._log.warning(
                 "request.refused",
                 session=hexadecimal(long_acl.session),
@@ -269,11 +270,11 @@ class Validator:
                 key=long_acl.key,
                 limit=long_acl.limit,
             )
-        for session, path, reason in self.preparer.tenant_refusals:
+        for session, path, reason in self.preparer.refusals.tenants:
             self.tenants.refused(session, path, reason)
-        self.preparer.tenant_refusals.clear()
-        while self.preparer.refusals:
-            refusal = self.preparer.refusals.popleft()
+        self.preparer.refusals.tenants.clear()
+        while self.preparer.refusals.too_large:
+            refusal = self.preparer.refusals.too_large.popleft()
             conn = self._sessions.owners.get(refusal.session)
             self._log.warning(
                 "request.too_large",
@@ -284,8 +285,8 @@ class Validator:
                 path=refusal.path,
                 bytes=refusal.size,
             )
-        while self.preparer.quota_exceeded:
-            over = self.preparer.quota_exceeded.popleft()
+        while self.preparer.refusals.quotas:
+            over = self.preparer.refusals.quotas.popleft()
             self._log.warning(
                 "quota.exceeded",
                 per=over.prefix,

@@ -16,7 +16,7 @@ from zkd.base.bus.txns import BODY, ZXID
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member.divergence import OPEN_NAME, Divergence
-from zkd.tree.apply import Applied
+from zkd.tree.state import Applied
 from zkd.zab.inputs import Disconnected
 
 

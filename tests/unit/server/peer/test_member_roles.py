@@ -382,7 +382,7 @@ def test_a_mistake_in_a_validation_costs_a_leader_one_request(
     logs.setup(None, "peer")
     member = Member(tmp_path, reconfigEnabled="true")
     member.lead()
-    member.parts.validator.preparer.next_configuration = lambda *_: {}["a mistake"]
+    member.parts.validator.preparer.operations.next_configuration = lambda *_: {}["a mistake"]
     member.asks(
         (5, 0, bus.NEW_SESSION, (10000, [])),
         (5, 1, Op.RECONFIG, reconfig(None, "3")),

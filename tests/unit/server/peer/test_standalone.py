@@ -292,7 +292,7 @@ def test_logins_and_ends_of_connections_outlast_the_writes_that_waited_for_stora
 
 def test_a_full_disk_leaves_no_reader_that_keeps_the_wal_of_the_tree(server: Server) -> None:
     tree: Any = server.peer.validator.tree
-    before = tree.base
+    before = tree.nodes.base
     assert before.db.in_transaction
     server.hears(bus.FailedMessage(LAUNCH, 1, 0, "no space"))
     with pytest.raises(apsw.ConnectionClosedError):

@@ -109,8 +109,8 @@ def stored(call: Call, entries: list[acls.AclEntry]) -> bytes | None:
         return acls.fix_up(entries, call.caller.identities, registry, _limits(call))
 
 
-def _limits(call: Call) -> acls.Limits:
-    return acls.Limits(call.config.acl_limit_entries, call.config.acl_limit_bytes)
+def _limits(call: Call) -> acls.AclLimits:
+    return acls.AclLimits(call.config.acl_limit_entries, call.config.acl_limit_bytes)
 
 
 def _require_known(call: Call, entries: list[acls.AclEntry]) -> None:

@@ -41,8 +41,7 @@ if TYPE_CHECKING:
     from zkd.server.peer.member.service import ClientService
     from zkd.server.peer.storage_link import StorageLink
     from zkd.server.peer.validator import Validator
-    from zkd.tree.apply import Applied
-    from zkd.tree.state import TreeState
+    from zkd.tree.state import Applied, TreeState
 
 SLICE_S = 0.003
 """The time for which one slice of loading occupies the loop."""

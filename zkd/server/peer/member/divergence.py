@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from zkd.server.peer.metrics import PeerMetrics
     from zkd.server.peer.validator import Validator
     from zkd.telemetry.logs import Log
-    from zkd.tree.apply import Applied
+    from zkd.tree.state import Applied
     from zkd.zab.peer import QuorumPeer
 
 OPEN_NAME = "diverged.json"

@@ -98,7 +98,7 @@ class LeaderRole(Primary):
         tree = self.validator.tree
         assert tree is not None
         self.validator.zxid = self._first
-        self.validator.preparer.next_configuration = self._next_configuration
+        self.validator.preparer.operations.next_configuration = self._next_configuration
         self.validator.preparer.on_long_work = self._driver.busy
         self._sessions.lead(tree.sessions, monotonic())
         if epoch_of(self._first) - epoch_of(self._service.committed) > EPOCH_JUMP:

@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from zkd.server.peer.member.service import ClientService
     from zkd.server.peer.member.sessions import MemberSessions
     from zkd.server.peer.validator import Validator
-    from zkd.tree.apply import Applied
+    from zkd.tree.state import Applied
 
 Request = tuple[bytes, tuple[tuple[str, str], ...] | None]
 TXN: Final = 0
@@ -171,7 +171,7 @@ class LearnerRole(PeerRole):
         tree = self.validator.tree
         if tree is None:
             return 0
-        registry, limits = self.validator.registry, self.validator.preparer.acl_limits
+        registry, limits = self.validator.registry, self.validator.preparer.operations.acl_limits
         return screen.refusal(op, payload, conn.identities, tree, registry, limits)
 
     def _moved(self, link: FrontEndLink, number: int, xid: int) -> None:

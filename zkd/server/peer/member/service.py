@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from zkd.server.peer.member.metrics import MemberMetrics
     from zkd.server.peer.storage_link import StorageLink
     from zkd.server.peer.validator import Validator
-    from zkd.tree.apply import Applied
+    from zkd.tree.state import Applied
     from zkd.zab.outputs import Committed, Serving, Synced, Touched
 
 STORAGE_AFTER_S: Final = 0.01
@@ -332,7 +332,7 @@ class ClientService:
             self._metrics.proposed(batch)
             self._driver.feed(Propose([(txn[ZXID], txn[BODY]) for txn in batch]))
             preparer = validator.preparer
-            if preparer.has_refusals():
+            if preparer.refusals.any():
                 validator.log_refusals()
         elif not self._driver.stepping:
             self.flush()
