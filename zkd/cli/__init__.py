@@ -106,7 +106,7 @@ def _as_meant(argument: str) -> str:
     if argument.isascii():
         return argument
     path = Path(argument.partition("=")[2] if argument.startswith("--") else argument)
-    names = (str(one) for one in (path, *path.parents))
+    names = (str(place) for place in (path, *path.parents))
     if any(not name.isascii() and os.path.lexists(name) for name in names):
         return argument
     return streams.as_printed(argument, sys.getfilesystemencoding())

@@ -60,11 +60,11 @@ def import_(
     Select the zkd server with --server or --data. The default is the server that `zkd serve` starts
     in the current directory without a CONFIG. To import a subtree, use `zkd subtree import`.
     """
-    found = source_folders(source, source_log)
-    server = server_for(found, target)
+    folders = source_folders(source, source_log)
+    server = server_for(folders, target)
     with bar(as_json) as progress:
-        done = import_folders(found, server, ImportOptions(**allowed), progress)
-    lines = map(printable, _lines(found, server, done))
+        done = import_folders(folders, server, ImportOptions(**allowed), progress)
+    lines = map(printable, _lines(folders, server, done))
     options.print_result(as_json, _report(server, done), *lines)
     for warning in () if as_json else done.source.warnings:
         click.echo(f"warning: {printable(warning)}", err=True)
@@ -93,10 +93,10 @@ def _report(server: Config, done: Imported) -> dict[str, Any]:
     }
 
 
-def _lines(found: ApacheFolders, server: Config, done: Imported) -> list[str]:
+def _lines(folders: ApacheFolders, server: Config, done: Imported) -> list[str]:
     source = done.source
     lines = [
-        f"imported {source.snapshot or found.log_dir} into {server.data_dir}",
+        f"imported {source.snapshot or folders.log_dir} into {server.data_dir}",
         f"and {plural(source.transactions, 'later transaction')} from the log",
         f"{plural(done.nodes, 'znode')} and {plural(done.sessions, 'session')} "
         f"at 0x{source.zxid:x}",

@@ -141,7 +141,7 @@ def backup(
 
 
 def _print(job: BackupJob, done: Round, as_json: bool) -> None:
-    found = {
+    report = {
         "destination": job.destination.store.where,
         "timeline": done.timeline,
         "zxid": f"0x{done.zxid:x}",
@@ -166,8 +166,8 @@ def _print(job: BackupJob, done: Round, as_json: bool) -> None:
             "there is a gap before this snapshot, which is usual after a restore; otherwise back "
             "up more often or raise history.retain, and back up two members of an ensemble"
         )
-    lines += (f"warning: {printable(one)}" for one in warnings_of(done))
-    options.print_result(as_json, found, *lines)
+    lines += (f"warning: {printable(warning)}" for warning in warnings_of(done))
+    options.print_result(as_json, report, *lines)
 
 
 @click.command("list")

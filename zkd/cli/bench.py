@@ -44,16 +44,16 @@ def summary(plan: Plan, result: Result) -> dict[str, Any]:
     }
 
 
-def _table(found: dict[str, Any]) -> Table:
-    title = "{workload}, {conns} connections x {depth}, {size} bytes, {keys} keys".format(**found)
+def _table(report: dict[str, Any]) -> Table:
+    title = "{workload}, {conns} connections x {depth}, {size} bytes, {keys} keys".format(**report)
     table = Table(title=title, show_header=False)
     table.add_column(justify="left")
     table.add_column(justify="right")
-    table.add_row("operations per second", f"{found['ops_per_s']:,.0f}")
+    table.add_row("operations per second", f"{report['ops_per_s']:,.0f}")
     for name, key in (("p50", "p50_us"), ("p90", "p90_us"), ("p99", "p99_us"), ("max", "max_us")):
-        table.add_row(f"latency {name}", f"{found[key]:,.0f} µs")
-    table.add_row("CPU use of the generator", f"{found['generator_share']:.0%}")
-    table.add_row("wrong responses", str(found["bad"]))
+        table.add_row(f"latency {name}", f"{report[key]:,.0f} µs")
+    table.add_row("CPU use of the generator", f"{report['generator_share']:.0%}")
+    table.add_row("wrong responses", str(report["bad"]))
     return table
 
 
@@ -103,16 +103,16 @@ def bench(target: Target, as_json: bool, **choices: Any) -> None:
     console = Console(stderr=True, highlight=False)
     with console.status("connecting", spinner="line") as status:
         result = run(plan, status.update)
-    found = summary(plan, result)
+    report = summary(plan, result)
     if as_json:
-        options.print_json(found)
+        options.print_json(report)
     else:
-        Console(highlight=False).print(_table(found))
+        Console(highlight=False).print(_table(report))
     for line in result.complaints:
         click.echo(line, err=True)
-    if found["generator_limited"]:
+    if report["generator_limited"]:
         click.echo(
             "The load generator was the bottleneck: the server can handle more than this.",
             err=True,
         )
-    raise SystemExit(1 if found["bad"] or not found["ops"] else 0)
+    raise SystemExit(1 if report["bad"] or not report["ops"] else 0)

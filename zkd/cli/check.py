@@ -77,13 +77,13 @@ def _described(zxid: int, body: bytes) -> dict[str, Any]:
     """The fields of a lost transaction that could still be read."""
     fields: dict[str, Any] = {"zxid": f"0x{zxid:x}"}
     try:
-        found = txn.decode(body)
+        entry = txn.decode(body)
     except Malformed:
         return fields | {"type": "damaged"}
-    fields["type"] = _OPS.get(found.header.type, str(found.header.type))
-    fields["session"] = hexadecimal(found.header.session)
-    fields["time_ms"] = found.header.time_ms
-    path = getattr(found.record, "path", None)
+    fields["type"] = _OPS.get(entry.header.type, str(entry.header.type))
+    fields["session"] = hexadecimal(entry.header.session)
+    fields["time_ms"] = entry.header.time_ms
+    path = getattr(entry.record, "path", None)
     return fields if path is None else fields | {"path": path}
 
 

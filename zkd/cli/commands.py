@@ -182,7 +182,7 @@ class Subcommands(click.Group):
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Completes one word, so not the names of two."""
-        return [one for one in super().shell_complete(ctx, incomplete) if " " not in one.value]
+        return [item for item in super().shell_complete(ctx, incomplete) if " " not in item.value]
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         names = self.list_commands(ctx)

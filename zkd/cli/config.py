@@ -120,8 +120,8 @@ def _report(file: Path, examined: Examination, listed: Sequence[KeyRow]) -> dict
 
 
 def _security(config: Config) -> dict[str, Any]:
-    found = _risks(config)
-    return {"grade": risks.grade(found), "risks": found}
+    reported = _risks(config)
+    return {"grade": risks.grade(reported), "risks": reported}
 
 
 def _risks(config: Config) -> list[risks.Risk]:
@@ -130,14 +130,14 @@ def _risks(config: Config) -> list[risks.Risk]:
     return risks.risks(config, share_a_ca)
 
 
-def _print_risks(found: Sequence[risks.Risk]) -> None:
+def _print_risks(reported: Sequence[risks.Risk]) -> None:
     """Print the risks, the worst first, and the grade."""
     console = Console(highlight=False)
-    for risk in found:
+    for risk in reported:
         style = _STYLES[Level.ERROR if risk.grade in "DF" else Level.WARNING]
         _print_labelled(console, risk.grade, style, f"{risk.key}: {risk.what}")
         _print_below(console, plain(risk.mend, "dim"))
-    best = risks.grade(found)
+    best = risks.grade(reported)
     console.print(f"Grade {best}", style="green" if best == "A" else "bold")
 
 
@@ -147,7 +147,7 @@ def _print(file: Path, examined: Examination, listed: Sequence[KeyRow]) -> None:
     for row in listed:
         _print_row(console, row)
     console.print()
-    for finding in sorted(examined.findings, key=lambda one: list(_STYLES).index(one.level)):
+    for finding in sorted(examined.findings, key=lambda risk: list(_STYLES).index(risk.level)):
         _print_finding(console, finding)
     if examined.errors:
         console.print(f"Errors to fix: {len(examined.errors)}", style="bold red")

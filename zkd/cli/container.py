@@ -49,8 +49,8 @@ def prepare(id_from_hostname: bool, as_json: bool) -> None:
     Commands such as `zkd import` and `zkd restore` need that file before the first start.
     """
     source = _prepared(id_from_hostname)
-    found = {"config": str(source.file), "mounted": source.mounted}
-    options.print_result(as_json, found, printable(str(source.file)))
+    report = {"config": str(source.file), "mounted": source.mounted}
+    options.print_result(as_json, report, printable(str(source.file)))
 
 
 @container.command()
@@ -69,8 +69,8 @@ def health(live: bool, as_json: bool) -> None:
         reason = fault(configuration.load(source.file, source.overrides), live=live)
     else:
         reason = f"the server has not started: {source.file} does not exist"
-    found = {"healthy": not reason, "reason": reason or None}
-    options.print_result(as_json, found, printable(reason) or ("alive" if live else "ready"))
+    report = {"healthy": not reason, "reason": reason or None}
+    options.print_result(as_json, report, printable(reason) or ("alive" if live else "ready"))
     raise SystemExit(1 if reason else 0)
 
 

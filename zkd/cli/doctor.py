@@ -41,10 +41,10 @@ class Doctor(click.Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Replace `--bundle` and `--bundle=FILE` before click reads the arguments."""
-        flags = [one for one in args if one.partition("=")[0] == "--bundle"]
+        flags = [argument for argument in args if argument.partition("=")[0] == "--bundle"]
         if flags and args[0] not in self.commands:
-            files = filter(None, (one.partition("=")[2] for one in flags))
-            args = ["bundle", *files, *(one for one in args if one not in flags)]
+            files = filter(None, (flag.partition("=")[2] for flag in flags))
+            args = ["bundle", *files, *(argument for argument in args if argument not in flags)]
         elif not args or (_is_argument(args[0]) and args[0] not in self.commands):
             args = ["all", *args]
         return super().parse_args(ctx, args)
@@ -88,20 +88,22 @@ def all_(target: Target, as_json: bool) -> None:
     reports = reports_of(target, statuses)
     trees = compare_trees(target, names) if len(names) > 1 else None
     if as_json:
-        servers = [one.as_object() | {"faults": checkup.faults_of(one)} for one in statuses]
+        servers = [
+            status.as_object() | {"faults": checkup.faults_of(status)} for status in statuses
+        ]
         rows = list(map(checkup.file_object, exposed))
         compared = None if trees is None else trees.as_object()
-        members = [{"id": sid, **one} for sid, one in reports.answers.items()]
+        members = [{"id": sid, **report} for sid, report in reports.answers.items()]
         others = {"members": members, "silent_members": reports.silent_json()}
         options.print_json({"files": rows, "servers": servers, "digest": compared, **others})
     else:
-        for one in statuses:
-            faults, mode = checkup.faults_of(one), one.facts.get("mode", "in an unknown mode")
-            say(f"{one.server}: {'; '.join(faults) or f'serving, {mode}'}")
-            for text in one.facts.get("problems", ()):
+        for server in statuses:
+            faults, mode = checkup.faults_of(server), server.facts.get("mode", "in an unknown mode")
+            say(f"{server.server}: {'; '.join(faults) or f'serving, {mode}'}")
+            for text in server.facts.get("problems", ()):
                 if text not in faults:
                     say(f"  warning: {text}")
-        _print_members(reports, named={one.member for one in statuses})
+        _print_members(reports, named={status.member for status in statuses})
         if trees is not None:
             _print_trees(trees)
     for line in reports.warnings():
@@ -157,23 +159,23 @@ def files(target: Target, as_json: bool) -> None:
 
     Exit status: 1 if such files are found.
     """
-    found = checkup.wrong_permissions(target.files)
+    exposures = checkup.wrong_permissions(target.files)
     if as_json:
-        options.print_json({"files": list(map(checkup.file_object, found))})
+        options.print_json({"files": list(map(checkup.file_object, exposures))})
     else:
-        _print_files(target.files, found)
-    raise SystemExit(1 if found else 0)
+        _print_files(target.files, exposures)
+    raise SystemExit(1 if exposures else 0)
 
 
-def _print_files(server: Config, found: list[Exposure]) -> None:
-    for one in found:
-        say(f"{one.path}: {one.what}")
-        say(f"  to fix it: {one.command}")
-        if one.advice:
-            say(f"  {one.advice}")
-        if not one.starts:
+def _print_files(server: Config, exposures: list[Exposure]) -> None:
+    for exposure in exposures:
+        say(f"{exposure.path}: {exposure.what}")
+        say(f"  to fix it: {exposure.command}")
+        if exposure.advice:
+            say(f"  {exposure.advice}")
+        if not exposure.starts:
             say("  the server will not start with these permissions")
-    if not found:
+    if not exposures:
         say(f"{server.data_dir}: the permissions are correct")
 
 
@@ -188,9 +190,9 @@ def _print_members(reports: Replies, named: set[int | None]) -> None:
 
 def _print_trees(trees: Comparison) -> None:
     zxid = trees.zxid
-    for one in trees.digests:
-        text = one.error or ("no digest" if zxid is None else f"{one.at[zxid]:016x}")
-        say(f"{one.server:<24} {text}")
+    for digests in trees.digests:
+        text = digests.error or ("no digest" if zxid is None else f"{digests.at[zxid]:016x}")
+        say(f"{digests.server:<24} {text}")
     for check in trees.checks:
         text = f"{check.mismatches} mismatches with the leader's digests up to zxid {check.zxid:#x}"
         say(f"{check.server:<24} {check.error or text}")
@@ -200,7 +202,7 @@ def _print_trees(trees: Comparison) -> None:
         say("the trees cannot be compared: not all servers responded")
     elif trees.checks:
         say("the trees cannot be compared: the servers do not follow the same leader")
-    elif all(one.error for one in trees.digests):
+    elif all(digests.error for digests in trees.digests):
         say("the trees cannot be compared: no server reported a digest")
     else:
         say(

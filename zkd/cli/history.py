@@ -82,23 +82,23 @@ def history(
     """
     config = None if target.stored else target.files
     with target.history(from_backup=from_backup) as source:
-        found: Iterable[HistoryEntry] = source.changes(
+        entries: Iterable[HistoryEntry] = source.changes(
             path, recursive=recursive, since=since, until=until
         )
         if operations:
-            found = (change for change in found if change.op in operations)
+            entries = (change for change in entries if change.op in operations)
         if session is not None:
-            found = (change for change in found if change.session == session)
+            entries = (change for change in entries if change.session == session)
         if last is not None:
-            found = deque(found, last)
+            entries = deque(entries, last)
         if config is not None and not from_backup:
-            found = with_authors(found, config)
+            entries = with_authors(entries, config)
         if config is not None and (command := ask or config.history_ask):
-            found = with_callers(found, config, command, terminal.tell)
+            entries = with_callers(entries, config, command, terminal.tell)
         count = 0
         unknown: Counter[str] = Counter()
         table = RowPrinter(_LINE, _TITLES, _TABLE_COLUMNS)
-        for change in found:
+        for change in entries:
             if not count and not as_json:
                 table.print_titles()
             count += 1
@@ -188,5 +188,5 @@ def _limits(spans: Sequence[Span], since: Moment, *, found_any: bool) -> list[st
         if span.first > reached.last and span.first_ms >= (since.time_ms or 0):
             times = f"{time_text(reached.last_ms)} and {time_text(span.first_ms)}"
             remarks.append(f"changes between {times} are not in this history")
-        reached = max(reached, span, key=lambda one: one.last_ms)
+        reached = max(reached, span, key=lambda span: span.last_ms)
     return remarks

@@ -64,12 +64,12 @@ def locks(path: str, target: Target, recursive: bool, as_json: bool) -> None:
     raise SystemExit(2 if report.refused else 0 if report.locks else 1)
 
 
-def _print(found: list[dict[str, Any]]) -> None:
+def _print(locks: list[dict[str, Any]]) -> None:
     now_ms = time.time() * 1000
-    contenders = [one for lock in found for one in (*lock["holders"], *lock["waiters"])]
+    contenders = [contender for lock in locks for contender in (*lock["holders"], *lock["waiters"])]
     titles = ["State", "Mode", "Requested", "Session", "Client", "User", "Identity"]
-    titles += ["Server"] * any(one["server"] is not None for one in contenders)
-    for number, lock in enumerate(found):
+    titles += ["Server"] * any(contender["server"] is not None for contender in contenders)
+    for number, lock in enumerate(locks):
         if lock["role"]:
             held = f"{lock['role']}: {lock['holders'][0]['member']}"
         else:
@@ -77,21 +77,21 @@ def _print(found: list[dict[str, Any]]) -> None:
         if number:
             click.echo()
         terminal.say(f"{lock['path']}: {held}, {len(lock['waiters'])} waiting")
-        rows = [_cells("holds", one, now_ms) for one in lock["holders"]]
-        for place, one in enumerate(lock["waiters"], 1):
-            rows.append(_cells(f"waits {place}" if lock["ordered"] else "waits", one, now_ms))
+        rows = [_cells("holds", holder, now_ms) for holder in lock["holders"]]
+        for place, waiter in enumerate(lock["waiters"], 1):
+            rows.append(_cells(f"waits {place}" if lock["ordered"] else "waits", waiter, now_ms))
         show(titles, [row[: len(titles)] for row in rows])
 
 
-def _cells(state: str, one: Mapping[str, Any], now_ms: float) -> tuple[str, ...]:
-    identity = one["member"] or one["identity"] or "-"
+def _cells(state: str, contender: Mapping[str, Any], now_ms: float) -> tuple[str, ...]:
+    identity = contender["member"] or contender["identity"] or "-"
     return (
         state,
-        one["mode"],
-        f"{duration(max(0, now_ms - one['since_ms']))} ago",
-        one["session"] or "persistent",
-        one["client"] or "unknown",
-        one["user"] or "-",
+        contender["mode"],
+        f"{duration(max(0, now_ms - contender['since_ms']))} ago",
+        contender["session"] or "persistent",
+        contender["client"] or "unknown",
+        contender["user"] or "-",
         identity[:SHOWN_MAX] + "..." * (len(identity) > SHOWN_MAX),
-        "-" if one["server"] is None else str(one["server"]),
+        "-" if contender["server"] is None else str(contender["server"]),
     )

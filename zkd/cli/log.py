@@ -85,36 +85,36 @@ def dump(target: Target, last: int | None, with_data: bool, as_json: bool, **whi
     wanted = Selection(**which)
     with opened_log(target) as source:
         if last is None:
-            found = wanted.transactions(source, faults.tell)
+            transactions = wanted.transactions(source, faults.tell)
         else:
-            found = wanted.last(last, source, faults.tell)
+            transactions = wanted.last(last, source, faults.tell)
         table = RowPrinter(_LINE, _TITLES, _TABLE_COLUMNS)
         if not as_json:
             table.print_titles()
-        for one in found:
+        for transaction in transactions:
             if as_json:
-                options.print_json(_as_object(one, with_data), flush=False)
+                options.print_json(_as_object(transaction, with_data), flush=False)
             else:
-                _print(table, one, wanted.path, with_data)
+                _print(table, transaction, wanted.path, with_data)
     if faults.count:
         raise SystemExit(1)
 
 
-def _as_object(one: Transaction, with_data: bool) -> dict[str, Any]:
-    first = one.changes[0] if one.changes else None
+def _as_object(transaction: Transaction, with_data: bool) -> dict[str, Any]:
+    first = transaction.changes[0] if transaction.changes else None
     return {
-        "time": time_text(one.header.time_ms),
-        "zxid": hex(one.header.zxid),
-        "session": hex(one.session),
-        "xid": one.header.cxid,
-        "op": one.label,
-        "operation": one.op,
+        "time": time_text(transaction.header.time_ms),
+        "zxid": hex(transaction.header.zxid),
+        "session": hex(transaction.session),
+        "xid": transaction.header.cxid,
+        "op": transaction.label,
+        "operation": transaction.op,
         "path": first.path if first else "",
-        "bytes": one.size,
+        "bytes": transaction.size,
         "data_bytes": first and first.size,
         "version": first and first.version,
-        "result": one.result,
-        "operations": [_operation(change, with_data) for change in one.changes],
+        "result": transaction.result,
+        "operations": [_operation(change, with_data) for change in transaction.changes],
     }
 
 
@@ -129,18 +129,20 @@ def _operation(change: TxnChange, with_data: bool) -> dict[str, Any]:
     return shown | data_object(change.data) if with_data and change.size is not None else shown
 
 
-def _print(table: RowPrinter, one: Transaction, below: str | None, with_data: bool) -> None:
-    changes = [change for change in one.changes if below is None or is_below(change.path, below)]
+def _print(table: RowPrinter, transaction: Transaction, below: str | None, with_data: bool) -> None:
+    changes = [
+        change for change in transaction.changes if below is None or is_below(change.path, below)
+    ]
     shown = _most_telling(changes, below)
-    op, path, version = one.op, "", ""
+    op, path, version = transaction.op, "", ""
     if shown is not None:
-        op = shown.op if shown.op == one.op else f"{one.op}: {shown.op}"
-        more = len(one.changes) - 1
+        op = shown.op if shown.op == transaction.op else f"{transaction.op}: {shown.op}"
+        more = len(transaction.changes) - 1
         path = printable(shown.path) + (f" and {more} more" if more else "")
         version = "" if shown.version is None else str(shown.version)
-    session = hex(one.session) if one.session else "the server"
-    head = (time_text(one.header.time_ms), hex(one.header.zxid))
-    table.print_row(*head, session, op, str(one.size), version, one.result, path)
+    session = hex(transaction.session) if transaction.session else "the server"
+    head = (time_text(transaction.header.time_ms), hex(transaction.header.zxid))
+    table.print_row(*head, session, op, str(transaction.size), version, transaction.result, path)
     for change in changes:
         if with_data and change.size is not None:
             print(f"    {printable(change.path)}  {data_text(change.data)}")
@@ -149,9 +151,9 @@ def _print(table: RowPrinter, one: Transaction, below: str | None, with_data: bo
 def _most_telling(changes: list[TxnChange], below: str | None) -> TxnChange | None:
     """Return the change that stands for a multi: its last change of the znode that was asked for,
     or else its first change."""
-    own = [one for one in changes if one.path == below]
+    own = [change for change in changes if change.path == below]
     if own:
-        return next((one for one in reversed(own) if one.type != Op.CHECK), own[-1])
+        return next((change for change in reversed(own) if change.type != Op.CHECK), own[-1])
     return changes[0] if changes else None
 
 
@@ -171,11 +173,11 @@ def stats(target: Target, as_json: bool, **which: Any) -> None:
     Exit status: 1 if the log is damaged.
     """
     faults = Faults()
-    wanted, found = Selection(**which), LogStatistics()
+    wanted, statistics = Selection(**which), LogStatistics()
     with opened_log(target) as source:
-        for one in wanted.transactions(source, faults.tell):
-            found.add(one, wanted.path)
-    shown = found.as_object()
+        for transaction in wanted.transactions(source, faults.tell):
+            statistics.add(transaction, wanted.path)
+    shown = statistics.as_object()
     if as_json:
         options.print_json(shown | {"faults": faults.count})
     else:

@@ -67,10 +67,10 @@ class _Type(click.ParamType):  # type: ignore[type-arg]
         raise NotImplementedError
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        found = self.read(str(value))
-        if found is None:
+        converted = self.read(str(value))
+        if converted is None:
             self.fail(f"'{printable(str(value))}' is not {self.expected}", param, ctx)
-        return found
+        return converted
 
 
 class Duration(_Type):
@@ -119,8 +119,8 @@ class _ZnodePath(_Type):
     name, expected = "path", "a znode path like /app/config"
 
     def read(self, text: str) -> str | None:
-        found = text.rstrip("/") or text[:1]
-        return found if is_valid(found) else None
+        path = text.rstrip("/") or text[:1]
+        return path if is_valid(path) else None
 
     def fail(
         self, message: str, param: click.Parameter | None = None, ctx: click.Context | None = None
@@ -153,13 +153,13 @@ FILE: Final = click.Path(path_type=Path)
 
 
 def _pairs(_: click.Context, __: click.Parameter, pairs: Sequence[str]) -> dict[str, str]:
-    found = {}
+    values = {}
     for pair in pairs:
         key, equals, value = pair.partition("=")
         if not equals or not key.strip():
             raise click.BadParameter(f"'{printable(pair)}' is not KEY=VALUE")
-        found[key.strip()] = value.strip()
-    return found
+        values[key.strip()] = value.strip()
+    return values
 
 
 # -- declaring options -----------------------------------------------------------------------------
@@ -367,7 +367,9 @@ def _warn(text: str) -> None:
 
 def _target(values: dict[str, Any]) -> Target:
     """Take the values that `server` has declared out of a command's parameters."""
-    named = [one for one in (values.pop("server", None), values.pop("servers")) if one is not None]
+    named = [
+        value for value in (values.pop("server", None), values.pop("servers")) if value is not None
+    ]
     data = values.pop("data", None)
     if len(named) > 1:
         raise click.UsageError("specify the server only once, either as SERVER or with --server")
@@ -380,7 +382,7 @@ def _target(values: dict[str, Any]) -> Target:
             "timeout_s": values.pop("timeout"),
             "verifies_host": not values.pop("any_host"),
         }
-        named = [one for one in named if one]  # for files, an empty name is an error
+        named = [server for server in named if server]  # for files, an empty name is an error
     profile = values.pop("profile")
     # Named files need no profile, and the one in the environment may be closed to this user.
     needs_profile = connection or (data is None and not any(map(os.path.lexists, named)))

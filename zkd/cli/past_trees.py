@@ -120,13 +120,13 @@ def diff(
             if first.node(path) is None and second.node(path) is None:
                 mend = "PATH is a znode path, and CONFIG comes after it: zkd diff A B / CONFIG"
                 raise OperatorError("this znode did not exist at either point in time", path, mend)
-            found = differences(subtree_nodes(first, path), subtree_nodes(second, path), counts)
+            changes = differences(subtree_nodes(first, path), subtree_nodes(second, path), counts)
             if as_json:
                 where = Path(source.where)
                 trees = {"a": (where, first.zxid), "b": (where, second.zxid)}
-                print_differences_json(found, counts, trees)
+                print_differences_json(changes, counts, trees)
             else:
-                for difference in found:
+                for difference in changes:
                     print(difference_line(difference))
                     if with_data and (difference[1] or "data" in difference[2]):
                         nodes = first.node(difference[0]), second.node(difference[0])

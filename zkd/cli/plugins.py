@@ -32,26 +32,26 @@ def plugins(target: Target, as_json: bool, json_object: bool) -> None:
     logging.getLogger("zkd.plugins").addHandler(logging.NullHandler())  # the table says it all
     has_config = target.is_named or (target.named is not None and target.named.config is not None)
     config = configuration.load(target.config_file if has_config else None).raw
-    found = rows(config)
+    listed = rows(config)
     for finding in unclaimed(config):
         click.echo(printable(str(finding)), err=True)
     if json_object:
-        options.print_json({"plugins": found})
+        options.print_json({"plugins": listed})
     elif as_json:
-        options.print_json(found, indent=2)
+        options.print_json(listed, indent=2)
     else:
-        _print(found)
-    if any(row.state == "refused" for row in found):
+        _print(listed)
+    if any(row.state == "refused" for row in listed):
         raise SystemExit(1)
 
 
-def _print(found: Sequence[Row]) -> None:
+def _print(listed: Sequence[Row]) -> None:
     cells = [
         (row.plugin, f"{row.distribution} {row.version}", ", ".join(row.processes), row.state,
          ", ".join(row.offers))
-        for row in found
+        for row in listed
     ]  # fmt: skip
     tables.show(("plugin", "distribution", "runs in", "state", "offers"), cells)
-    for row in found:
+    for row in listed:
         if row.reason:
             click.echo(printable(f"{row.plugin}: {row.reason}"))

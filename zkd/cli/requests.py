@@ -41,7 +41,10 @@ def _cells(row: RequestRow) -> tuple[object, ...]:
     path = f"{row.path} and {more} more" if more > 0 else row.path
     client = row.client or ("the server" if row.session == "0x0" else "unknown")
     op = row.operation
-    part = next((one["operation"] for one in row.operations if one["path"] == row.path), op)
+    part = next(
+        (operation["operation"] for operation in row.operations if operation["path"] == row.path),
+        op,
+    )
     op = op if part == op else f"{op}: {part}"
     head = (row.time, client, row.session, op, path, row.bytes, row.together)
     return (*head, row.ms or "", row.zxid, row.result)

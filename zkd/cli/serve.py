@@ -82,5 +82,7 @@ def refusal_status(error: OperatorError) -> int:
 
     wanted = os.environ.get("ZKD_CONFIG_FAULT_STATUS", "")
     # myid is missing as long as its disk is not mounted.
-    lasting = isinstance(error, ConfigError) and any(one.key != "myid" for one in error.findings)
+    lasting = isinstance(error, ConfigError) and any(
+        finding.key != "myid" for finding in error.findings
+    )
     return int(wanted) if lasting and wanted.isdecimal() else 2

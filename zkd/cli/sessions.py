@@ -27,18 +27,18 @@ def sessions(session: int | None, members: str | None, target: Target, as_json: 
     or observer reports expires_in_ms as null.
     """
     of_all = options.wants_all(members, for_programs=as_json)
-    found = sessions_at(target.sockets, session, of_all=of_all)
-    replies = found.replies or Replies()
+    rows = sessions_at(target.sockets, session, of_all=of_all)
+    replies = rows.replies or Replies()
     options.warn_of(replies.warnings())
-    if session is not None and not found.rows:
+    if session is not None and not rows.rows:
         raise OperatorError("there is no such session", hex(session), "see `zkd sessions`")
     if as_json:
         silent = {"silent_members": replies.silent_json()} if of_all else {}
-        options.print_json({"sessions": found.rows, **silent})
+        options.print_json({"sessions": rows.rows, **silent})
     elif session is not None:
-        _print_one(found.rows[0], found.replies)
+        _print_one(rows.rows[0], rows.replies)
     else:
-        _print(found.rows, found.replies)
+        _print(rows.rows, rows.replies)
 
 
 def _client(row: SessionRow, replies: Replies | None) -> str:
@@ -65,7 +65,7 @@ def _print_one(row: SessionRow, replies: Replies | None) -> None:
         click.echo(printable(path))
 
 
-def _print(found: list[SessionRow], replies: Replies | None) -> None:
+def _print(rows: list[SessionRow], replies: Replies | None) -> None:
     from zkd.cli.tables import show
 
     titles = ["Session", "Timeout ms", "Client", "Front-end", "Ephemerals"]
@@ -79,7 +79,7 @@ def _print(found: list[SessionRow], replies: Replies | None) -> None:
             len(row.ephemerals),
             "-" if row.server is None else row.server,
         )[: len(titles)]
-        for row in found
+        for row in rows
     )
     show(titles, cells)
 
@@ -99,5 +99,5 @@ def shed(percent: float, target: Target, as_json: bool) -> None:
     """
     closed, left = shed_at(target.sockets, percent)
     count = sum(closed.values())
-    found = {"closed": count, "left": left, "by": closed}
-    options.print_result(as_json, found, f"closed {count} connections, {left} remain")
+    report = {"closed": count, "left": left, "by": closed}
+    options.print_result(as_json, report, f"closed {count} connections, {left} remain")

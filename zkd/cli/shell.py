@@ -123,7 +123,12 @@ def shell(
 
 def _refuse_options_behind(context: click.Context, words: Sequence[str]) -> None:
     """Refuse the shell's own long options after the command, which has none of them."""
-    own = {name for one in context.command.params for name in one.opts if name.startswith("--")}
+    own = {
+        name
+        for parameter in context.command.params
+        for name in parameter.opts
+        if name.startswith("--")
+    }
     for word in words[: words.index("--") if "--" in words else None]:
         if word.partition("=")[0] in own:
             raise click.UsageError(

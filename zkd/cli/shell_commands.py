@@ -168,8 +168,8 @@ def ls(shell: Surroundings, a: Arguments) -> None:
     if a.has("R"):
         _ls_subtree(shell, path, watch)
     elif a.has(FOLLOW):
-        for found in states(shell, path, shell.client.children, lambda stat: stat.pzxid):
-            _show_children(shell, a, path, *found)
+        for state in states(shell, path, shell.client.children, lambda stat: stat.pzxid):
+            _show_children(shell, a, path, *state)
     else:
         _show_children(shell, a, path, *shell.client.children(path, watch))
 
@@ -188,11 +188,11 @@ def _ls_subtree(shell: Surroundings, path: str, watch: bool) -> None:
     refused: list[str] = []
     paths = walk(shell.client, path, watch, refused)
     if shell.as_json:
-        found = {"path": path, "paths": list(paths)}
-        _answer(shell, found | ({"not_readable": refused} if refused else {}))
+        listing = {"path": path, "paths": list(paths)}
+        _answer(shell, listing | ({"not_readable": refused} if refused else {}))
     else:
-        for one in paths:
-            shell.out(shell.name(one))
+        for child in paths:
+            shell.out(shell.name(child))
     if refused:
         raise ShellError(_left_out(refused))
 
@@ -219,8 +219,8 @@ def get(shell: Surroundings, a: Arguments) -> None:
     path = check_path(a.words[0])
     watch = _deprecated_watch(shell, a, "get path [watch]", "get [-s] [-w] path")
     if a.has(FOLLOW):
-        for found in states(shell, path, shell.client.get, lambda stat: stat.mzxid):
-            _show_data(shell, a, path, *found)
+        for state in states(shell, path, shell.client.get, lambda stat: stat.mzxid):
+            _show_data(shell, a, path, *state)
     else:
         _show_data(shell, a, path, *shell.client.get(path, watch))
 
@@ -247,27 +247,27 @@ def stat(shell: Surroundings, a: Arguments) -> None:
     """Show the stat of a znode; -w: set a watch."""
     path = check_path(a.words[0])
     watch = _deprecated_watch(shell, a, "stat path [watch]", "stat [-w] path")
-    found = shell.client.exists(path, watch)
-    if found is None:
+    znode_stat = shell.client.exists(path, watch)
+    if znode_stat is None:
         raise ZkError(Err.NO_NODE, path)
-    _answer(shell, {"path": path, "stat": stat_object(found)}, *stat_lines(found))
+    _answer(shell, {"path": path, "stat": stat_object(znode_stat)}, *stat_lines(znode_stat))
 
 
 @command("getAcl", "[-s] path", "s", arguments=1, reads=True)
 def get_acl(shell: Surroundings, a: Arguments) -> None:
     """Show the ACL of a znode."""
     path = check_path(a.words[0])
-    acl, found = shell.client.get_acl(path)
+    acl, znode_stat = shell.client.get_acl(path)
     if shell.as_json:
         rows = [
             {"scheme": e.id.scheme, "id": e.id.id, "permissions": permissions(e.perms)} for e in acl
         ]
-        _answer(shell, {"path": path, "acl": rows, "stat": stat_object(found)})
+        _answer(shell, {"path": path, "acl": rows, "stat": stat_object(znode_stat)})
         return
     for entry in acl:
         scheme, ident = printable(entry.id.scheme or ""), printable(entry.id.id or "")
         shell.out(f"'{scheme},'{ident}\n: {permissions(entry.perms)}")
-    _show_stat(shell, a, found)
+    _show_stat(shell, a, znode_stat)
 
 
 @command("getEphemerals", "path", reads=True)
@@ -306,18 +306,18 @@ def why(shell: Surroundings, a: Arguments) -> None:
     if more and not a.values:
         raise ShellError(COMMANDS["why"].usage_line)
     others = [identity_of(text) for text in (*a.values, *more)]
-    found = explain(shell.client, operation, check_path(path), others, shell.config)
-    _answer(shell, asdict(found), *map(printable, found.lines()))
+    explained = explain(shell.client, operation, check_path(path), others, shell.config)
+    _answer(shell, asdict(explained), *map(printable, explained.lines()))
 
 
 @command("config", "[-c] [-w] [-s]", "cws", most=0, reads=True)
 def config(shell: Surroundings, a: Arguments) -> None:
     """Show the ensemble's configuration; -c: as a connect string."""
-    data, found = shell.client.get(CONFIG_NODE, a.has("w"))
+    data, znode_stat = shell.client.get(CONFIG_NODE, a.has("w"))
     text = "null" if data is None else data.decode("utf-8", "replace")
     shown = client_config(text) if a.has("c") else text
-    _answer(shell, {"config": text, "stat": stat_object(found)}, shown)
-    _show_stat(shell, a, found)
+    _answer(shell, {"config": text, "stat": stat_object(znode_stat)}, shown)
+    _show_stat(shell, a, znode_stat)
 
 
 def client_config(text: str) -> str:
@@ -638,4 +638,4 @@ def del_quota(shell: Surroundings, a: Arguments) -> None:
     path = check_path(a.words[0])
     if len(a.options) > 1:
         raise ShellError(COMMANDS["delquota"].usage_line)
-    quotas.remove(shell.client, path, next((_OF_OPTION[one] for one in a.options), None))
+    quotas.remove(shell.client, path, next((_OF_OPTION[option] for option in a.options), None))

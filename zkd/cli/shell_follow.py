@@ -58,17 +58,17 @@ def states(
                 client.wait_connected(math.inf)
                 shell.err("reconnected")
             try:
-                found = _watched(shell, path, read)
+                current = _watched(shell, path, read)
             except ZkError as error:
                 if error.code not in _TEMPORARY:
                     raise
                 woken.wait(RETRY_S)
                 continue
-            state = _MISSING if found is None else (found[1].czxid, changed_at(found[1]))
+            state = _MISSING if current is None else (current[1].czxid, changed_at(current[1]))
             if state != shown:  # a new connection is no change
                 shown = state
-                if found is not None:
-                    yield found
+                if current is not None:
+                    yield current
                 elif shell.as_json:
                     print(json_line({"path": path, "stat": None}))
                 else:

@@ -277,7 +277,7 @@ def names() -> list[str]:
 
 def _unknown(name: str) -> ShellError:
     """The error for a command that does not exist, with the one that is written most like it."""
-    lower = {one.lower(): one for one in names()}
+    lower = {known.lower(): known for known in names()}
     near = difflib.get_close_matches(name.lower(), lower, 1)
     hint = f"Did you mean {lower[near[0]]}? " if near else ""
     text = f"Command not found: Command not found {printable(name)}"
@@ -288,7 +288,7 @@ def usage(name: str | None = None) -> str:
     """How to write one command, or all. Raises ShellError for an unknown name."""
     if name is None:
         rows = ["ZooKeeper -server host:port cmd args"]
-        return "\n".join(rows + [f"\t{_usage_line(one)}" for one in names()])
+        return "\n".join(rows + [f"\t{_usage_line(known)}" for known in names()])
     if name not in names():
         raise _unknown(name)
     about = COMMANDS[name].run.__doc__ if name in COMMANDS else _DESCRIPTIONS[name]

@@ -120,9 +120,9 @@ def purge(target: Target, count: int | None, plan: bool, as_json: bool) -> None:
     """
     sizes = purge_by_hand(target.files if plan else target.files_to_alter, count, plan=plan)
     total = sum(sizes.values())
-    found = {"plan": plan, "removed": list(map(str, sizes)), "bytes": total}
+    report = {"plan": plan, "removed": list(map(str, sizes)), "bytes": total}
     done = "would be removed" if plan else "removed"
     lines = [f"{done}: {printable(str(path))}" for path in sizes]
     options.print_result(
-        as_json, found, *lines, f"{plural(len(sizes), 'snapshot')} {done}, {total} bytes"
+        as_json, report, *lines, f"{plural(len(sizes), 'snapshot')} {done}, {total} bytes"
     )

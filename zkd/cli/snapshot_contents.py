@@ -82,11 +82,11 @@ def compare(a: Path, b: Path, path: str | None, as_json: bool) -> None:
         opened_tree(Target(given=str(a)), terminal.tell) as first,
         opened_tree(Target(given=str(b)), terminal.tell) as second,
     ):
-        found = differences(_below(first, path), _below(second, path), counts)
+        changes = differences(_below(first, path), _below(second, path), counts)
         if as_json:
-            print_differences_json(found, counts, {"a": (a, first.zxid), "b": (b, second.zxid)})
+            print_differences_json(changes, counts, {"a": (a, first.zxid), "b": (b, second.zxid)})
         else:
-            for difference in found:
+            for difference in changes:
                 print(difference_line(difference))
             print(
                 f"{counts.only_in_a} only in A, {counts.only_in_b} only in B, "

@@ -121,13 +121,15 @@ _NUMBER: Final = re.compile(r"[-+]((\d+(\.\d*)?|\.\d+)([eE][-+]?\d+)?|inf)", re.
 def _read_ahead(rows: Iterator[Row]) -> list[Row]:
     """Return the first rows. For most queries these are all, so the server's files are closed
     before a slow reader of the output can hold them open."""
-    found, size = [], 0
+    first, size = [], 0
     for row in rows:
-        found.append(row)
-        size += sum(len(one) for one in row if isinstance(one, str | bytes)) + CELL_BYTES * len(row)
+        first.append(row)
+        size += sum(
+            len(value) for value in row if isinstance(value, str | bytes)
+        ) + CELL_BYTES * len(row)
         if size >= AHEAD_BYTES:
             break
-    return found
+    return first
 
 
 def _print_table(columns: Sequence[str], first: Sequence[Row], rest: Iterable[Row]) -> None:

@@ -50,10 +50,10 @@ def status(target: Target, wait: float, as_json: bool) -> None:
     """
     statuses = awaited_statuses(target, wait)
     if as_json:
-        options.print_json({"servers": [one.as_object() for one in statuses]})
+        options.print_json({"servers": [server.as_object() for server in statuses]})
     else:
         print_table(statuses)
-    raise SystemExit(0 if all(one.usable for one in statuses) else 1)
+    raise SystemExit(0 if all(server.usable for server in statuses) else 1)
 
 
 def _number(value: float) -> str:
@@ -125,10 +125,10 @@ def _serves(status: ServerStatus) -> str:
 def _overview(statuses: list[ServerStatus]) -> list[list[str]]:
     """One line for each server, with the values in which servers should not differ much."""
     table = []
-    for one in statuses:
-        serves = "yes" if one.usable else "no writes" if one.serving else "no"
+    for server in statuses:
+        serves = "yes" if server.usable else "no writes" if server.serving else "no"
         names = ("mode", "zxid", "node_count", "connections")
-        table.append([one.server, serves, *(str(one.facts.get(name, "")) for name in names)])
+        table.append([server.server, serves, *(str(server.facts.get(name, "")) for name in names)])
     return table
 
 
@@ -142,8 +142,8 @@ def print_table(statuses: list[ServerStatus]) -> None:
     room = terminal.columns()
     console = Console(highlight=False)
     table = Table("", header_style="bold")
-    for one in statuses:
-        table.add_column(plain(one.server), overflow="fold")
+    for server in statuses:
+        table.add_column(plain(server.server), overflow="fold")
     for row in rows(statuses):
         table.add_row(*map(plain, row))
     console.width = width_of(console, table)
@@ -161,7 +161,7 @@ def _narrow(statuses: list[ServerStatus], room: int) -> list[str]:
     A value that is too long for its column is shown once if all servers have it, and otherwise on
     a line for each server.
     """
-    servers = [printable(one.server) for one in statuses]
+    servers = [printable(server.server) for server in statuses]
     column = (room - TITLE_WIDTH) // len(servers) - len(GAP)
     if column < max(COLUMN_MIN, *map(terminal.width, servers)):
         return []
@@ -169,7 +169,7 @@ def _narrow(statuses: list[ServerStatus], room: int) -> list[str]:
     for title, *values in [["", *servers], *(map(printable, row) for row in rows(statuses))]:
         if title == "Version":
             values = [value.partition(", built on")[0] for value in values]
-        elif any(title in one.processes for one in statuses):
+        elif any(title in server.processes for server in statuses):
             title, values = f"{title}: RAM, CPU", [value.removesuffix(" CPU") for value in values]
         if max(map(terminal.width, values)) <= column:
             if len(title) > TITLE_WIDTH:
@@ -191,7 +191,7 @@ def _print_overview(statuses: list[ServerStatus]) -> None:
     from zkd.cli.tables import show
 
     show(("Server", "Serving", "Mode", "Zxid", "Znodes", "Connections"), _overview(statuses))
-    for one in statuses:
-        for text in filter(None, (one.error, *one.facts.get("problems", ()))):
-            terminal.say(f"{one.server}: {text}")
+    for server in statuses:
+        for text in filter(None, (server.error, *server.facts.get("problems", ()))):
+            terminal.say(f"{server.server}: {text}")
     print("For details of one server: zkd status HOST:PORT")

@@ -97,7 +97,7 @@ class RowPrinter:
             head = [fields.pop(title) for title in ("Time", "Zxid", "Op", "Path")]
             known = (pair for pair in fields.items() if pair[1] != "-")
             rest = terminal.record((), known, room - terminal.INDENT).split("\n")
-            below = (" " * terminal.INDENT + one.lstrip() for one in rest)
+            below = (" " * terminal.INDENT + part.lstrip() for part in rest)
             line = "\n".join((terminal.record(filter(None, head), (), room), *below))
         elif room is not None and terminal.width(line) > room:
             line = terminal.record((line.removesuffix(cells[-1]).rstrip(), cells[-1]), (), room)

@@ -18,11 +18,11 @@ def tenants(target: Target, as_json: bool) -> None:
     Znodes and bytes are counted for the whole ensemble. Requests and watches are counted for this
     server only.
     """
-    found = tenants_at(target.sockets)
+    rows = tenants_at(target.sockets)
     if as_json:
-        options.print_json({"tenants": found})
-    elif found:
-        _print(found)
+        options.print_json({"tenants": rows})
+    elif rows:
+        _print(rows)
     else:
         click.echo("This server has no tenants: its configuration has no tenant.NAME.paths key.")
 
@@ -34,7 +34,7 @@ def _of(used: int | None, limit: int | None) -> str:
     return f"{used:,}" if limit is None else f"{used:,} of {limit:,} ({used * 100 // limit}%)"
 
 
-def _print(found: list[TenantRow]) -> None:
+def _print(rows: list[TenantRow]) -> None:
     from zkd.cli.tables import show
 
     cells = (
@@ -47,6 +47,6 @@ def _print(found: list[TenantRow]) -> None:
             f"{row.waiting_requests:,}",
             f"{(row.writes_refused_total or 0) + row.watches_refused_total:,}",
         )
-        for row in found
+        for row in rows
     )
     show(("Tenant", "Requests/s", "Znodes", "Bytes", "Watches", "Waiting", "Refused"), cells)

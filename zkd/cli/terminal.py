@@ -40,8 +40,8 @@ def width(text: str) -> int:
     """The columns of a terminal that a text takes."""
     if text.isascii():
         return len(text)
-    visible = (one for one in text if not unicodedata.combining(one))
-    return sum(1 + (unicodedata.east_asian_width(one) in "WF") for one in visible)
+    visible = (char for char in text if not unicodedata.combining(char))
+    return sum(1 + (unicodedata.east_asian_width(char) in "WF") for char in visible)
 
 
 def filled(pieces: Iterable[str], room: int, indent: int = INDENT, gap: str = " ") -> list[str]:

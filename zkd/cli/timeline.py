@@ -63,11 +63,11 @@ def timeline(
     if since_ms is not None and until_ms is not None and since_ms > until_ms:
         raise click.UsageError("--since is later than --until")
     of_all = options.wants_all(members, for_programs=as_json)
-    found, replies = events_of(target, sources, since_ms or 0, until_ms, of_all=of_all)
+    entries, replies = events_of(target, sources, since_ms or 0, until_ms, of_all=of_all)
     options.warn_of(replies.warnings())
-    events = [one for one in found if not kinds or one.kind in kinds]
+    events = [event for event in entries if not kinds or event.kind in kinds]
     if as_json:
-        rows = [{"time": stamp(one.time_ms / 1000), **asdict(one)} for one in events]
+        rows = [{"time": stamp(event.time_ms / 1000), **asdict(event)} for event in events]
         silent = {"silent_members": replies.silent_json()} if of_all else {}
         options.print_json({"events": rows, **silent})
     elif markdown:
@@ -81,24 +81,25 @@ def timeline(
 def as_markdown(events: Iterable[Event]) -> str:
     """Format the events as a table, in which names that clients chose have no effect."""
     lines = ["| time (UTC) | server | kind | severity | what happened |", "|---|---|---|---|---|"]
-    for one in events:
+    for event in events:
         server, text = (
             re.sub(r"([\\`*_\[\]<>|&~$])", r"\\\1", cell)
-            for cell in (printable(one.server), _text(one))
+            for cell in (printable(event.server), _text(event))
         )
-        lines.append(f"| {_time(one)} | {server} | {one.kind} | {one.severity} | {text} |")
+        lines.append(f"| {_time(event)} | {server} | {event.kind} | {event.severity} | {text} |")
     return "\n".join(lines)
 
 
 def _print(events: Sequence[Event]) -> None:
-    width = max(len(printable(one.server)) for one in events)
+    width = max(len(printable(event.server)) for event in events)
     room = terminal.columns()
-    for one in events:
-        head = f"{_time(one)}  {printable(one.server):<{width}}  {one.severity:<7}  {one.kind:<8}"
-        line = f"{head}  {_text(one)}"
+    for event in events:
+        server = printable(event.server)
+        head = f"{_time(event)}  {server:<{width}}  {event.severity:<7}  {event.kind:<8}"
+        line = f"{head}  {_text(event)}"
         if room is not None and terminal.width(line) > room:
-            line = "\n".join(terminal.filled([f"{head} ", *_text(one).split()], room))
-        click.secho(line, fg=_COLOURS.get(one.severity))
+            line = "\n".join(terminal.filled([f"{head} ", *_text(event).split()], room))
+        click.secho(line, fg=_COLOURS.get(event.severity))
 
 
 def _text(event: Event) -> str:

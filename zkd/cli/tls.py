@@ -93,15 +93,15 @@ def renew(directory: Path, within: float, days: int, as_json: bool) -> None:
     DIRECTORY is a directory created by `zkd tls init` or `zkd ensemble create`. The keys and names
     do not change.
     """
-    ca, found = ca_directory.read_ca(directory), []
+    ca, certificates = ca_directory.read_ca(directory), []
     for path in certificates_in(directory):
         renewed, left = ca_directory.renew(ca, path, within / _DAY_S, days)
-        found.append({"file": str(path), "renewed": renewed, "days_left": left})
+        certificates.append({"file": str(path), "renewed": renewed, "days_left": left})
         if not as_json:
             text = f"now valid for {left} days" if renewed else f"valid for {left} more days"
             click.echo(f"{path} is {text}")
     if as_json:
-        options.print_json({"certificates": found})
+        options.print_json({"certificates": certificates})
 
 
 @tls.command()
@@ -116,13 +116,15 @@ def check(target: Target, hosts: tuple[str, ...], as_json: bool) -> None:
 
     Exit status: 1 if there are errors.
     """
-    found = store_findings(configuration.load(target.config_file), hosts)
-    wrong = any(finding.wrong for findings in found.values() for finding in findings)
+    reported = store_findings(configuration.load(target.config_file), hosts)
+    wrong = any(finding.wrong for findings in reported.values() for finding in findings)
     if as_json:
-        listed = {prefix: [vars(one) for one in findings] for prefix, findings in found.items()}
+        listed = {
+            prefix: [vars(finding) for finding in findings] for prefix, findings in reported.items()
+        }
         options.print_json({"ok": not wrong, "sets": listed}, indent=2)
     else:
-        for prefix, findings in found.items():
+        for prefix, findings in reported.items():
             _print(prefix, findings)
     if wrong:
         raise SystemExit(1)
@@ -137,10 +139,10 @@ def _print(prefix: str, findings: Sequence[Finding]) -> None:
 
 def _parsed(server: str) -> tuple[str, list[str]]:
     name, _, hosts = server.partition("=")
-    found = [host.strip() for host in (hosts or name).split(",") if host.strip()]
-    if not name or "/" in name or not found:
+    parsed = [host.strip() for host in (hosts or name).split(",") if host.strip()]
+    if not name or "/" in name or not parsed:
         raise click.BadParameter(f"{server} is not NAME=HOST,...", param_hint="--member")
-    return name, found
+    return name, parsed
 
 
 def _tell_keys(directory: Path, name: str) -> None:

@@ -185,12 +185,12 @@ def _problems(figures: Figures, width: int) -> list[Text]:
 
 def _members(figures: Figures) -> list[Text]:
     line = Text.assemble(("Members", "bold"))
-    for one in figures.members:
-        lag = f" (lag {one['lag']})" if one["lag"] else ""
-        style = "" if one["role"] else "bold red"
-        count = one.get("connections")
+    for member in figures.members:
+        lag = f" (lag {member['lag']})" if member["lag"] else ""
+        style = "" if member["role"] else "bold red"
+        count = member.get("connections")
         clients = "" if count is None else f", {plural(count, 'client')}"
-        state = f"{one['id']} {one['role'] or 'not serving'}{lag}{clients}"
+        state = f"{member['id']} {member['role'] or 'not serving'}{lag}{clients}"
         line.append("  ").append(plain(state, style))
     return [line] if figures.members else []
 
@@ -200,8 +200,8 @@ def _included(figures: Figures) -> list[Text]:
     ids = ", ".join(map(str, figures.included_members))
     text = f"Above: this server. Below: servers {ids}; @ marks the server of a row."
     return [Text(text, "dim")] * bool(ids) + [
-        Text(f"Server {one['id']} is not included: {one['text']}", "yellow")
-        for one in figures.silent_members
+        Text(f"Server {member['id']} is not included: {member['text']}", "yellow")
+        for member in figures.silent_members
     ]
 
 
@@ -235,7 +235,7 @@ def _rates(figures: Figures) -> list[Text]:
         pair(("Queued", shown("outstanding")), ("CPU", shown("cpu_percent", "{:.0f} %".format))),
         pair(("Ephem.", shown("ephemerals")), ("Free", shown("disk_free_bytes", size))),
     ]
-    return [one + other for one, other in zip(left, right, strict=True)]
+    return [start + end for start, end in zip(left, right, strict=True)]
 
 
 def _timing(name: str, timing: Timing) -> Text:
@@ -259,7 +259,7 @@ def _lists(figures: Figures, top: TopLists, width: int, room: int, steady: bool)
         ("Sessions", "per s", _busy(sessions)),
         ("Users", "per s", _busy(top.users)),
         ("Paths watched", "watches", [(_name(row), _count(row.count)) for row in top.watches]),
-        ("Slow requests", "ms", [_slow(one, figures) for one in figures.slow_requests]),
+        ("Slow requests", "ms", [_slow(request, figures) for request in figures.slow_requests]),
     ]
     columns = 3 if width >= THREE_COLUMNS_FROM else 2
     bands = [lists[start : start + columns] for start in range(0, len(lists), columns)]
@@ -318,10 +318,10 @@ def _row(name: str, figure: str, width: int, style: str = "") -> Text:
 def _events(figures: Figures, room: int) -> list[Text]:
     lines = [
         Text(
-            f"{_clock(one.time_ms)}{_server(one, figures)} {one.text}",
-            SEVERITY_STYLES.get(one.severity, ""),
+            f"{_clock(event.time_ms)}{_server(event, figures)} {event.text}",
+            SEVERITY_STYLES.get(event.severity, ""),
         )
-        for one in figures.events[: max(0, room - 1)]
+        for event in figures.events[: max(0, room - 1)]
     ]
     return [Text("Recent events (zkd timeline)", "bold underline"), *lines] if lines else []
 

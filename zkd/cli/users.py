@@ -62,14 +62,14 @@ def remove(file: Path, name: str, group: str, as_json: bool) -> None:
 @options.as_json()
 def list_(file: Path, as_json: bool) -> None:
     """List the users in FILE."""
-    found = file_of_users.read(file)
+    listed = file_of_users.read(file)
     if as_json:
-        names = {group: sorted(members) for group, members in found.groups.items()}
-        options.print_json(names | {"login": found.login or None})
+        names = {group: sorted(members) for group, members in listed.groups.items()}
+        options.print_json(names | {"login": listed.login or None})
         return
-    for group, members in found.groups.items():
+    for group, members in listed.groups.items():
         for name in sorted(members):
-            own = "  (this server's own login)" if (group, name) == (SERVERS, found.login) else ""
+            own = "  (this server's own login)" if (group, name) == (SERVERS, listed.login) else ""
             click.echo(f"{printable(group)}  {printable(name)}{own}")
 
 

@@ -20,11 +20,11 @@ def version(as_json: bool) -> None:
     """
     plain = installation.plain()
     if as_json:
-        found = {"zkd": __version__, "zookeeper": COMPATIBLE_WITH, "compiled": plain is None}
-        found["manual"] = str(installation.manual())
+        report = {"zkd": __version__, "zookeeper": COMPATIBLE_WITH, "compiled": plain is None}
+        report["manual"] = str(installation.manual())
         if plain is not None:
-            found |= {"not_compiled_because": plain.reason, "to_compile": plain.mend}
-        options.print_json(found)
+            report |= {"not_compiled_because": plain.reason, "to_compile": plain.mend}
+        options.print_json(report)
         return
     click.echo(f"zkd {__version__}, compatible with Apache ZooKeeper {COMPATIBLE_WITH}")
     if plain is None:

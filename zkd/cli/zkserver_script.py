@@ -40,11 +40,11 @@ def main(arguments: Sequence[str]) -> int:
 
 def _overrides(file: Path) -> dict[str, str]:
     """The -D options for keys that the file does not set. Raises OperatorError."""
-    found = read_flags("SERVER_JVMFLAGS")
+    flags = read_flags("SERVER_JVMFLAGS")
     if os.environ.get("ZOO_DATADIR_AUTOCREATE_DISABLE"):
-        found["datadir.autocreate"] = "false"
+        flags["datadir.autocreate"] = "false"
     written = configuration.examine(file).raw
-    return {name: text for name, text in found.items() if name not in written}
+    return {name: text for name, text in flags.items() if name not in written}
 
 
 def _pid_file(file: Path) -> Path:

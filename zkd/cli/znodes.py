@@ -65,19 +65,19 @@ def difference_line(difference: Difference) -> str:
     path, only_in, changed = difference
     if only_in is not None:
         return f"only in {only_in.upper()}  {printable(path)}"
-    what = ", ".join(f"{name} {one} -> {other}" for name, (one, other) in changed.items())
+    what = ", ".join(f"{name} {before} -> {after}" for name, (before, after) in changed.items())
     return f"different  {printable(path)}  {what}"
 
 
 def print_differences_json(
-    found: Iterable[Difference], counts: Counts, trees: dict[str, tuple[Path, int]]
+    changes: Iterable[Difference], counts: Counts, trees: dict[str, tuple[Path, int]]
 ) -> None:
     """Print one JSON object, piece by piece. `trees`: file and zxid under the keys "a" and "b"."""
     head = {name: {"file": str(path), "zxid": hex(zxid)} for name, (path, zxid) in trees.items()}
-    options.print_json_with_list(head, "differences", map(_difference_object, found), counts)
+    options.print_json_with_list(head, "differences", map(_difference_object, changes), counts)
 
 
 def _difference_object(difference: Difference) -> dict[str, object]:
     path, only_in, changed = difference
-    values = {name: {"a": one, "b": other} for name, (one, other) in changed.items()}
+    values = {name: {"a": before, "b": after} for name, (before, after) in changed.items()}
     return {"path": path, "only_in": only_in, "changed": values}

@@ -68,7 +68,7 @@ def add(lines: tuple[str, ...], file: Path | None, **given: Any) -> None:
     place = Place(given.pop("group"), given.pop("weight"))
 
     def make(before: Membership, port: int | None) -> MembershipChange:
-        return changes.add(before, [changes.read_line(one, port) for one in lines], place)
+        return changes.add(before, [changes.read_line(line, port) for line in lines], place)
 
     if file is not None and len(lines) != 1:
         raise click.UsageError("--write requires exactly one new server")
@@ -151,7 +151,7 @@ def _join(
         changes.write_first_configuration(file, source, change.before, line)
         click.echo(printable(f"wrote {file}: start server {line.id} with it, then add it"))
         stores = sets_of(target.config) if target.config is not None else []
-        for path in dict.fromkeys(one.settings.key_store_location for one in stores):
+        for path in dict.fromkeys(store.settings.key_store_location for store in stores):
             click.echo(printable(f"it needs a certificate for {line.addresses[0].host} in {path}"))
         return
     _run(make, target, plan, as_json, allow_plain)
@@ -171,13 +171,13 @@ def _run(make: Make, target: Target, plan: bool, as_json: bool, allow_plain: boo
     """Show a change and make it, or exit with status 1. Commands without the option for
     `allow_plain` keep the ports of a line."""
     planned = plan_of(make, members_of(target.server, target), target, allow_plain=allow_plain)
-    found = planned.as_object()
+    report = planned.as_object()
     if not as_json:
         _show(planned)
     if not plan and not planned.refused:
         version = carry_out(planned, target)
         late = wait_for_all(planned, target)
-        found |= {"version": f"{version:x}", "late": late}
+        report |= {"version": f"{version:x}", "late": late}
         if not as_json:
             click.echo(f"done: the configuration has version {version:x}")
             for text in (*late, *_afterwards(planned.change)):
@@ -185,18 +185,18 @@ def _run(make: Make, target: Target, plan: bool, as_json: bool, allow_plain: boo
     elif planned.refused and not as_json:
         click.echo("nothing was changed", err=True)
     if as_json:
-        options.print_json(found)
+        options.print_json(report)
     if planned.refused:
         raise SystemExit(1)
 
 
 def _show(plan: Plan) -> None:
-    for one in plan.joiners:
-        click.echo(printable(f"server {one.line.id}: {one.line}"))
-        member = one.member
+    for joiner in plan.joiners:
+        click.echo(printable(f"server {joiner.line.id}: {joiner.line}"))
+        member = joiner.member
         lag = "" if member.lag is None else f", {member.lag or 'no'} transactions behind the leader"
         click.echo(printable(f"  client port    {member.mode or _state(member)}{lag}"))
-        for reached in one.reached:
+        for reached in joiner.reached:
             address = reached.address
             click.echo(f"  election port  {address.election_port} {reached.election}")
             click.echo(f"  quorum port    {address.quorum_port} {reached.quorum}")
@@ -220,11 +220,11 @@ def _afterwards(change: MembershipChange) -> list[str]:
     new = [line.id for line in change.joining if line.id not in change.before.servers]
     if change.successor is not None:
         return [f"server {gone} is no longer a member: never start it again"]
-    found = [f"stop server {gone}: it is no longer a member"] if gone else []
+    steps = [f"stop server {gone}: it is no longer a member"] if gone else []
     if gone or new:
-        found.append("update the connect strings of the clients")
-        found.append(
+        steps.append("update the connect strings of the clients")
+        steps.append(
             "a server that cannot write its zoo.cfg keeps the old server lines there, and uses "
             "the new lines from its dataDir"
         )
-    return found
+    return steps

@@ -52,12 +52,12 @@ def status(target: Target, as_json: bool) -> None:
     Exit status: 0 if clients can read and write on every member, otherwise 1. The reasons are
     printed below the table.
     """
-    found = survey(target.server, target)
+    surveyed = survey(target.server, target)
     if as_json:
-        options.print_json(as_object(found))
+        options.print_json(as_object(surveyed))
     else:
-        print_table(found)
-    raise SystemExit(0 if all(one.status.usable for one in found.members) else 1)
+        print_table(surveyed)
+    raise SystemExit(0 if all(member.status.usable for member in surveyed.members) else 1)
 
 
 for command in (
@@ -131,22 +131,22 @@ def short_size(count: int) -> str:
 
 def remarks(ensemble: Ensemble) -> list[str]:
     """Return the problems of single members, then the number of members that may be lost."""
-    found = [
-        f"{one.name}: {text}"
-        for one in ensemble.members
-        for text in filter(None, (one.status.error, *one.status.facts.get("problems", ())))
+    lines = [
+        f"{member.name}: {text}"
+        for member in ensemble.members
+        for text in filter(None, (member.status.error, *member.status.facts.get("problems", ())))
     ]
     if not ensemble.current:
-        found.append(
+        lines.append(
             "no server reported the membership: these members are from the configuration file"
             if ensemble.membership.servers
             else "no server reported the other members: specify the CONFIG of a member"
         )
     if len(ensemble.leaders) > 1:
-        found.append(f"{TWO_LEADERS}: {', '.join(one.name for one in ensemble.leaders)}")
+        lines.append(f"{TWO_LEADERS}: {', '.join(leader.name for leader in ensemble.leaders)}")
     if ensemble.membership.servers:
-        found.append(summary(ensemble))
-    return found
+        lines.append(summary(ensemble))
+    return lines
 
 
 def summary(ensemble: Ensemble) -> str:
@@ -165,7 +165,7 @@ def summary(ensemble: Ensemble) -> str:
 
 def _witness(ensemble: Ensemble) -> Member | None:
     """A member that accepts writes, which it does only while its leader has a quorum."""
-    return next((one for one in ensemble.members if one.status.usable), None)
+    return next((member for member in ensemble.members if member.status.usable), None)
 
 
 def as_object(ensemble: Ensemble) -> dict[str, Any]:
@@ -178,7 +178,7 @@ def as_object(ensemble: Ensemble) -> dict[str, Any]:
         "quorum": _witness(ensemble) is not None
         if ensemble.membership.servers
         else ensemble.members[0].status.usable,
-        "members": [one.as_object() for one in ensemble.members],
+        "members": [member.as_object() for member in ensemble.members],
     }
 
 
@@ -192,7 +192,8 @@ def print_table(ensemble: Ensemble) -> None:
     console = Console(highlight=False)
     table = Table(box=None, padding=(0, 1, 0, 0), header_style="bold")
     has_feeds = any(
-        "region" in one.status.facts or (one.waits and not one.votes) for one in ensemble.members
+        "region" in member.status.facts or (member.waits and not member.votes)
+        for member in ensemble.members
     )
     for title in (*TITLES, *FEED_TITLES) if has_feeds else TITLES:
         table.add_column(
@@ -201,8 +202,8 @@ def print_table(ensemble: Ensemble) -> None:
             overflow="fold",
             no_wrap=title != "Server",
         )
-    for one in ensemble.members:
-        table.add_row(*map(plain, row(one) + (feed_row(one) if has_feeds else [])))
+    for server in ensemble.members:
+        table.add_row(*map(plain, row(server) + (feed_row(server) if has_feeds else [])))
     if not console.is_terminal:
         console.width = width_of(console, table)
     console.print(table)

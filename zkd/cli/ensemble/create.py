@@ -100,7 +100,9 @@ def _tell(directory: Path, written: Written, *, as_json: bool) -> None:
     steps = list(creation.next_steps(directory, written))
     members = {line.addresses[0].host: line for line in written.members}
     if as_json:
-        listed = [{"id": one.id, "host": host, "role": one.role} for host, one in members.items()]
+        listed = [
+            {"id": member.id, "host": host, "role": member.role} for host, member in members.items()
+        ]
         result = {"members": listed, "users": written.users, "warnings": written.warnings}
         options.print_json(result | {"next": steps})
         return

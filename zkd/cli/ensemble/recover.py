@@ -91,7 +91,7 @@ def fork(target: Target, as_json: bool) -> None:
     seal_history(server)
     before = fork_data(server.data_dir, server.data_log_dir)
     members = sorted(server.listed.servers) if server.distributed else []
-    found = {"data_dir": str(server.data_dir), "original": before.id, "members": members}
+    report = {"data_dir": str(server.data_dir), "original": before.id, "members": members}
     unnamed = (
         "its original, which has no ensemble ID: do not list any server of the original in this "
         "configuration"
@@ -101,7 +101,7 @@ def fork(target: Target, as_json: bool) -> None:
     separated = printable(f"{server.data_dir} is separated from {original}")
     role = f"with the servers {', '.join(map(str, members))}" if members else "standalone"
     renewed = f"it gets a new ensemble ID when it starts serving, {role}"
-    options.print_result(as_json, found, separated, renewed)
+    options.print_result(as_json, report, separated, renewed)
 
 
 def _named_server(target: Target) -> Config:
@@ -112,9 +112,9 @@ def _named_server(target: Target) -> Config:
 
 
 def _show(losses: Losses) -> None:
-    for one in losses.held:
-        click.echo(printable(f"{one.place}: up to 0x{one.zxid:x}{_when(one)}"))
-    gone = [str(one) for one in losses.others if one not in losses.running]
+    for held in losses.held:
+        click.echo(printable(f"{held.place}: up to 0x{held.zxid:x}{_when(held)}"))
+    gone = [str(sid) for sid in losses.others if sid not in losses.running]
     click.echo(f"servers that do not respond: {', '.join(gone) or 'none'}")
     own = losses.held[0]
     click.echo(f"may be lost: everything written after 0x{own.zxid:x}{_when(own)}")

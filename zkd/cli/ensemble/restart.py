@@ -20,7 +20,7 @@ from zkd.ops.ensemble.strength import strength_of
 def _numbers(_: click.Context, option: click.Parameter, value: str | None) -> set[int]:
     """Parse a list such as 1,2,3."""
     try:
-        return {int(one) for one in value.split(",")} if value else set()
+        return {int(part) for part in value.split(",")} if value else set()
     except ValueError:
         raise click.BadParameter(f"{value!r} is not a list of numbers such as 1,2") from None
 
@@ -111,18 +111,18 @@ def _roll(
     except NotBack as error:
         stopped = error
     finally:
-        rest = [one for one in left if one.id not in rolling.done]
+        rest = [member for member in left if member.id not in rolling.done]
         go_on = _go_on(name, rolling) if rest else ""
         lines = f"{stopped.member.name}: {stopped}".splitlines() if stopped is not None else []
         if rest:
-            lines.append(f"not restarted: {', '.join(one.name for one in rest)}")
+            lines.append(f"not restarted: {', '.join(member.name for member in rest)}")
             lines.append(f"to resume when all members are serving: {go_on}")
         for line in lines:
             click.echo(printable(line), err=True)
     if as_json:
         result = {
-            "restarted": [one.as_object() for one in rolling.restarted],
-            "left": [one.id for one in rest],
+            "restarted": [member.as_object() for member in rolling.restarted],
+            "left": [member.id for member in rest],
             "stopped_at": None if stopped is None else stopped.member.id,
             "error": None if stopped is None else str(stopped),
             "go_on": go_on or None,
@@ -141,13 +141,18 @@ def _show_plan(
     commands = [rolling.commands(member) for member in left]
     if as_json:
         steps = [
-            {"id": one.id, "server": one.status.server, "mode": one.mode, "commands": list(run)}
-            for one, run in zip(left, commands, strict=True)
+            {
+                "id": member.id,
+                "server": member.status.server,
+                "mode": member.mode,
+                "commands": list(run),
+            }
+            for member, run in zip(left, commands, strict=True)
         ]
         options.print_json({"order": steps, "hindrances": list(faults)})
         return
-    for number, (one, run) in enumerate(zip(left, commands, strict=True), 1):
-        click.echo(printable(f"{number}. {one.name}, {one.mode or 'not serving'}"))
+    for number, (server, run) in enumerate(zip(left, commands, strict=True), 1):
+        click.echo(printable(f"{number}. {server.name}, {server.mode or 'not serving'}"))
         for command in run:
             click.echo(printable(f"     {command}"))
     click.echo(strength_of(ensemble.membership))

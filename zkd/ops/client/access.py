@@ -118,14 +118,14 @@ class Access:
     def with_ports(self, hosts: str) -> str:
         """A connect string in which each host without a port has got its default port."""
         servers, chroot = split(hosts)
-        found = []
+        completed = []
         for server in servers:
             host, port = address_of(server, -1)
-            found.append(joined(host, self._default_port(host) if port == -1 else port))
-        return ",".join(found) + chroot
+            completed.append(joined(host, self._default_port(host) if port == -1 else port))
+        return ",".join(completed) + chroot
 
     def _default_port(self, host: str) -> int:
-        listed = [one for one in self._listed(-1) if one[1] != -1]
+        listed = [server for server in self._listed(-1) if server[1] != -1]
         for name, port in listed:
             if name == host.lower():
                 return port
@@ -140,7 +140,7 @@ class Access:
     def _listed(self, port: int) -> list[tuple[str, int]]:
         """The addresses in the profile; `port` stands for a missing one."""
         servers = split(self.profile.servers)[0] if self.profile.servers else []
-        return [address_of(one.lower(), port) for one in servers]
+        return [address_of(server.lower(), port) for server in servers]
 
     def _own_address(self) -> tuple[str, int]:
         """The client port of the server of the CONFIG."""
@@ -172,7 +172,7 @@ class Access:
 
     def _wants_tls(self, profile: Profile) -> bool:
         files = (self.ca, self.cert, profile.ca, profile.cert)
-        return self.tls is not None or any(one is not None for one in files)
+        return self.tls is not None or any(file is not None for file in files)
 
     def context(self) -> Tls | None:
         """The TLS of all connections; None for plain ones."""
@@ -230,7 +230,7 @@ class Access:
         ):
             known.append(address_of(self.hosts.lower()))
         servers, chroot = split(hosts)
-        if listed := [one for one in servers if address_of(one.lower()) in known]:
+        if listed := [server for server in servers if address_of(server.lower()) in known]:
             return ",".join(listed) + chroot, self.logins
         self.warn(
             f"the credentials in {self.profile.path} are not sent to {hosts}: the profile does "

@@ -38,7 +38,7 @@ def joined(host: str, port: int | str) -> str:
 def split(hosts: str) -> tuple[list[str], str]:
     """The addresses in a connect string, and its chroot with the slash (empty without one)."""
     servers, slash, chroot = hosts.partition("/")
-    return [one.strip() for one in servers.split(",")], slash + chroot
+    return [server.strip() for server in servers.split(",")], slash + chroot
 
 
 def config_in(server: str) -> Path | None:

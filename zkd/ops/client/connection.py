@@ -121,7 +121,7 @@ class Connection:
         try:
             failures = 0
             while not self._closing.is_set():
-                if any(self._attempt(*one) for one in self._addresses()):
+                if any(self._attempt(*address) for address in self._addresses()):
                     failures = 0
                 self._closing.wait(PAUSES_S[min(failures, len(PAUSES_S) - 1)])
                 failures += 1
@@ -139,17 +139,19 @@ class Connection:
     def _addresses(self) -> Iterator[tuple[str, str, int]]:
         """Yield the name, IP address and port of each server until `close`: in random order, but
         IPv4 first."""
-        found = []
+        addresses = []
         for host, port in self._servers:
             try:
-                found += [(host, one.host, port) for one in network.destinations(host, port)]
+                addresses += [
+                    (host, place.host, port) for place in network.destinations(host, port)
+                ]
             except OSError as error:
                 self.trouble = f"cannot resolve {host}: {error}"
-        random.shuffle(found)
-        found.sort(key=lambda one: ":" in one[1])
-        if self._read_only and len(found) > 1:
-            found.sort(key=lambda one: not self._accepts_writes(one[0], one[2]))
-        return (one for one in found if not self._closing.is_set())
+        random.shuffle(addresses)
+        addresses.sort(key=lambda address: ":" in address[1])
+        if self._read_only and len(addresses) > 1:
+            addresses.sort(key=lambda address: not self._accepts_writes(address[0], address[2]))
+        return (address for address in addresses if not self._closing.is_set())
 
     def _attempt(self, host: str, address: str, port: int) -> bool:
         """Use one server for as long as possible. Return whether it has answered the greeting."""
@@ -242,7 +244,9 @@ class Connection:
             if not unsent:
                 unsent += self._queued_frames()
             if not unsent and time.monotonic() >= sent_at + ping_s:
-                if granted.readOnly and any(self._accepts_writes(*one) for one in self._servers):
+                if granted.readOnly and any(
+                    self._accepts_writes(*server) for server in self._servers
+                ):
                     return
                 unsent += Request(Op.PING).frame(PING_XID)
             if unsent:

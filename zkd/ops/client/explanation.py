@@ -97,12 +97,19 @@ class Evidence:
 
 def operation_named(name: str) -> str | None:
     """The key of OPERATIONS for a name in any case."""
-    return next((one for one in OPERATIONS if one.lower() == name.lower()), None)
+    return next((operation for operation in OPERATIONS if operation.lower() == name.lower()), None)
 
 
 def operation_needing(perms: int) -> str | None:
     """The first key of OPERATIONS that needs exactly these permissions."""
-    return next((one for one in OPERATIONS if OPERATIONS[one] == perms and perms in _NAMES), None)
+    return next(
+        (
+            operation
+            for operation in OPERATIONS
+            if OPERATIONS[operation] == perms and perms in _NAMES
+        ),
+        None,
+    )
 
 
 def deciding_path(operation: str, path: str) -> str:
@@ -123,8 +130,8 @@ class _Inquiry:
         self.evidence, self.config, self.registry = evidence, evidence.config, evidence.registry
         self.identities, self.is_own = evidence.identities, evidence.is_own
         self._by_scheme = {
-            scheme: tuple(one for one in self.identities if one[0] == scheme)
-            for scheme in {one[0] for one in self.identities}
+            scheme: tuple(identity for identity in self.identities if identity[0] == scheme)
+            for scheme in {identity[0] for identity in self.identities}
         }
         self.path, self.perm = path, OPERATIONS[operation]
         self.answer = Explanation(
@@ -132,7 +139,7 @@ class _Inquiry:
             path,
             deciding_path(operation, path),
             " or ".join(name for bit, name in _NAMES.items() if bit & self.perm),
-            [self._shown(*one) for one in self.identities],
+            [self._shown(*identity) for identity in self.identities],
         )
 
     def _shown(self, scheme: str, id_: str) -> str:
@@ -189,10 +196,10 @@ class _Inquiry:
         if not entries:
             self._decide("allowed", "an empty ACL allows everything")
             return
-        for entry, identity, found in self._candidates(entries, self.perm):
+        for entry, identity, match in self._candidates(entries, self.perm):
             shown = f"{self._shown(*entry[1:])}:{permissions(entry[0])}"
-            if isinstance(found, str) and not self._is_proved(entries, entry, identity):
-                doubts.append(f"the entry {shown} may match {self._shown(*identity)}: {found}")
+            if isinstance(match, str) and not self._is_proved(entries, entry, identity):
+                doubts.append(f"the entry {shown} may match {self._shown(*identity)}: {match}")
                 continue
             answer.entry, answer.identity = shown, self._shown(*identity)
             self._decide("allowed", f"the entry {shown} matches {answer.identity}")
@@ -209,17 +216,20 @@ class _Inquiry:
             answer.notes += doubts[1:]
         else:
             self._decide("refused", f"no entry grants {answer.permission} to these identities")
-        granting = [one for one in entries if one[0] & self.perm]
-        listed = ", ".join(self._shown(*one[1:]) for one in granting) or "nobody"
+        granting = [entry for entry in entries if entry[0] & self.perm]
+        listed = ", ".join(self._shown(*entry[1:]) for entry in granting) or "nobody"
         answer.notes.append(f"the ACL grants {answer.permission} to {listed}")
-        named = {self._shown(*one[1:]) for one in granting if one[1] == "digest"}
+        named = {self._shown(*entry[1:]) for entry in granting if entry[1] == "digest"}
         if self.is_own and not doubts:
             answer.notes += (
-                f"the ACL names {one} with another password; the scheme digest accepts any password"
-                for one in answer.identities
-                if one in named
+                f"the ACL names {identity} with another password; the scheme digest accepts any "
+                "password"
+                for identity in answer.identities
+                if identity in named
             )
-        if not self.is_own and any(one[1] not in ("digest", "sasl", "x509") for one in granting):
+        if not self.is_own and any(
+            entry[1] not in ("digest", "sasl", "x509") for entry in granting
+        ):
             answer.notes.append("a client's address and groups count only if --as lists them")
 
     def _candidates(
@@ -235,8 +245,8 @@ class _Inquiry:
             if lacks_admin and entry[0] & Perm.ADMIN and entry[1] in BUILT_IN:
                 continue
             for identity in self._possible(entry, perm):
-                if found := self._match(entry, identity, perm):
-                    yield entry, identity, found
+                if match := self._match(entry, identity, perm):
+                    yield entry, identity, match
 
     def _possible(self, entry: Entry, perm: int) -> Sequence[Identity]:
         """The identities that may match an entry. One check rules out a user's many groups."""
@@ -254,7 +264,7 @@ class _Inquiry:
         session could read the ACL."""
         if not self.is_own or not _is_masked(entry):
             return False
-        return [one[:2] for one in self._candidates(entries, Perm.READ)] == [(entry, identity)]
+        return [match[:2] for match in self._candidates(entries, Perm.READ)] == [(entry, identity)]
 
     def _match(self, entry: Entry, identity: Identity, perm: int) -> bool | str:
         """Whether an entry matches an identity of its scheme, or why that is not known."""
@@ -302,7 +312,7 @@ class _Inquiry:
                 f"{self._shown(s or '', i or '')}:{permissions(p)}" for p, s, i in entries
             )
             yield f"{PREFIX}{default.name}.acl replaces the open ACL with {shown}"
-            if any(one[1] == "auth" for one in entries) and not any(
+            if any(entry[1] == "auth" for entry in entries) and not any(
                 self.registry.is_authenticated(scheme) and not self.registry.is_group(scheme, id_)
                 for scheme, id_ in self.identities
             ):

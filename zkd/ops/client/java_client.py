@@ -38,7 +38,7 @@ def read_properties(file: Path) -> dict[str, str]:
         raise OperatorError(f"cannot be read: {error.strerror}", str(file), mend) from None
     if bad:
         raise OperatorError(bad[0].what, f"{file}:{bad[0].line}", "write a backslash as \\\\")
-    return {one.key.removeprefix(keys.PREFIX): one.value.strip() for one in entries}
+    return {entry.key.removeprefix(keys.PREFIX): entry.value.strip() for entry in entries}
 
 
 @dataclass(frozen=True, slots=True, repr=False)  # a repr would show passwords
@@ -174,8 +174,8 @@ def mode(port: Port, client: JavaClient) -> str:
         answer = ask(port.host, port.number, "srvr", WITHIN_S, tls)
     except OSError as error:
         raise OperatorError(str(error.strerror or error), address) from None
-    if found := values_in(answer, ":").get("Mode"):
-        return found
+    if reported := values_in(answer, ":").get("Mode"):
+        return reported
     raise OperatorError(" ".join(answer.split())[:500] or "the connection was closed", address)
 
 
@@ -184,6 +184,6 @@ def _tls(port: Port, client: JavaClient) -> Tls:
     config = port.config
     tls = client.tls() if client.has_stores or config is None else Tls(config=config)
     if config is not None and config.my_id is not None and config.my_id in config.servers:
-        names = (one.host for one in config.servers[config.my_id].addresses)
+        names = (address.host for address in config.servers[config.my_id].addresses)
         tls.expect(port.host, port.number, names)
     return tls

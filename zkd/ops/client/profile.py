@@ -67,38 +67,38 @@ def read_profile(path: Path, warn: Warn = unheard) -> Profile:
     entries, bad = properties.parse(_text(path))
     if bad:
         raise OperatorError(bad[0].what, f"{path}:{bad[0].line}", "write a backslash as \\\\")
-    found: dict[str, _Value] = {}
+    values: dict[str, _Value] = {}
     for entry in entries:
         key, value = entry.key.lower(), _Value(entry.value.strip(), path, entry.line)
         if key not in KEYS:
             raise _unknown(entry, value.where)
-        if key in found:
-            what = f"{key} is already set on line {found[key].line}"
+        if key in values:
+            what = f"{key} is already set on line {values[key].line}"
             raise OperatorError(what, value.where, "remove one of the two lines")
         if not value.text:
             raise OperatorError(f"{key} has no value", value.where, "set it, or remove the line")
-        found[key] = value
-    if not found:
+        values[key] = value
+    if not values:
         raise OperatorError("the profile is empty", str(path), "add a line servers=HOST:PORT,...")
     files = {
-        key: found[key].file(key)
+        key: values[key].file(key)
         for key in ("config", "ca", "cert", "password.file")
-        if key in found
+        if key in values
     }
     profile = Profile(
         path,
-        found["servers"].servers() if "servers" in found else None,
+        values["servers"].servers() if "servers" in values else None,
         files.get("config"),
         str(files["ca"]) if "ca" in files else None,
         str(files["cert"]) if "cert" in files else None,
-        found["hostname.verification"].flag() if "hostname.verification" in found else True,
-        found["auth"].login() if "auth" in found else None,
+        values["hostname.verification"].flag() if "hostname.verification" in values else True,
+        values["auth"].login() if "auth" in values else None,
         files.get("password.file"),
     )
     if profile.password_file is not None and profile.auth is None:
         mend = "add a line auth=sasl:USER or auth=digest:USER"
         raise OperatorError(
-            "password.file is set, but auth is not", found["password.file"].where, mend
+            "password.file is set, but auth is not", values["password.file"].where, mend
         )
     _warn_of_others(path, warn, has_password=(profile.auth or "").count(":") > 1)
     return profile
@@ -114,7 +114,9 @@ def profile_beside(config: Path, ports: Collection[int], warn: Warn) -> Profile:
     if not (os.access(path, os.R_OK) and path.is_file()) or path.stat().st_size > BYTES_MAX:
         return Profile()
     entries, _ = properties.parse(_text(path))
-    if not any(_has_port(one.value, ports) for one in entries if one.key.lower() == "servers"):
+    if not any(
+        _has_port(entry.value, ports) for entry in entries if entry.key.lower() == "servers"
+    ):
         return Profile()
     owners = {path.lstat().st_uid, path.stat().st_uid}
     if owners <= {0, os.geteuid()} and not path.stat().st_mode & stat.S_IWOTH:

@@ -135,8 +135,8 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
         status.facts["exposed_files"] = _mend_exposed(status.facts)
     status.error = _hindrance(srvr, status.facts) or None
     status.symptoms = _symptoms(srvr, mntr, status.facts)
-    found = list(map(str, problems(status.symptoms)))
-    status.facts |= {"writable": not status.error, "problems": found}
+    texts = list(map(str, problems(status.symptoms)))
+    status.facts |= {"writable": not status.error, "problems": texts}
     return status
 
 
@@ -163,7 +163,7 @@ def wait_for(
     if client.wait_connected(0):
         return ""
     why = _reasons(statuses) or client.trouble or "no response"
-    if all(one.final for one in statuses) or time.monotonic() >= end:
+    if all(status.final for status in statuses) or time.monotonic() >= end:
         return why
     tell(why)
     if client.wait_connected(end - time.monotonic()):
@@ -174,15 +174,17 @@ def wait_for(
 def _inquire_all(hosts: str, timeout_s: float, tls: Tls | None) -> list[ServerStatus]:
     servers = split(hosts)[0]
     with ThreadPoolExecutor(len(servers)) as threads:
-        return list(threads.map(lambda one: inquire(one, timeout_s, tls), servers))
+        return list(threads.map(lambda server: inquire(server, timeout_s, tls), servers))
 
 
 def _reasons(statuses: list[ServerStatus]) -> str:
-    found = {one.server: one.error for one in statuses if one.error and one.certain}
-    reasons = sorted(set(found.values()))
+    by_server = {
+        status.server: status.error for status in statuses if status.error and status.certain
+    }
+    reasons = sorted(set(by_server.values()))
     if len(reasons) < 2:
         return "".join(reasons)
-    return "; ".join(f"{server}: {error}" for server, error in found.items())
+    return "; ".join(f"{server}: {error}" for server, error in by_server.items())
 
 
 def _not_serving(status: ServerStatus, srvr: str) -> None:
@@ -195,8 +197,8 @@ def _not_serving(status: ServerStatus, srvr: str) -> None:
 
 def _held(srvr: str) -> dict[str, Any]:
     """The last transaction on the disk of a member of zkd that does not serve."""
-    found = _HELD.search(srvr)
-    return {"logged_zxid": found[1], "logged_epoch": int(found[2])} if found else {}
+    match = _HELD.search(srvr)
+    return {"logged_zxid": match[1], "logged_epoch": int(match[2])} if match else {}
 
 
 def _by_isro(status: ServerStatus, isro: str) -> None:

@@ -288,7 +288,7 @@ class Client:
             if error.code == Err.NO_AUTH:
                 raise NotLoggedIn(error.code, None) from None
             raise
-        return [(one.authScheme or "", one.user or "") for one in identities]
+        return [(identity.authScheme or "", identity.user or "") for identity in identities]
 
     def add_auth(self, scheme: str, credential: str) -> None:
         """Log in, now and on every later connection. Raises ZkError; a refusal ends the client."""
@@ -316,8 +316,10 @@ class Client:
             (self.send(rq.multi_read(Op.GET_CHILDREN, map(self.full, batch))), batch[0])
             for batch in batches
         )
-        found = (one for sent in ahead(asked, LISTINGS_IN_FLIGHT) for one in self.receive(*sent))
-        return [one if isinstance(one, int) else list(one.children) for one in found]
+        results = (
+            result for sent in ahead(asked, LISTINGS_IN_FLIGHT) for result in self.receive(*sent)
+        )
+        return [result if isinstance(result, int) else list(result.children) for result in results]
 
     def delete_many(
         self, paths: Sequence[str], batch: int, progress: Callable[[int], None] = lambda done: None
@@ -391,7 +393,9 @@ class Client:
             kinds = [tuple(map(self.full, sorted(paths))) for paths in self._watches]
         requests = []
         for i in range(0, max(map(len, kinds)), WATCHES_BATCH):
-            record = rec.SetWatches2(self.last_zxid, *(one[i : i + WATCHES_BATCH] for one in kinds))
+            record = rec.SetWatches2(
+                self.last_zxid, *(paths[i : i + WATCHES_BATCH] for paths in kinds)
+            )
             requests.append(Request(Op.SET_WATCHES2, record.encode()))
         return requests
 

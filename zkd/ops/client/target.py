@@ -136,10 +136,10 @@ class Target(Access):
             return listeners.folder_of(*address_of(self.hosts))
         if self.is_named or self._profile.config is not None or self._profile.servers is None:
             return _sockets_of(self.files)
-        found = self._sockets_in_profile()
-        if len(found) == 1:
-            return found.pop()
-        if found:
+        sockets = self._sockets_in_profile()
+        if len(sockets) == 1:
+            return sockets.pop()
+        if sockets:
             what = "several servers of the profile are running on this host"
             raise OperatorError(
                 what, str(self._profile.path), "specify HOST:PORT or the CONFIG of one server"
@@ -151,11 +151,11 @@ class Target(Access):
         )
 
     def _sockets_in_profile(self) -> set[Path]:
-        found = set()
+        directories = set()
         for server in self.addresses:
             with suppress(OperatorError):
-                found.add(listeners.folder_of(*address_of(server)))
-        return found
+                directories.add(listeners.folder_of(*address_of(server)))
+        return directories
 
     # -- its files -----------------------------------------------------------------------------
 
@@ -222,8 +222,8 @@ class Target(Access):
             return profile.config or service, {}
         if service is not None and _is_among(service, profile.servers):
             return service, {}
-        if len(found := self._sockets_in_profile()) == 1:
-            sockets = found.pop()
+        if len(directory := self._sockets_in_profile()) == 1:
+            sockets = directory.pop()
             is_here = _has_data_here() and holder.holds(
                 sockets, configuration.load(None, {}).data_dir
             )

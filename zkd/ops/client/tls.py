@@ -74,8 +74,10 @@ class Tls:
         try:
             if trust:
                 trusted = trust_store(settings, "ssl.")
-                for one in chain + (_certificates(read_trusted(trusted)) if trusted else []):
-                    self.context.load_verify_locations(cadata=one)
+                for certificate in chain + (
+                    _certificates(read_trusted(trusted)) if trusted else []
+                ):
+                    self.context.load_verify_locations(cadata=certificate)
             if identity and settings.client_auth == "need" and (own := key_store(settings, "ssl.")):
                 load_identity(self.context, own)
         except OperatorError as error:
@@ -130,4 +132,6 @@ def _load(load: Callable[[str], None], file: str, mend: str) -> None:
 
 
 def _certificates(pem: bytes) -> list[bytes]:
-    return [ssl.PEM_cert_to_DER_cert(one.decode("latin-1")) for one in _CERTIFICATE.findall(pem)]
+    return [
+        ssl.PEM_cert_to_DER_cert(block.decode("latin-1")) for block in _CERTIFICATE.findall(pem)
+    ]

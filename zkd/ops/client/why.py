@@ -55,12 +55,14 @@ def explain(
     if name is None:
         raise Refused(f"why knows these operations: {', '.join(OPERATIONS)}")
     points = entry_points(group=ENTRY_POINT_GROUP)
-    usable = [one for one in points if config or loader.source_of(one).shipped]
+    usable = [point for point in points if config or loader.source_of(point).shipped]
     raw = config.raw if config else {}
     with closing(loader.gather(raw, ("auth",), usable, permissions=False)) as plugins:
         registry = AuthRegistry(plugins, raw)
         renamed = {
-            one.item.scheme for one in plugins.auth if loader.overrides(one.item, "user_name")
+            provider.item.scheme
+            for provider in plugins.auth
+            if loader.overrides(provider.item, "user_name")
         }
         evidence = Evidence(
             others or _own_identities(client, registry),
@@ -76,15 +78,15 @@ def explain(
 
 def _own_identities(client: Client, registry: AuthRegistry) -> list[Identity]:
     """whoAmI, with the hashes of the session's own digest logins."""
-    found = client.who_am_i()
+    reported = client.who_am_i()
     if not registry.knows("digest"):
-        return found
-    found = [one for one in found if one[0] != "digest"]
+        return reported
+    reported = [identity for identity in reported if identity[0] != "digest"]
     for scheme, credential in client.logins:
         if scheme == "digest":
             login = registry.login(scheme, credential.encode(), Origin("127.0.0.1", 0))
-            found += [one for one in login.identities if one[0] == scheme]
-    return list(dict.fromkeys(found))
+            reported += [identity for identity in login.identities if identity[0] == scheme]
+    return list(dict.fromkeys(reported))
 
 
 def _entries(client: Client, path: str) -> list[Entry] | None:
@@ -95,7 +97,7 @@ def _entries(client: Client, path: str) -> list[Entry] | None:
         if error.code != Err.NO_AUTH:
             raise
         return None
-    return [(one.perms, one.id.scheme or "", one.id.id or "") for one in acl or ()]
+    return [(entry.perms, entry.id.scheme or "", entry.id.id or "") for entry in acl or ()]
 
 
 def _try_read(client: Client, operation: str, path: str) -> tuple[Verdict, str] | None:

@@ -43,7 +43,7 @@ def values_in(answer: str, separator: str = "\t") -> dict[str, str]:
     """Return the values in an answer by their names. The separator is a tab in `mntr` and `info`,
     ":" in `srvr` and `hash`, and "=" in `conf`."""
     lines = (line.partition(separator) for line in answer.splitlines())
-    return {name.strip(): value.strip() for name, found, value in lines if found}
+    return {name.strip(): value.strip() for name, has_separator, value in lines if has_separator}
 
 
 # -- the parts of answers that only zkd has --------------------------------------------------------

@@ -49,7 +49,7 @@ def source_of(environ: Mapping[str, str]) -> ConfigFile:
     written = configuration.examine(file).raw
     added = variables.merged(variables.flags(environ))
     return ConfigFile(
-        file, True, {name: one.text for name, one in added.items() if name not in written}
+        file, True, {name: setting.text for name, setting in added.items() if name not in written}
     )
 
 
@@ -65,14 +65,16 @@ def prepare(environ: Mapping[str, str], hostname: str | None) -> ConfigFile:
         return source
     given = variables.settings(environ, my_id.text if my_id else "1")
     settings = list(variables.merged(given).values())
-    refuse_requests(environ, {one.name: one.text for one in settings})
+    refuse_requests(environ, {setting.name: setting.text for setting in settings})
     before = _generated_before(source.file)
     text = text_of(settings)
     _make(source.file.parent)
     with tempfile.NamedTemporaryFile("w", dir=source.file.parent, prefix=f".{NAME}.") as draft:
         draft.write(text)
         draft.flush()
-        origins = {f"{draft.name}:{2 + 2 * n}": one.where for n, one in enumerate(settings, 1)}
+        origins = {
+            f"{draft.name}:{2 + 2 * n}": setting.where for n, setting in enumerate(settings, 1)
+        }
         _check(Path(draft.name), {}, my_id, origins | {draft.name: "the environment"})
         if _members_comment(settings) in before:
             text = _with_reconfiguration(text, source.file)
@@ -83,7 +85,9 @@ def prepare(environ: Mapping[str, str], hostname: str | None) -> ConfigFile:
 
 def text_of(settings: Sequence[GivenKey]) -> str:
     """A zoo.cfg: two lines of comment, then two lines for each setting, its origin and itself."""
-    lines = (f"# {one.where}\n{one.name}={_escaped(one.text)}\n" for one in settings)
+    lines = (
+        f"# {setting.where}\n{setting.name}={_escaped(setting.text)}\n" for setting in settings
+    )
     return HEADING + _members_comment(settings) + "".join(lines)
 
 
@@ -92,7 +96,11 @@ def _escaped(text: str) -> str:
 
 
 def _members_comment(settings: Sequence[GivenKey]) -> str:
-    members = sorted(f"{one.name}={_escaped(one.text)}" for one in settings if is_dynamic(one.name))
+    members = sorted(
+        f"{setting.name}={_escaped(setting.text)}"
+        for setting in settings
+        if is_dynamic(setting.name)
+    )
     return f"{_MEMBERS}{' '.join(members) or 'none'}\n"
 
 
@@ -236,7 +244,7 @@ def _is_fulfilled(words: str, name: str, text: str, settings: Mapping[str, str])
 
 
 def _unread(environ: Mapping[str, str], *, mounted: bool) -> Iterator[str]:
-    by_name = (one.where for one in variables.keys_by_name(environ))
+    by_name = (given.where for given in variables.keys_by_name(environ))
     read = variables.ALWAYS if mounted else variables.KNOWN.union(by_name)
     for name in sorted(environ.keys() - read):
         text = variables.value_of(environ, name)

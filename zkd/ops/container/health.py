@@ -41,7 +41,7 @@ def fault(config: Config, *, live: bool) -> str:
     host, port = _local(config.secure_listen_address), config.secure_listen_port
     tls = Tls(config=config)
     if config.my_id is not None and (line := config.servers.get(config.my_id)):
-        tls.expect(host, port, (one.host for one in line.addresses))
+        tls.expect(host, port, (address.host for address in line.addresses))
     return _by_words(host, port, tls, live=live)
 
 

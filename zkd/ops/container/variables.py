@@ -133,9 +133,9 @@ def flags(environ: Mapping[str, str], names: Iterable[str] = FLAGS) -> Iterator[
 
 def flags_in(words: Iterable[tuple[str, str]]) -> Iterator[GivenKey]:
     """See `flags`. Each word comes with the name of its variable."""
-    found = [GivenKey(m[1], m[2], where) for word, where in words if (m := _FLAG.fullmatch(word))]
-    has_jaas = any(flag.name == JAAS_FILE for flag in found)
-    for flag in found:
+    by_name = [GivenKey(m[1], m[2], where) for word, where in words if (m := _FLAG.fullmatch(word))]
+    has_jaas = any(flag.name == JAAS_FILE for flag in by_name)
+    for flag in by_name:
         if flag.name.startswith(keys.PREFIX) or keys.find(flag.name):
             yield GivenKey(flag.name.removeprefix(keys.PREFIX), flag.text, flag.where)
         elif has_jaas:
@@ -151,20 +151,20 @@ def settings(environ: Mapping[str, str], my_id: str = "1") -> list[GivenKey]:
     usual = DEFAULTS | (BITNAMI_DEFAULTS if value_of(environ, "ZOO_SERVER_ID") else {})
     defaults = (GivenKey(key, text, DEFAULT) for key, text in usual.items())
     extra = [*keys_by_name(environ), *_pairs(environ, "ZOO_CFG_EXTRA", "KEY=VALUE")]
-    found = merged([*defaults, *flags(environ), *_single(environ), *_servers(environ), *extra])
-    if "dataLogDir" not in found and _has_log(LOG_VOLUME):
-        found["dataLogDir"] = GivenKey("dataLogDir", str(LOG_VOLUME), DEFAULT)
-    lines = [one.text for name, one in found.items() if re.fullmatch(r"server\.[0-9]+", name)]
-    alone = not lines and "dynamicConfigFile" not in found
-    standalone = found.get("standaloneEnabled")
+    given = merged([*defaults, *flags(environ), *_single(environ), *_servers(environ), *extra])
+    if "dataLogDir" not in given and _has_log(LOG_VOLUME):
+        given["dataLogDir"] = GivenKey("dataLogDir", str(LOG_VOLUME), DEFAULT)
+    lines = [key.text for name, key in given.items() if re.fullmatch(r"server\.[0-9]+", name)]
+    alone = not lines and "dynamicConfigFile" not in given
+    standalone = given.get("standaloneEnabled")
     if alone and standalone is not None and standalone.text.lower() == "false":
         name = f"server.{my_id}"
-        found[name] = GivenKey(name, "localhost:2888:3888", DEFAULT)
+        given[name] = GivenKey(name, "localhost:2888:3888", DEFAULT)
     # As in the official image, members with only a secureClientPort get no port without TLS.
-    has_port = any(";" in line for line in lines) or "secureClientPort" in found
+    has_port = any(";" in line for line in lines) or "secureClientPort" in given
     if alone or (lines and not has_port):
-        found.setdefault("clientPort", GivenKey("clientPort", CLIENT_PORT, DEFAULT))
-    return list(found.values())
+        given.setdefault("clientPort", GivenKey("clientPort", CLIENT_PORT, DEFAULT))
+    return list(given.values())
 
 
 def _has_log(volume: Path) -> bool:
@@ -175,11 +175,11 @@ def _has_log(volume: Path) -> bool:
 
 def merged(given: Iterable[GivenKey]) -> dict[str, GivenKey]:
     """The last setting of each key, by the name that the table of keys has for it."""
-    found = {}
-    for one in given:
-        key = keys.find(one.name)
-        found[one.name if key is None or key.is_pattern else key.name] = one
-    return found
+    by_name = {}
+    for flag in given:
+        key = keys.find(flag.name)
+        by_name[flag.name if key is None or key.is_pattern else key.name] = flag
+    return by_name
 
 
 def is_on(environ: Mapping[str, str], name: str) -> bool:
@@ -224,13 +224,13 @@ def _servers(environ: Mapping[str, str]) -> Iterator[GivenKey]:
         words = re.findall(r"[^\s,;]+", text)
         given = [_numbered(word, number) for number, word in enumerate(words, 1)]
     seen = set()
-    for one in given:
-        if one.name in seen:
+    for key in given:
+        if key.name in seen:
             raise OperatorError(
-                f"{one.name} appears twice", variable, "give each server its own ID"
+                f"{key.name} appears twice", variable, "give each server its own ID"
             )
-        seen.add(one.name)
-        yield one
+        seen.add(key.name)
+        yield key
 
 
 def _numbered(word: str, number: int) -> GivenKey:
@@ -256,10 +256,10 @@ def read_flags(variable: str) -> dict[str, str]:
         if word.startswith("@"):
             raise OperatorError("zkd reads no file of Java options", name, "list the options here")
     flags = flags_in(words)
-    found = {name: flag.text for name, flag in merged(flags).items()}
-    if krb5_conf := found.pop("java.security.krb5.conf", ""):
+    options = {name: flag.text for name, flag in merged(flags).items()}
+    if krb5_conf := options.pop("java.security.krb5.conf", ""):
         os.environ["KRB5_CONFIG"] = krb5_conf
-    return found
+    return options
 
 
 def _unquoted(name: str) -> list[str]:

@@ -109,7 +109,7 @@ def collect(target: Target, logs: Sequence[Path], wait_s: float) -> Contents:
     pid = None
     with contents.part("metrics, four-letter commands, recent requests"):
         answers = _ask(contents, config, wait_s)
-        pid = next((one["pid"] for one in answers.values() if "pid" in one), None)
+        pid = next((answer["pid"] for answer in answers.values() if "pid" in answer), None)
         _add_answers(contents, config, answers)
     with contents.part(FILE_NAME):
         _add_timeline(contents, config.data_dir / FILE_NAME)
@@ -151,7 +151,7 @@ def _add_configuration(
         _learn_key_files(redactor, config)
     for name, text in shown.items():
         contents.add(name, text)
-    contents.add_json("config/findings.json", [asdict(one) for one in examined.findings])
+    contents.add_json("config/findings.json", [asdict(finding) for finding in examined.findings])
     return config
 
 
@@ -170,16 +170,16 @@ def _learn_key_files(redactor: Redactor, config: Config) -> None:
 
 def _environment() -> dict[str, Any]:
     """Versions and machine. The variables of the environment are left out: they hold secrets."""
-    found: dict[str, Any] = {"time": stamp(time.time()), **dict(environment(wait_s=2))}
-    found |= {"compiled": installation.plain() is None, "cpus": os.cpu_count()}
-    found["load"] = os.getloadavg()
+    facts: dict[str, Any] = {"time": stamp(time.time()), **dict(environment(wait_s=2))}
+    facts |= {"compiled": installation.plain() is None, "cpus": os.cpu_count()}
+    facts["load"] = os.getloadavg()
     for name in LIBRARIES:
         with suppress(metadata.PackageNotFoundError):
-            found[f"library.{name}"] = metadata.version(name)
+            facts[f"library.{name}"] = metadata.version(name)
     for name in ("cpu", "io", "memory"):
         with suppress(OSError):
-            found[f"pressure.{name}"] = Path("/proc/pressure", name).read_text().splitlines()
-    return found
+            facts[f"pressure.{name}"] = Path("/proc/pressure", name).read_text().splitlines()
+    return facts
 
 
 def _ask(contents: Contents, config: Config, wait_s: float) -> dict[str, dict[str, Any]]:
@@ -193,10 +193,10 @@ def _ask(contents: Contents, config: Config, wait_s: float) -> dict[str, dict[st
 def _add_answers(contents: Contents, config: Config, answers: dict[str, dict[str, Any]]) -> None:
     if not answers:
         return
-    dumps = [one["metrics"] for one in answers.values() if "metrics" in one]
+    dumps = [answer["metrics"] for answer in answers.values() if "metrics" in answer]
     contents.add("metrics.txt", mntr_lines(merge(dumps)))
     contents.add_json("top.json", asdict(top_lists(dumps)))
-    frontends = {name: one for name, one in answers.items() if name.startswith("frontend")}
+    frontends = {name: answer for name, answer in answers.items() if name.startswith("frontend")}
     with contents.part("requests.json"):
         rows = rows_of(frontends, lambda reason: contents.lacks("requests.json", reason))
         contents.add_json("requests.json", {"requests": list(map(asdict, rows))})
@@ -217,8 +217,8 @@ def _add_timeline(contents: Contents, path: Path) -> None:
     contents.files[FILE_NAME] = "".join(lines)
     events = parse_events(contents.files[FILE_NAME].encode())
     contents.files["timeline.txt"] = "".join(
-        f"{stamp(one.time_ms / 1000)} {one.severity:<7} {one.kind:<8} {one.text}\n"
-        for one in events
+        f"{stamp(event.time_ms / 1000)} {event.severity:<7} {event.kind:<8} {event.text}\n"
+        for event in events
     )
 
 
@@ -247,10 +247,10 @@ def _listing(config: Config) -> Iterator[str]:
         yield f"{printable(str(folder))}: {disk.free} of {disk.total} bytes are free"
         for path in sorted(islice(chain(folder.iterdir(), folder.glob("*/**/*")), LINES_MAX)):
             with suppress(FileNotFoundError):  # a running server has removed it
-                found = path.lstat()
-                head = f"{stat.filemode(found.st_mode)} {user_name(found.st_uid)}"
+                info = path.lstat()
+                head = f"{stat.filemode(info.st_mode)} {user_name(info.st_uid)}"
                 name = printable(str(path.relative_to(folder)))
-                yield f"{head} {found.st_size:>13} {stamp(found.st_mtime)} {name}"
+                yield f"{head} {info.st_size:>13} {stamp(info.st_mtime)} {name}"
 
 
 def write_bundle(

@@ -58,37 +58,37 @@ def statuses_of(target: Target, servers: Sequence[str], wait_s: float = 0) -> li
     end = time.monotonic() + wait_s
     while True:
         statuses = [inquire(server, target.timeout_s, target.context()) for server in servers]
-        if all(one.usable for one in statuses) or time.monotonic() >= end:
+        if all(status.usable for status in statuses) or time.monotonic() >= end:
             break
         time.sleep(LOOK_AGAIN_S)
-    for one in statuses:
-        if one.serving and (reading := ServerReader(target, one.server).read_locally()):
+    for inquired in statuses:
+        if inquired.serving and (reading := ServerReader(target, inquired.server).read_locally()):
             seen = reading.symptoms
-            one.symptoms = replace(
-                one.symptoms, metrics=seen.metrics, events=seen.events, time_ms=seen.time_ms
+            inquired.symptoms = replace(
+                inquired.symptoms, metrics=seen.metrics, events=seen.events, time_ms=seen.time_ms
             )
-            one.facts["problems"] = list(map(str, problems(one.symptoms)))
+            inquired.facts["problems"] = list(map(str, problems(inquired.symptoms)))
     return statuses
 
 
 def faults_of(status: ServerStatus) -> list[str]:
     """Return why a server takes no writes, and its problems that are faults."""
-    found = [
-        str(one)
-        for one in (*problems(status.symptoms), *status.reported)
-        if one.code in _FAULTS or (one.code, one.severity) == ("files_low", CRITICAL)
+    faults = [
+        str(problem)
+        for problem in (*problems(status.symptoms), *status.reported)
+        if problem.code in _FAULTS or (problem.code, problem.severity) == ("files_low", CRITICAL)
     ]
-    return [status.error, *found] if status.error else found
+    return [status.error, *faults] if status.error else faults
 
 
 def local_files(target: Target) -> Config | None:
     """Return the target's configuration if it has files here, and is not named by an address."""
-    found = target.config
-    if found is None and target.names_data:
-        found = target.files
-    elif found is None and not target.is_named and target.named is None:
-        found = configuration.load(None, {})
-    return found if found is not None and found.data_dir.is_dir() else None
+    config = target.config
+    if config is None and target.names_data:
+        config = target.files
+    elif config is None and not target.is_named and target.named is None:
+        config = configuration.load(None, {})
+    return config if config is not None and config.data_dir.is_dir() else None
 
 
 def wrong_permissions(server: Config) -> list[exposures.Exposure]:
@@ -100,29 +100,34 @@ def wrong_permissions(server: Config) -> list[exposures.Exposure]:
     return [*exposed, *closed, *wrong_plugin_files(server)]
 
 
-def file_object(one: exposures.Exposure) -> dict[str, object]:
+def file_object(exposure: exposures.Exposure) -> dict[str, object]:
     """Return an entry of `zkd doctor files --json`."""
-    return {"path": str(one.path), "what": one.what, "mend": one.command, "starts": one.starts}
+    return {
+        "path": str(exposure.path),
+        "what": exposure.what,
+        "mend": exposure.command,
+        "starts": exposure.starts,
+    }
 
 
 def wrong_plugin_files(server: Config) -> Iterator[Exposure]:
     """The secret files that every user can read, and the files that the server's user cannot read.
     The server starts without such a plugin, unless the configuration requires the plugin."""
     files = named_files(server.raw)
-    known = {one.path for one in closed_files(server)} if files else set()
+    known = {exposure.path for exposure in closed_files(server)} if files else set()
     required = required_auth(server.raw)
-    for file in sorted(files, key=lambda one: one.plugin not in required):
+    for file in sorted(files, key=lambda file: file.plugin not in required):
         exposed = open_secrets([file.path] if file.is_secret else [])
-        for one in (*exposed, *closed_files(server, [(file.key, file.path)])):
-            if one.path in known:
+        for wrong in (*exposed, *closed_files(server, [(file.key, file.path)])):
+            if wrong.path in known:
                 continue
-            known.add(one.path)
+            known.add(wrong.path)
             if file.plugin in required:
-                yield one
+                yield wrong
             else:
                 without = f"until then, the server starts without the plugin {file.plugin}"
-                advice = "; ".join(filter(None, (one.advice, without)))
-                yield replace(one, advice=advice, starts=True)
+                advice = "; ".join(filter(None, (wrong.advice, without)))
+                yield replace(wrong, advice=advice, starts=True)
 
 
 # -- the reports of all members about themselves ---------------------------------------------------
@@ -136,15 +141,15 @@ _OF_SERVICE: Final = frozenset(("no_leader", "not_serving", "writes_wait", "disk
 def reports_of(target: Target, statuses: Sequence[ServerStatus]) -> Replies:
     """Ask all members, and add their problems to the statuses of the same servers. The result is
     empty for a standalone server, and if none of the servers can be reached by its sockets."""
-    if any(one.facts.get("mode") == "standalone" for one in statuses):
+    if any(status.facts.get("mode") == "standalone" for status in statuses):
         return Replies()
     replies, asked_at = _ask(target, statuses)
     if len(replies.answers) + len(replies.silent) < 2:
         return Replies()
-    ids = {at: sid for sid, one in replies.answers.items() for at in one["client_addresses"]}
+    ids = {at: sid for sid, answer in replies.answers.items() for at in answer["client_addresses"]}
     ids[asked_at] = replies.own_id
     if target.config is not None and len(target.config.servers) == len(statuses):
-        ids |= zip((one.server for one in statuses), target.config.servers, strict=True)
+        ids |= zip((status.server for status in statuses), target.config.servers, strict=True)
     for status in statuses:
         status.member = status.facts.get("server_id", ids.get(status.server))
         if status.member is not None and status.member in replies.answers:
@@ -154,7 +159,7 @@ def reports_of(target: Target, statuses: Sequence[ServerStatus]) -> Replies:
 
 def _ask(target: Target, statuses: Sequence[ServerStatus]) -> tuple[Replies, str]:
     """Return the replies through the first server that runs on this machine, and its address."""
-    for address in [target.hosts] if target.config else [one.server for one in statuses]:
+    for address in [target.hosts] if target.config else [status.server for status in statuses]:
         with suppress(OperatorError, OSError):
             sockets = sockets_at(target, address)
             return ask(sockets, "facts", {"problems": True}, timeout_s=WITHIN_S), address
@@ -163,15 +168,15 @@ def _ask(target: Target, statuses: Sequence[ServerStatus]) -> tuple[Replies, str
 
 def problems_in(report: dict[str, Any]) -> list[Problem]:
     """Return the problems in a member's answer. Fields of later releases are left out."""
-    names = [one.name for one in fields(Problem)]
-    return [Problem(*map(one.get, names)) for one in report["problems"]]
+    names = [field.name for field in fields(Problem)]
+    return [Problem(*map(row.get, names)) for row in report["problems"]]
 
 
 def _add(status: ServerStatus, reported: list[Problem]) -> None:
     """Add the problems that the client port has not shown."""
-    known = {one.code for one in problems(status.symptoms)}
+    known = {problem.code for problem in problems(status.symptoms)}
     if status.error and (status.serving or status.waits):
         known |= _OF_SERVICE
-    status.reported = [one for one in reported if one.code not in known]
+    status.reported = [problem for problem in reported if problem.code not in known]
     if status.reported:
         status.facts["problems"] = [*status.facts.get("problems", ()), *map(str, status.reported)]

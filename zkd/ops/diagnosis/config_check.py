@@ -44,19 +44,21 @@ def examine_here(
         return replace(examined, config=None, findings=(*examined.findings, finding))
     plugins = check_plugins(config.raw)
     placed = (
-        replace(one, where=one.where or examined.where.get(one.key, ""))
-        for one in with_contradictions(config, plugins)
+        replace(finding, where=finding.where or examined.where.get(finding.key, ""))
+        for finding in with_contradictions(config, plugins)
     )
-    found = (*examined.findings, *placed, *_findings(config, plugins.files))
+    findings = (*examined.findings, *placed, *_findings(config, plugins.files))
     if measured and config.distributed:
-        found = (*found, *advise(config, _measure(config)))
-    return replace(examined, findings=found, plugin_keys=plugins.keys)
+        findings = (*findings, *advise(config, _measure(config)))
+    return replace(examined, findings=findings, plugin_keys=plugins.keys)
 
 
 def _findings(config: Config, files: Iterable[tuple[str, Path]]) -> Iterator[Finding]:
     yield from memory.findings(config, ControlGroup().memory())
-    for one in closed_files(config, files):
-        yield Finding(Level.ERROR, "permissions", one.what, str(one.path), one.command)
+    for exposure in closed_files(config, files):
+        yield Finding(
+            Level.ERROR, "permissions", exposure.what, str(exposure.path), exposure.command
+        )
     yield from loopback_findings(config)
     yield from strictness_findings(config)
 
@@ -104,15 +106,15 @@ def loopback_findings(
     own = None if config.my_id is None else config.servers.get(config.my_id)
     if own is None or not config.distributed or config.quorum_listen_on_all_ips:
         return
-    found = [address for place in own.addresses for address in look_up(place.host)]
-    if not found or not all(map(_is_loopback, found)):
+    addresses = [address for place in own.addresses for address in look_up(place.host)]
+    if not addresses or not all(map(_is_loopback, addresses)):
         return
     hosts = (place.host for line in config.servers.values() for place in line.addresses)
     if any(not _is_loopback(address) for host in hosts for address in look_up(host)):
         key, host = f"server.{own.id}", own.addresses[0].host
         what = (
-            f"{key}: {host} resolves to the loopback address {found[0]} on this machine, so the "
-            "other members cannot connect to this server"
+            f"{key}: {host} resolves to the loopback address {addresses[0]} on this machine, so "
+            "the other members cannot connect to this server"
         )
         mend = "set quorumListenOnAllIPs=true, or correct the address in this line or /etc/hosts"
         yield Finding(Level.WARNING, key, what, str(config.source or ""), mend)
@@ -129,41 +131,41 @@ def _is_loopback(address: str) -> bool:
 
 def strictness_findings(config: Config) -> Iterator[Finding]:
     """The findings about host names in certificates, and about weak or expired CAs."""
-    for one in sets_of(config):
+    for tls_set in sets_of(config):
         with suppress(OperatorError, ValueError):
-            yield from _names(config, one)
+            yield from _names(config, tls_set)
         with suppress(OperatorError, ValueError):
-            yield from _anchors(one)
+            yield from _anchors(tls_set)
 
 
-def _names(config: Config, one: Set) -> Iterator[Finding]:
+def _names(config: Config, tls_set: Set) -> Iterator[Finding]:
     """Apache ZooKeeper 3.9 compares no host names between servers unless `fips-mode` is false."""
     from zkd.config.tls import examine, stores  # cryptography is slow to import
 
-    store = stores.key_store(one.settings, one.prefix)
-    if store is None or not one.hosts or len(config.servers) < 2:
+    store = stores.key_store(tls_set.settings, tls_set.prefix)
+    if store is None or not tls_set.hosts or len(config.servers) < 2:
         return
     lines = (line for sid, line in config.servers.items() if sid != config.my_id)
     others = [address.host for line in lines for address in line.addresses]
     # Behind NAT, only a member's own file has its private address.
-    may_be_private = all(map(parse_ip, one.hosts)) and not any(map(parse_ip, others))
+    may_be_private = all(map(parse_ip, tls_set.hosts)) and not any(map(parse_ip, others))
     level = Level.ERROR if config.ssl_quorum and not may_be_private else Level.WARNING
     for own in examine.certificates(stores.read_identity(store)[0])[:1]:
-        for found in examine.misnamed(own, store.path, one):
-            what = f"other members cannot connect to server.{config.my_id} with TLS: {found.what}"
-            yield Finding(level, f"{store.key}.location", what, found.where, found.mend)
+        for fault in examine.misnamed(own, store.path, tls_set):
+            what = f"other members cannot connect to server.{config.my_id} with TLS: {fault.what}"
+            yield Finding(level, f"{store.key}.location", what, fault.where, fault.mend)
 
 
-def _anchors(one: Set) -> Iterator[Finding]:
+def _anchors(tls_set: Set) -> Iterator[Finding]:
     """Java ignores the dates of a trusted certificate, and accepts RSA 1024 and SHA-1."""
     from zkd.config.tls import authority, examine
 
-    path, key = one.settings.trust_store_location, f"{one.prefix}trustStore.location"
+    path, key = tls_set.settings.trust_store_location, f"{tls_set.prefix}trustStore.location"
     if path is None:
         return
-    trusted = examine.anchors(one.settings, one.prefix)
-    for found in examine.weak_anchors(trusted, path):
-        yield Finding(Level.WARNING, key, found.what, found.where, found.mend)
+    trusted = examine.anchors(tls_set.settings, tls_set.prefix)
+    for fault in examine.weak_anchors(trusted, path):
+        yield Finding(Level.WARNING, key, fault.what, fault.where, fault.mend)
     now = authority.now()
     if expired := [ca for ca in trusted if ca.not_valid_after_utc <= now]:
         what = f"zkd refuses the peers of an expired CA: {examine.subjects(expired)}"

@@ -38,20 +38,20 @@ def events_of(
     targets = [replace(target, given=source, data=None) for source in sources]
     if target.is_named or not sources:
         targets.append(target)
-    read = [_content(one) for one in targets]
+    read = [_content(target) for target in targets]
     timelines = [_events(content, folder, since_ms, until_ms) for content, folder in read]
     pairs = zip(targets, read, strict=True)
-    members = (one for one, (_, folder) in pairs if folder and (folder / "myid").exists())
+    members = (target for target, (_, folder) in pairs if folder and (folder / "myid").exists())
     sockets = next(filter(None, map(_sockets_of, members)), None) if of_all else None
     if sockets is None:
         return merged(timelines), Replies()
     try:
-        found = views.timeline(views.all_members(sockets, views.LONG_S), since_ms, until_ms)
+        timeline = views.timeline(views.all_members(sockets, views.LONG_S), since_ms, until_ms)
     except OperatorError as error:
         target.warn(f"the other members were not asked: {error.what}")
         return merged(timelines), Replies()
-    others = [one for sid, one in found.events if sid != found.replies.own_id]
-    return merged([*timelines, others]), views.of_others(found.replies)
+    others = [event for sid, event in timeline.events if sid != timeline.replies.own_id]
+    return merged([*timelines, others]), views.of_others(timeline.replies)
 
 
 def _events(
@@ -59,7 +59,7 @@ def _events(
 ) -> list[Event]:
     """The events of a source. This host's clock judges only the events in a data directory."""
     events, now_ms = parse_events(content, since_ms, until_ms), int(time.time() * 1000)
-    return events if data_dir is None else [judged(one, now_ms) for one in events]
+    return events if data_dir is None else [judged(event, now_ms) for event in events]
 
 
 def _sockets_of(target: Target) -> Path | None:
@@ -71,14 +71,16 @@ def _sockets_of(target: Target) -> Path | None:
 
 def merged(timelines: Iterable[Sequence[Event]]) -> list[Event]:
     """Sort the events of all timelines by time. An event that two have is listed once."""
-    found: dict[tuple[int, str, str], list[Event]] = {}
+    groups: dict[tuple[int, str, str], list[Event]] = {}
     for events in timelines:
         own: dict[tuple[int, str, str], list[Event]] = {}
-        for one in events:
-            own.setdefault((one.time_ms, one.server, one.event), []).append(one)
+        for event in events:
+            own.setdefault((event.time_ms, event.server, event.event), []).append(event)
         for key, same in own.items():  # an older bundle has only the beginning of a storm
-            found[key] = max(found.get(key, []), same, key=lambda some: sum(e.count for e in some))
-    return sorted((one for same in found.values() for one in same), key=place_in_time)
+            groups[key] = max(
+                groups.get(key, []), same, key=lambda some: sum(e.count for e in some)
+            )
+    return sorted((event for same in groups.values() for event in same), key=place_in_time)
 
 
 def _content(target: Target) -> tuple[bytes, Path | None]:

@@ -71,7 +71,7 @@ class Figures:
 
     def as_object(self) -> dict[str, Any]:
         """The figures as JSON values."""
-        return asdict(self) | {"problems": [one.as_object() for one in self.problems]}
+        return asdict(self) | {"problems": [problem.as_object() for problem in self.problems]}
 
 
 def figures_of(
@@ -94,7 +94,8 @@ def figures_of(
     if (writes.per_second or 0) >= WRITES_MIN:
         rates |= {"write_p95_ms": writes.p95_ms, "fsync_p99_ms": fsyncs.p99_ms}
     states = [
-        _state(one, one.id == now.server_id or one.status.server == server) for one in members
+        _state(member, member.id == now.server_id or member.status.server == server)
+        for member in members
     ]
     return Figures(
         server=server,
@@ -104,8 +105,13 @@ def figures_of(
         zxid=now.zxid,
         problems=problems(replace(now.symptoms, rates=rates, members=states)),
         members=[
-            {"id": one.id, "server": one.status.server, "role": _role(one), "lag": one.lag}
-            for one in members
+            {
+                "id": member.id,
+                "server": member.status.server,
+                "role": _role(member),
+                "lag": member.lag,
+            }
+            for member in members
         ],
         reads=_timing(before, now, "zkd_read_latency_seconds", "readlatency"),
         writes=writes,
@@ -125,7 +131,10 @@ def with_load(figures: Figures, load: Load) -> Figures:
         return figures
     return replace(
         figures,
-        members=[one | {"connections": load.connections.get(one["id"])} for one in figures.members],
+        members=[
+            member | {"connections": load.connections.get(member["id"])}
+            for member in figures.members
+        ],
         top=load.lists,
         clients={session: client["address"] for session, client in load.clients.items()},
         slow_requests=load.slow[::-1][:EVENTS_MAX],
@@ -181,4 +190,6 @@ def _timing(before: Reading, now: Reading, histogram: str, summary: str) -> Timi
     later = now.dump[histogram][0]
     earlier = before.dump.get(histogram, ([0] * len(later),))[0]
     counts = [new - old for new, old in zip(later, earlier, strict=True)]
-    return Timing(per_second, mean_ms, *(percentile_ms(counts, one) for one in (0.5, 0.95, 0.99)))
+    return Timing(
+        per_second, mean_ms, *(percentile_ms(counts, quantile) for quantile in (0.5, 0.95, 0.99))
+    )

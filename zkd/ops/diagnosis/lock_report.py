@@ -69,24 +69,26 @@ def held_locks(target: Target, path: str, *, recursive: bool) -> Report:
             if error.code != Err.NO_NODE:
                 raise
             return Report([], [], [], exists=False, has_unknown_clients=False, replies=Replies())
-    contenders = (one for lock in search.locks for one in (*lock.holders, *lock.waiters))
-    sessions = {one.session for one in contenders} - {0}
+    contenders = (
+        contender for lock in search.locks for contender in (*lock.holders, *lock.waiters)
+    )
+    sessions = {contender.session for contender in contenders} - {0}
     owners, replies = owners_of(sessions, target.within(ASK_S))
-    found = [
+    held = [
         {
             "path": lock.path,
             "recipe": lock.recipe,
             "role": lock.role or None,
             "ordered": lock.ordered,
             "part_of": lock.part_of or None,
-            "holders": [_described(one, search, owners) for one in lock.holders],
-            "waiters": [_described(one, search, owners) for one in lock.waiters],
+            "holders": [_described(holder, search, owners) for holder in lock.holders],
+            "waiters": [_described(waiter, search, owners) for waiter in lock.waiters],
         }
         for lock in search.locks
     ]
     unseen, unknown = sorted({*search.unseen} - {*search.refused}), sessions - owners.keys()
     return Report(
-        found,
+        held,
         search.refused,
         unseen,
         exists=True,
@@ -95,19 +97,19 @@ def held_locks(target: Target, path: str, *, recursive: bool) -> Report:
     )
 
 
-def _described(one: Contender, search: Search, owners: Mapping[int, Owner]) -> dict[str, Any]:
-    owner = owners.get(one.session)
+def _described(contender: Contender, search: Search, owners: Mapping[int, Owner]) -> dict[str, Any]:
+    owner = owners.get(contender.session)
     return {
-        "znode": one.path,
-        "mode": one.mode,
-        "member": one.member or None,
-        "session": hex(unsigned(one.session)) if one.session else None,
+        "znode": contender.path,
+        "mode": contender.mode,
+        "member": contender.member or None,
+        "session": hex(unsigned(contender.session)) if contender.session else None,
         "client": owner and owner.address,
         "user": (owner and owner.user) or None,
         "server": owner and owner.server,
-        "identity": search.identities.get(one.path),
-        "since": stamp(one.since_ms / 1000),
-        "since_ms": one.since_ms,
+        "identity": search.identities.get(contender.path),
+        "since": stamp(contender.since_ms / 1000),
+        "since_ms": contender.since_ms,
     }
 
 
@@ -128,12 +130,12 @@ def owners_of(sessions: Collection[int], target: Target) -> tuple[dict[int, Owne
     function contact the other members' client ports.
     """
     given = target.addresses
-    found: dict[int, Owner] = {}
+    owners: dict[int, Owner] = {}
     replies: Replies | None = None
     by_words: dict[str, dict[int, Owner]] = {}
 
     def wanted() -> set[int]:
-        return {one for one in sessions if one not in found}
+        return {session for session in sessions if session not in owners}
 
     def ask_server(server: str) -> None:
         nonlocal replies
@@ -142,15 +144,15 @@ def owners_of(sessions: Collection[int], target: Target) -> tuple[dict[int, Owne
             own, is_member = _by_sockets(sockets, wanted(), target.timeout_s)
         except (OperatorError, OSError, ZMQError):
             by_words[server] = _by_word(server, target)
-            found.update(by_words[server] | found)
+            owners.update(by_words[server] | owners)
             return
-        found.update(own)
+        owners.update(own)
         if is_member and replies is None and wanted():
             with suppress(OperatorError):
                 others = views.connections(views.all_members(sockets), wanted(), _FIELDS)
                 replies = others.replies
                 for session, row in others.by_session.items():
-                    found[session] = Owner(row["address"], row["main_user"], row["server"])
+                    owners[session] = Owner(row["address"], row["main_user"], row["server"])
 
     for server in given:
         if wanted():
@@ -164,13 +166,13 @@ def owners_of(sessions: Collection[int], target: Target) -> tuple[dict[int, Owne
                     ask_server(server)
                 if member.line is not None:
                     named = by_words.get(server, {}).items()
-                    found |= {
+                    owners |= {
                         session: replace(owner, server=member.id)
                         for session, owner in named
-                        if found[session] is owner
+                        if owners[session] is owner
                     }
     return {
-        session: found[session] for session in sessions if session in found
+        session: owners[session] for session in sessions if session in owners
     }, replies or Replies()
 
 
@@ -211,11 +213,11 @@ class Search:
     unseen: list[str] = field(default_factory=list)
     """Hidden paths elsewhere in the tree that may have further candidates for a leadership."""
 
-    def keep(self, found: Found) -> Znode:
+    def keep(self, znode: Found) -> Znode:
         """Remember the data of a znode, in which recipes name their client."""
-        if identity := identity_in(found.data):
-            self.identities[found.path] = identity
-        return Znode(found.path.rpartition("/")[2], found.stat.ephemeralOwner, found.stat.ctime)
+        if identity := identity_in(znode.data):
+            self.identities[znode.path] = identity
+        return Znode(znode.path.rpartition("/")[2], znode.stat.ephemeralOwner, znode.stat.ctime)
 
 
 class _Tree:
@@ -230,11 +232,13 @@ class _Tree:
         self._aside = Search()
 
     def read(self, paths: Sequence[str]) -> Mapping[str, tuple[Znode, bytes]]:
-        for found in read(self._client, [one for one in paths if one not in self.known], acl=False):
-            if not isinstance(found, ZkError):
-                self.keep(found)
-            elif found.code not in (Err.NO_AUTH, Err.NO_NODE):
-                raise found
+        for znode in read(
+            self._client, [path for path in paths if path not in self.known], acl=False
+        ):
+            if not isinstance(znode, ZkError):
+                self.keep(znode)
+            elif znode.code not in (Err.NO_AUTH, Err.NO_NODE):
+                raise znode
         return {path: self.known[path] for path in paths if path in self.known}
 
     def children(self, path: str) -> Sequence[Znode]:
@@ -248,8 +252,8 @@ class _Tree:
             self._aside.refused.append(path)
             return []
 
-    def keep(self, found: Found) -> None:
-        self.known[found.path] = self._aside.keep(found), (found.data or b"")[: DATA_MAX + 1]
+    def keep(self, znode: Found) -> None:
+        self.known[znode.path] = self._aside.keep(znode), (znode.data or b"")[: DATA_MAX + 1]
 
     def leader(self, path: str, search: Search) -> Lock | None:
         """The leadership at `path`. What was read for it is added to `search`."""
@@ -263,13 +267,13 @@ class _Tree:
 def lock_at(client: Client, path: str) -> Search:
     """The lock at `path`, if one is held. Raises ZkError, also if there is no such znode."""
     search, tree = Search(), _Tree(client)
-    found = Found(path, *client.get(path))
-    znode = search.keep(found)
-    tree.keep(found)
+    top = Found(path, *client.get(path))
+    znode = search.keep(top)
+    tree.keep(top)
     children = tree.listed[path] = _children(client, path, search)
     others = related_paths(path, children)
     counters = _counters(client, [path, *others])
-    related = {one: _children(client, one, search) for one in others if one in counters}
+    related = {other: _children(client, other, search) for other in others if other in counters}
     znode = replace(znode, counter=counters.get(path, NUMBERS))
     if lock := tree.leader(path, search) or lock_of(path, znode, children, related):
         search.locks.append(lock)
@@ -280,22 +284,24 @@ def locks_below(client: Client, top: str) -> Search:
     """All locks at and below `top`, by path. Reads the whole subtree. Raises ZkError."""
     search, tree = Search(), _Tree(client, top)
     children = tree.listed
-    for found in subtree(client, top, search.refused, acl=False):
-        if found.path == top and found.stat.ephemeralOwner:
+    for znode in subtree(client, top, search.refused, acl=False):
+        if znode.path == top and znode.stat.ephemeralOwner:
             return lock_at(client, top)
-        parent, _, name = found.path.rpartition("/")
-        if found.path != top and (found.stat.ephemeralOwner or _PART_NAME.fullmatch(name)):
-            children.setdefault(parent or "/", []).append(search.keep(found))
-            if may_lead(found.path):
-                tree.keep(found)
+        parent, _, name = znode.path.rpartition("/")
+        if znode.path != top and (znode.stat.ephemeralOwner or _PART_NAME.fullmatch(name)):
+            children.setdefault(parent or "/", []).append(search.keep(znode))
+            if may_lead(znode.path):
+                tree.keep(znode)
     leaders = {path: lock for path in list(tree.known) if (lock := tree.leader(path, search))}
     search.locks += leaders.values()
-    parts = {one for path, below in children.items() for one in related_paths(path, below)}
+    parts = {related for path, below in children.items() for related in related_paths(path, below)}
     counters = _counters(client, list(children.keys() | parts))
-    related = {one: children.get(one, []) for one in parts if one in counters}
-    for one in related_paths(top, children.get(top, ())):
-        if one in related and not one.startswith(f"{top}/"):  # kazoo's waiters are beside `top`
-            related[one] = _children(client, one, search)
+    related = {part: children.get(part, []) for part in parts if part in counters}
+    for sibling in related_paths(top, children.get(top, ())):
+        if sibling in related and not sibling.startswith(
+            f"{top}/"
+        ):  # kazoo's waiters are beside `top`
+            related[sibling] = _children(client, sibling, search)
     for path, below in children.items():
         if path not in parts:
             znode = Znode("", 0, 0, counters.get(path, NUMBERS))
@@ -311,13 +317,13 @@ def locks_below(client: Client, top: str) -> Search:
 def _counters(client: Client, paths: Sequence[str]) -> dict[str, int]:
     """The next sequence number of each znode that exists; NUMBERS if an ACL hides it."""
     counters = {}
-    for path, found in zip(paths, read(client, paths, acl=False), strict=True):
-        if not isinstance(found, ZkError):
-            counters[path] = counter_of(found.stat)
-        elif found.code == Err.NO_AUTH:
+    for path, znode in zip(paths, read(client, paths, acl=False), strict=True):
+        if not isinstance(znode, ZkError):
+            counters[path] = counter_of(znode.stat)
+        elif znode.code == Err.NO_AUTH:
             counters[path] = NUMBERS
-        elif found.code != Err.NO_NODE:
-            raise found
+        elif znode.code != Err.NO_NODE:
+            raise znode
     return counters
 
 
@@ -327,7 +333,7 @@ def _locks_in(
     """The lock that the children of `path` make up, or else those children that are locks."""
     if lock := lock_of(path, parent, below, related):
         return [lock]
-    single = {f"{path.rstrip('/')}/{one.name}": one for one in below if one.owner}
+    single = {f"{path.rstrip('/')}/{child.name}": child for child in below if child.owner}
     return filter(None, (lock_of(at, single[at], ()) for at in single if is_named_as_lock(at)))
 
 
@@ -338,9 +344,9 @@ def _children(client: Client, path: str, search: Search) -> list[Znode]:
         leave_out(error, None)
         return []
     children = []
-    for found in read(client, [f"{path.rstrip('/')}/{name}" for name in names], acl=False):
-        if isinstance(found, ZkError):
-            leave_out(found, search.refused)
+    for znode in read(client, [f"{path.rstrip('/')}/{name}" for name in names], acl=False):
+        if isinstance(znode, ZkError):
+            leave_out(znode, search.refused)
         else:
-            children.append(search.keep(found))
+            children.append(search.keep(znode))
     return children

@@ -44,13 +44,13 @@ def with_callers(
     }
     rest = iter(changes)
     while some := list(islice(rest, AT_ONCE)):
-        zxids = {one.zxid for one in some if one.caller is None and not one.by_server}
+        zxids = {change.zxid for change in some if change.caller is None and not change.by_server}
         known = _ask_all(commands, zxids, warn) if zxids and commands else Callers()
-        for one in some:
-            if one.zxid in zxids:
-                one.caller = known.find(one.header.session, one.zxid)
-                one.author_unknown = None if one.caller else one.author_unknown
-            yield one
+        for entry in some:
+            if entry.zxid in zxids:
+                entry.caller = known.find(entry.header.session, entry.zxid)
+                entry.author_unknown = None if entry.caller else entry.author_unknown
+            yield entry
 
 
 def _ask_all(commands: dict[int, str], zxids: set[int], warn: Callable[[str], None]) -> Callers:

@@ -91,17 +91,17 @@ class ServerReader:
         return None
 
     def _of_processes(self, answers: dict[str, dict[str, Any]], missing: list[str]) -> Reading:
-        dumps = [one["metrics"] for one in answers.values() if "metrics" in one]
+        dumps = [answer["metrics"] for answer in answers.values() if "metrics" in answer]
         top = top_lists(dumps).marked(answers.get("admin", {}).get("path_depth", 0))
         reading = Reading(time.monotonic(), dump=merge(dumps), top=top)
         reading.values = dict(monitor(reading.dump))
-        reading.processes = frozenset(one.get("pid", 0) for one in answers.values())
+        reading.processes = frozenset(answer.get("pid", 0) for answer in answers.values())
         if peer := answers.get("peer"):
             reading.role = peer["mode"] if peer["serving"] else ""
             reading.server_id, reading.zxid = peer["server_id"], hex(peer["zxid"])
             reading.values["uptime"] = peer["uptime_ms"]
-        for one in answers.values():
-            for session, (host, port) in one.get("clients", {}).items():
+        for reply in answers.values():
+            for session, (host, port) in reply.get("clients", {}).items():
                 reading.clients[hex(unsigned(session))] = f"{host}:{port}"
         if reading.top is not None:
             self._sessions = [signed(int(row.name, 16)) for row in reading.top.sessions]

@@ -74,19 +74,21 @@ def last_requests(
     OperatorError.
     """
     answers = ask_at(sockets, ("frontend",), Statistics(["requests"]))
-    found = _with_log(answers, session, below, count, warn)
-    found = sorted((one for one in found if _wanted(one, session, below)), key=lambda one: one.at)
+    rows = _with_log(answers, session, below, count, warn)
+    rows = sorted(
+        (entry for entry in rows if _wanted(entry, session, below)), key=lambda entry: entry.at
+    )
     if below is not None:
-        found = _half_writes(found, count)
-    return [_with_path(row, below) for row in _with_clients(sockets, found[-count:])]
+        rows = _half_writes(rows, count)
+    return [_with_path(row, below) for row in _with_clients(sockets, rows[-count:])]
 
 
 def rows_of(
     answers: Mapping[str, Mapping[str, Any]], warn: Callable[[str], None]
 ) -> list[RequestRow]:
     """Return all requests in the answers of front-ends, the oldest first."""
-    found = _with_log(answers, None, None, 0, warn)
-    return [one.row for one in sorted(found, key=lambda one: one.at)]
+    entries = _with_log(answers, None, None, 0, warn)
+    return [entry.row for entry in sorted(entries, key=lambda entry: entry.at)]
 
 
 def _found(seen: tuple[Any, ...]) -> SortedRow:
@@ -113,20 +115,20 @@ def _with_log(
 ) -> list[SortedRow]:
     """Return the requests in the answers with the zxids and results of writes, and the wanted
     writes that only the log has."""
-    found = [_found(seen) for answer in answers.values() for seen in answer["requests"]]
+    entries = [_found(seen) for answer in answers.values() for seen in answer["requests"]]
     answer = next(iter(answers.values()), {})
     if "log_dir" not in answer:  # the server runs an older version
-        return found
+        return entries
     log = newest(Path(answer["log_dir"]), answer["applied"], below)
     try:
-        return _merged(found, log, session, below, count)
+        return _merged(entries, log, session, below, count)
     except (OSError, apsw.Error, LogCorrupt) as error:
         warn(f"the transaction log cannot be read, so writes are missing: {error}")
-        return found
+        return entries
 
 
 def _merged(
-    found: list[SortedRow],
+    entries: list[SortedRow],
     log: Iterable[Transaction],
     session: int | None,
     below: str | None,
@@ -135,12 +137,12 @@ def _merged(
     """Merge the requests with `log`, which has the newest transaction first. The log is read as far
     back as the requests reach. For a path or a session it is read until `count` writes are found.
     """
-    merged = list(found)
+    merged = list(entries)
     places: dict[tuple[int, int], list[int]] = {}
-    for place, one in enumerate(found):
-        if one.row.op in WRITES:
-            places.setdefault((one.session, one.xid), []).append(place)
-    oldest = min((one.at for one in found), default=math.inf) - CLOCKS_S
+    for place, entry in enumerate(entries):
+        if entry.row.op in WRITES:
+            places.setdefault((entry.session, entry.xid), []).append(place)
+    oldest = min((entry.at for entry in entries), default=math.inf) - CLOCKS_S
     search = session is not None or below is not None
     only_logged: list[SortedRow] = []
     for txn in log:
@@ -149,10 +151,10 @@ def _merged(
             break  # what is older would not be shown
         # Some clients count their xids from the beginning again after each reconnection.
         same = places.get(key, ())
-        place = min(same, key=lambda one: abs(found[one].at - time_s), default=-1)
-        if place >= 0 and abs(found[place].at - time_s) < CLOCKS_S:
+        place = min(same, key=lambda index: abs(entries[index].at - time_s), default=-1)
+        if place >= 0 and abs(entries[place].at - time_s) < CLOCKS_S:
             places[key].remove(place)
-            merged[place] = replace(found[place], row=_ended(found[place].row, txn))
+            merged[place] = replace(entries[place], row=_ended(entries[place].row, txn))
         elif search and txn.changes:
             logged = _only_logged(txn)
             if _wanted(logged, session, below):
@@ -162,7 +164,7 @@ def _merged(
 
 def _ended(row: RequestRow, txn: Transaction) -> RequestRow:
     """Return the row of a write with what its transaction says."""
-    parts = ((OP_LABELS[one.type], one.path) for one in txn.changes)
+    parts = ((OP_LABELS[change.type], change.path) for change in txn.changes)
     operations = _operations(parts) or row.operations
     path = row.path or (operations[0]["path"] if operations else "")
     zxid = hex(txn.header.zxid)
@@ -176,24 +178,24 @@ def _only_logged(txn: Transaction) -> SortedRow:
     return SortedRow(at, header.session, header.cxid, _ended(row, txn))
 
 
-def _wanted(one: SortedRow, session: int | None, below: str | None) -> bool:
-    if session is not None and unsigned(one.session) != session:
+def _wanted(entry: SortedRow, session: int | None, below: str | None) -> bool:
+    if session is not None and unsigned(entry.session) != session:
         return False
-    return below is None or any(is_below(path, below) for path in _paths(one.row))
+    return below is None or any(is_below(path, below) for path in _paths(entry.row))
 
 
 def _paths(row: RequestRow) -> Iterator[str]:
     yield row.path
-    yield from (one["path"] for one in row.operations)
+    yield from (operation["path"] for operation in row.operations)
 
 
-def _half_writes(found: list[SortedRow], count: int) -> list[SortedRow]:
+def _half_writes(entries: list[SortedRow], count: int) -> list[SortedRow]:
     """Return the last `count` rows, at least half of them writes if there are enough writes. A
     znode that is read all the time was changed long before its last reads."""
-    writes = [one for one in found if one.row.zxid][-((count + 1) // 2) :]
-    others = [one for one in found if one not in writes]
+    writes = [entry for entry in entries if entry.row.zxid][-((count + 1) // 2) :]
+    others = [entry for entry in entries if entry not in writes]
     chosen = writes + others[max(0, len(others) - count + len(writes)) :]
-    return sorted(chosen, key=lambda one: one.at)
+    return sorted(chosen, key=lambda entry: entry.at)
 
 
 def _with_path(row: RequestRow, below: str | None) -> RequestRow:
@@ -204,9 +206,9 @@ def _with_path(row: RequestRow, below: str | None) -> RequestRow:
     return replace(row, path=below if below in paths else paths[0])
 
 
-def _with_clients(sockets: Path, found: list[SortedRow]) -> list[RequestRow]:
+def _with_clients(sockets: Path, entries: list[SortedRow]) -> list[RequestRow]:
     """Return the rows with the addresses of clients that the front-ends remember."""
-    unknown = {one.session for one in found if not one.row.client and one.session}
+    unknown = {entry.session for entry in entries if not entry.row.client and entry.session}
     known: dict[int, tuple[str, int]] = {}
     if unknown:
         query = Statistics(clients=sorted(unknown))
@@ -214,5 +216,6 @@ def _with_clients(sockets: Path, found: list[SortedRow]) -> list[RequestRow]:
             known |= answer.get("clients", {})
     clients = {session: f"{host}:{port}" for session, (host, port) in known.items()}
     return [
-        replace(one.row, client=one.row.client or clients.get(one.session, "")) for one in found
+        replace(entry.row, client=entry.row.client or clients.get(entry.session, ""))
+        for entry in entries
     ]

@@ -57,11 +57,11 @@ class Transaction:
         """Take a transaction apart. If its record cannot be read, it has no changes."""
         try:
             entry = decode(body)
-            header, found = entry.header, changes(entry)
+            header, decoded = entry.header, changes(entry)
         except Malformed:
-            header, found = TxnHeader.decode(body), []
-        of_znodes = tuple(one for one in found if one.path)
-        return cls(header, len(body) - HEADER_BYTES, refusal(found), of_znodes)
+            header, decoded = TxnHeader.decode(body), []
+        of_znodes = tuple(change for change in decoded if change.path)
+        return cls(header, len(body) - HEADER_BYTES, refusal(decoded), of_znodes)
 
     @property
     def op(self) -> str:
@@ -96,9 +96,11 @@ class Selection:
     def transactions(self, log: ScannedLog, tell: Tell) -> Iterator[Transaction]:
         """Yield the wanted transactions in their order. Raises OperatorError."""
         for _, body in self._candidates(log, tell):
-            found = Transaction.decode(body)
-            if self.path is None or any(is_below(one.path, self.path) for one in found.changes):
-                yield found
+            transaction = Transaction.decode(body)
+            if self.path is None or any(
+                is_below(change.path, self.path) for change in transaction.changes
+            ):
+                yield transaction
 
     def last(self, count: int, log: ScannedLog, tell: Tell) -> Iterator[Transaction]:
         """Yield the last `count` wanted transactions. The log is read twice, so that only their
@@ -106,13 +108,15 @@ class Selection:
         if self.path is None:
             zxids = deque((zxid for zxid, _ in self._candidates(log, tell)), count)
         else:
-            zxids = deque((one.header.zxid for one in self.transactions(log, tell)), count)
+            zxids = deque(
+                (transaction.header.zxid for transaction in self.transactions(log, tell)), count
+            )
         if zxids:
             chosen = set(zxids)
             again = replace(self, since=Moment(zxids[0]), until=Moment(zxids[-1]))
-            for one in again.transactions(log, lambda fault: None):
-                if one.header.zxid in chosen:
-                    yield one
+            for candidate in again.transactions(log, lambda fault: None):
+                if candidate.header.zxid in chosen:
+                    yield candidate
 
     def _candidates(self, log: ScannedLog, tell: Tell) -> Iterator[Row]:
         """Yield the rows whose header is wanted and whose bytes contain the path."""
@@ -254,18 +258,18 @@ class LogStatistics:
     paths: Tally = field(default_factory=Tally)
     sessions: Tally = field(default_factory=Tally)
 
-    def add(self, one: Transaction, below: str | None) -> None:
+    def add(self, transaction: Transaction, below: str | None) -> None:
         """Count a transaction. Of its paths, only those at or below `below` are counted."""
-        self.first = self.first or one
-        self.last = one
+        self.first = self.first or transaction
+        self.last = transaction
         self.transactions += 1
-        self.bytes += one.size
-        self.operations[one.label] += 1
-        if one.error:
-            self.errors[one.result] += 1
+        self.bytes += transaction.size
+        self.operations[transaction.label] += 1
+        if transaction.error:
+            self.errors[transaction.result] += 1
             return
-        self.sessions.add(hex(one.session))
-        for change in one.changes:
+        self.sessions.add(hex(transaction.session))
+        for change in transaction.changes:
             if change.type != Op.CHECK and (below is None or is_below(change.path, below)):
                 self.paths.add(change.path)
 
@@ -291,7 +295,7 @@ class LogStatistics:
         }
 
 
-def _end(one: Transaction | None) -> dict[str, str] | None:
-    if one is None:
+def _end(transaction: Transaction | None) -> dict[str, str] | None:
+    if transaction is None:
         return None
-    return {"zxid": hex(one.header.zxid), "time": time_text(one.header.time_ms)}
+    return {"zxid": hex(transaction.header.zxid), "time": time_text(transaction.header.time_ms)}

@@ -41,21 +41,21 @@ class Digests:
 
 def digests_of(server: str, timeout_s: float, tls: Tls | None = None) -> Digests:
     """Ask one server, by the word `hash`; whatever goes wrong is in the result."""
-    found = Digests(server)
+    result = Digests(server)
     try:
         text = ask(*address_of(server), "hash", timeout_s, tls)
     except OSError as error:
-        found.error = str(error.strerror or error)
-        return found
+        result.error = str(error.strerror or error)
+        return result
     if REFUSED in text:
-        found.error = "`hash` is not in its 4lw.commands.whitelist"
-        found.refused = True
+        result.error = "`hash` is not in its 4lw.commands.whitelist"
+        result.refused = True
     elif NOT_SERVING in text:
-        found.error = "it is not serving clients"
+        result.error = "it is not serving clients"
     else:
         digests = values_in(text, ":").items()
-        found.at = {int(zxid, 16): unsigned(int(digest)) for zxid, digest in digests}
-    return found
+        result.at = {int(zxid, 16): unsigned(int(digest)) for zxid, digest in digests}
+    return result
 
 
 def servers_of(access: Access) -> list[str]:
@@ -65,21 +65,21 @@ def servers_of(access: Access) -> list[str]:
     if access.config is None or not access.config.servers:
         return access.addresses
     own = address_of(access.hosts)[1]
-    found = []
+    servers = []
     for line in access.config.servers.values():
         client = line.client_endpoint(secure=access.secure)
         host, port = (client.host, client.port) if client else (line.addresses[0].host, own)
-        found.append(joined(host, port))
-        access.expect(found[-1], line)
-    if len(set(found)) < len(found):  # several on one machine, none of which says its port
+        servers.append(joined(host, port))
+        access.expect(servers[-1], line)
+    if len(set(servers)) < len(servers):  # several on one machine, none of which says its port
         what = "the server lines do not include the client ports of all members"
         raise PortsUnknown(what, access.server, "specify the addresses: HOST:PORT,HOST:PORT")
-    return found
+    return servers
 
 
-def newest_common(found: list[Digests]) -> int | None:
+def newest_common(reported: list[Digests]) -> int | None:
     """Return the last zxid at which all these servers know their digest."""
-    known = set.intersection(*(set(one.at) for one in found)) if found else set()
+    known = set.intersection(*(set(digests.at) for digests in reported)) if reported else set()
     return max(known, default=None)
 
 
@@ -109,12 +109,17 @@ class Comparison:
         """Return the object of `zkd doctor digest --json`."""
         zxid = self.zxid
         servers: list[dict[str, object]] = [
-            {"server": one.server, "digest": None, "error": one.error, "mismatches": one.mismatches}
-            for one in self.checks
+            {
+                "server": check.server,
+                "digest": None,
+                "error": check.error,
+                "mismatches": check.mismatches,
+            }
+            for check in self.checks
         ]
-        for one in self.digests:
-            digest = None if zxid is None or one.error else f"{one.at[zxid]:016x}"
-            servers.append({"server": one.server, "digest": digest, "error": one.error})
+        for digests in self.digests:
+            digest = None if zxid is None or digests.error else f"{digests.at[zxid]:016x}"
+            servers.append({"server": digests.server, "digest": digest, "error": digests.error})
         alike = zxid is not None and self.equal is not False
         return {"zxid": None if zxid is None else hex(zxid), "alike": alike, "servers": servers}
 
@@ -128,33 +133,37 @@ def compare_trees(access: Access, servers: Sequence[str], *, advance: bool = Fal
         def look() -> list[Digests]:
             return list(pool.map(lambda server: digests_of(server, timeout_s, tls), servers))
 
-        found = look()
-        if any(one.refused for one in found):
+        reported = look()
+        if any(digests.refused for digests in reported):
             checks = list(pool.map(lambda server: _check(server, timeout_s, tls), servers))
-            if zxids := [one.zxid for one in checks if not one.error]:
+            if zxids := [check.zxid for check in checks if not check.error]:
                 equal = verdict(checks)
                 return Comparison(equal, None if equal is None else min(zxids), checks=checks)
-        if advance and newest_common(found) is None and not any(one.error for one in found):
+        if (
+            advance
+            and newest_common(reported) is None
+            and not any(digests.error for digests in reported)
+        ):
             for _ in range(KEPT_EVERY // 2 + 1):
                 with session(servers[0], access):  # two transactions that change no znode
                     pass
             end = time.monotonic() + timeout_s
-            while newest_common(found := look()) is None and time.monotonic() < end:
+            while newest_common(reported := look()) is None and time.monotonic() < end:
                 time.sleep(0.1)
-    answered = [one for one in found if not one.error]
+    answered = [digests for digests in reported if not digests.error]
     zxid = newest_common(answered)
-    if zxid is not None and len({one.at[zxid] for one in answered}) > 1:
-        return Comparison(False, zxid, found)
-    return Comparison(True if zxid is not None and answered == found else None, zxid, found)
+    if zxid is not None and len({digests.at[zxid] for digests in answered}) > 1:
+        return Comparison(False, zxid, reported)
+    return Comparison(True if zxid is not None and answered == reported else None, zxid, reported)
 
 
 def verdict(checks: Sequence[Check]) -> bool | None:
     """Whether the trees are equal; None if that is unknown."""
-    if any(one.mismatches for one in checks):
+    if any(check.mismatches for check in checks):
         return False
-    if any(one.error for one in checks):
+    if any(check.error for check in checks):
         return None
-    leaders = {one.leader for one in checks}
+    leaders = {check.leader for check in checks}
     return True if len(checks) == 1 or (len(leaders) == 1 and None not in leaders) else None
 
 

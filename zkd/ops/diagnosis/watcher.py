@@ -65,14 +65,14 @@ class Members(Polled):
     def known(self) -> list[Member]:
         """The members; empty until they have been asked, and for a server without an ensemble."""
         members = self._ensemble.members if self._ensemble is not None else []
-        return [one for one in members if one.line is not None]
+        return [member for member in members if member.line is not None]
 
     def _ask(self) -> None:
         with suppress(OperatorError):
             if time.monotonic() >= self._list_at:
-                found = survey(self._access.server, self._access)
-                if found.membership.servers:
-                    self._ensemble, self._list_at = found, time.monotonic() + LIST_EVERY_S
+                ensemble = survey(self._access.server, self._access)
+                if ensemble.membership.servers:
+                    self._ensemble, self._list_at = ensemble, time.monotonic() + LIST_EVERY_S
                     return
             if self._ensemble is not None:
                 self._ensemble = asked_again(self._ensemble, self._access)
@@ -88,11 +88,11 @@ class Loads(Polled):
         """None until the members have been asked, and while the server cannot ask them."""
 
     def _ask(self) -> None:
-        found = None
+        ensemble = None
         if (sockets := self._source.sockets) is not None:
             with suppress(OperatorError):
-                found = views.load(views.all_members(sockets), ROWS_MAX, with_events=True)
-        self.known = found
+                ensemble = views.load(views.all_members(sockets), ROWS_MAX, with_events=True)
+        self.known = ensemble
 
 
 class Watcher:

@@ -28,8 +28,8 @@ ZXIDS: Final = ("czxid", "mzxid", "pzxid")
 def type_text(node: SnapshotNode) -> str:
     """Return the type of a znode: persistent, ephemeral, container, or ttl with its time."""
     owner = stats.owner(node.stat)
-    found = kind(owner, SETTINGS)
-    return f"ttl {ttl_ms(owner)} ms" if found == TTL else KIND_NAMES[found]
+    node_kind = kind(owner, SETTINGS)
+    return f"ttl {ttl_ms(owner)} ms" if node_kind == TTL else KIND_NAMES[node_kind]
 
 
 def client_stat(node: SnapshotNode) -> Stat:
@@ -85,53 +85,53 @@ def differences(
     first: Iterator[SnapshotNode], second: Iterator[SnapshotNode], counts: Counts
 ) -> Iterator[Difference]:
     """Yield the differences of two trees that are sorted by parent and name; add to `counts`."""
-    one, other = next(first, None), next(second, None)
-    while one is not None or other is not None:
-        if other is None or (one is not None and split(one.path) < split(other.path)):
-            assert one is not None
+    node, other = next(first, None), next(second, None)
+    while node is not None or other is not None:
+        if other is None or (node is not None and split(node.path) < split(other.path)):
+            assert node is not None
             counts.only_in_a += 1
-            yield one.path, "a", {}
-            one = next(first, None)
-        elif one is None or split(other.path) < split(one.path):
+            yield node.path, "a", {}
+            node = next(first, None)
+        elif node is None or split(other.path) < split(node.path):
             counts.only_in_b += 1
             yield other.path, "b", {}
             other = next(second, None)
         else:
-            changed = _changed(one, other)
+            changed = _changed(node, other)
             if changed:
                 counts.different += 1
-                yield one.path, None, changed
+                yield node.path, None, changed
             else:
                 counts.equal += 1
-            one, other = next(first, None), next(second, None)
+            node, other = next(first, None), next(second, None)
 
 
-def _changed(one: SnapshotNode, other: SnapshotNode) -> dict[str, tuple[str, str]]:
+def _changed(node: SnapshotNode, other: SnapshotNode) -> dict[str, tuple[str, str]]:
     """Return the fields in which two znodes differ, with both values as text."""
-    if one == other:
+    if node == other:
         return {}
     changed: dict[str, tuple[str, str]] = {}
 
     def compared(name: str, show: Callable[[SnapshotNode], str]) -> None:
-        if show(one) != show(other):
-            changed[name] = show(one), show(other)
+        if show(node) != show(other):
+            changed[name] = show(node), show(other)
 
-    if data_may_differ(one, other):
-        changed["data"] = _size(one.data), _size(other.data)
+    if data_may_differ(node, other):
+        changed["data"] = _size(node.data), _size(other.data)
     compared("acl", acl_text)
     compared("type", type_text)
-    mine, its = vars(client_stat(one)), vars(client_stat(other))
+    mine, its = vars(client_stat(node)), vars(client_stat(other))
     for name, value in mine.items():
         if value != its[name] and name != "dataLength":
             changed[name] = field_text(name, value), field_text(name, its[name])
     return changed
 
 
-def data_may_differ(one: SnapshotNode, other: SnapshotNode) -> bool:
+def data_may_differ(node: SnapshotNode, other: SnapshotNode) -> bool:
     """Return whether two values differ. An omitted value equals only itself."""
-    if is_omitted(one.data) or is_omitted(other.data):
-        return not is_same_write(one.stat, other.stat)
-    return one.data != other.data
+    if is_omitted(node.data) or is_omitted(other.data):
+        return not is_same_write(node.stat, other.stat)
+    return node.data != other.data
 
 
 def _size(data: bytes | None) -> str:

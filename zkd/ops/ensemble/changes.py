@@ -67,7 +67,7 @@ def as_listed(line: ServerLine, members: Membership) -> ServerLine:
     Apache ZooKeeper before 3.10 cannot read such lines. A new server that names no client
     port gets that line's TLS port."""
     present = next(
-        (one.secure_client for one in members.servers.values() if one.secure_client), None
+        (member.secure_client for member in members.servers.values() if member.secure_client), None
     )
     if present is None:
         return replace(line, secure_client=None)
@@ -220,7 +220,9 @@ def _change(
 
 
 def _check_ports(line: ServerLine) -> None:
-    clients = {one.port for one in (line.client, line.secure_client) if one is not None}
+    clients = {
+        endpoint.port for endpoint in (line.client, line.secure_client) if endpoint is not None
+    }
     for address in line.addresses:
         if shared := clients & {address.quorum_port, address.election_port}:
             raise ValueError(

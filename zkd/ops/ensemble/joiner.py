@@ -53,13 +53,13 @@ class Joiner:
             "lag": self.member.lag,
             "ports": [
                 {
-                    "host": one.address.host,
-                    "election_port": one.address.election_port,
-                    "election": one.election,
-                    "quorum_port": one.address.quorum_port,
-                    "quorum": one.quorum,
+                    "host": reached.address.host,
+                    "election_port": reached.address.election_port,
+                    "election": reached.election,
+                    "quorum_port": reached.address.quorum_port,
+                    "quorum": reached.quorum,
                 }
-                for one in self.reached
+                for reached in self.reached
             ],
             "faults": list(faults(self)),
         }
@@ -68,18 +68,19 @@ class Joiner:
 def faults(joiner: Joiner) -> Iterator[str]:
     """Yield the reasons why a server cannot join, each with its remedy. Pure."""
     number, member = joiner.line.id, joiner.member
-    for one in joiner.reached:
-        if one.unknown:
-            yield f"cannot resolve {one.address.host}: {one.unknown}"
-        elif one.election != OPEN:
-            yield _no_election_port(number, one)
-        elif one.quorum == OPEN and member.mode != "leader":
+    for reached in joiner.reached:
+        if reached.unknown:
+            yield f"cannot resolve {reached.address.host}: {reached.unknown}"
+        elif reached.election != OPEN:
+            yield _no_election_port(number, reached)
+        elif reached.quorum == OPEN and member.mode != "leader":
             yield (
-                f"port {one.address.quorum_port} of {one.address.host} is open, but a quorum port "
-                f"is open only on the leader: specify the quorum port of server {number} first, "
+                f"port {reached.address.quorum_port} of {reached.address.host} is open, but a "
+                "quorum port is open only on the leader: specify the quorum port of server "
+                f"{number} first, "
                 "then its election port"
             )
-    if any(one.unknown for one in joiner.reached):
+    if any(reached.unknown for reached in joiner.reached):
         return
     if not member.status.serving:
         yield _does_not_serve(joiner)
@@ -108,7 +109,7 @@ def _does_not_serve(joiner: Joiner) -> str:
             f"server {number} after a semicolon, or correct that server's myid file"
         )
     if not member.waits:
-        runs = any(one.election == OPEN for one in joiner.reached)
+        runs = any(reached.election == OPEN for reached in joiner.reached)
         return (
             f"server {number} is not serving at {place}: {error}. Start it first, with server "
             "lines for itself and all members in its configuration"
@@ -131,21 +132,23 @@ def _does_not_serve(joiner: Joiner) -> str:
 
 def taken(old: ServerLine, new: ServerLine, timeout_s: float) -> Iterator[str]:
     """Yield a refusal for each new port of a member that is already in use."""
-    own = {port for one in old.addresses for port in (one.quorum_port, one.election_port)}
+    own = {
+        port for address in old.addresses for port in (address.quorum_port, address.election_port)
+    }
     for address in new.addresses:
         for port in (address.quorum_port, address.election_port):
             if port not in own and _state(address.host, port, timeout_s) == OPEN:
                 yield f"port {port} of {address.host} is already in use"
 
 
-def _no_election_port(number: int, one: Reached) -> str:
-    host, port = one.address.host, one.address.election_port
-    if one.quorum == OPEN:
+def _no_election_port(number: int, reached: Reached) -> str:
+    host, port = reached.address.host, reached.address.election_port
+    if reached.quorum == OPEN:
         return (
             f"the quorum port and the election port of server {number} are swapped: "
-            f"{one.address.quorum_port} is open, {port} is not"
+            f"{reached.address.quorum_port} is open, {port} is not"
         )
-    if one.election == CLOSED:
+    if reached.election == CLOSED:
         return (
             f"nothing is listening on election port {port} of {host}: is server {number} running?"
         )

@@ -95,8 +95,8 @@ class Member:
 
 def short_version(text: str) -> str:
     """The release in a server's version, which also tells when it was built."""
-    if found := _ZKD.search(text):
-        return f"zkd {found[1]}"
+    if match := _ZKD.search(text):
+        return f"zkd {match[1]}"
     release = _RELEASE.match(text)
     return release[0] if release else text
 
@@ -121,19 +121,23 @@ class Ensemble:
     @property
     def leaders(self) -> list[Member]:
         """The members that lead: several only if their lists of servers differ."""
-        return [one for one in self.members if one.mode == "leader"]
+        return [member for member in self.members if member.mode == "leader"]
 
     def usable(self) -> frozenset[int]:
         """The numbers of the members where clients can read and write."""
-        return frozenset(ids(one for one in self.members if one.status.usable))
+        return frozenset(ids(member for member in self.members if member.status.usable))
 
     def unasked(self) -> frozenset[int]:
         """The numbers of the members at whose presumed address another member has answered."""
-        return frozenset(ids(one for one in self.members if one.status.other_id is not None))
+        return frozenset(
+            ids(member for member in self.members if member.status.other_id is not None)
+        )
 
     def member(self, sid: int) -> Member | None:
-        return next((one for one in self.members if one.line and one.line.id == sid), None)
+        return next(
+            (member for member in self.members if member.line and member.line.id == sid), None
+        )
 
 
 def ids(members: Iterable[Member]) -> Iterable[int]:
-    return (one.line.id for one in members if one.line is not None)
+    return (member.line.id for member in members if member.line is not None)

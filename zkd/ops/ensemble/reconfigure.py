@@ -68,7 +68,7 @@ class Plan:
             "after": self.change.after.text().split("\n")[:-1],
             "may_be_lost_before": before.spare,
             "may_be_lost_after": after.spare,
-            "joiners": [one.as_object() for one in self.joiners],
+            "joiners": [joiner.as_object() for joiner in self.joiners],
             "refused": self.refused,
             "remarks": list(changes.remarks(self.change)),
         }
@@ -118,7 +118,7 @@ def plan_of(make: Make, ensemble: Ensemble, access: Access, *, allow_plain: bool
     if change.successor is not None:
         for sid in change.leaving:
             plan.refused += still_there(change.before.servers[sid], access.timeout_s)
-    running = ensemble.usable() | {one.line.id for one in plan.joiners if one.ready}
+    running = ensemble.usable() | {joiner.line.id for joiner in plan.joiners if joiner.ready}
     plan.refused += changes.refusals(change, running, ensemble.unasked())
     return plan
 
@@ -128,15 +128,20 @@ def carry_out(plan: Plan, access: Access) -> int:
     from zkd.base.jute.protocol import Err
     from zkd.ops.client.session import ZkError
 
-    hosts = ",".join(one.status.server for one in plan.ensemble.members if one.status.usable)
+    hosts = ",".join(
+        member.status.server for member in plan.ensemble.members if member.status.usable
+    )
     joining, leaving, members = plan.change.request()
     version = plan.change.before.version
     try:
         with session(hosts, access) as client:
             data, _ = client.reconfig(joining, leaving, members, version)
     except ZkError as error:
-        if error.code == Err.CONNECTION_LOSS and (found := _version_now(plan, access)) is not None:
-            return found
+        if (
+            error.code == Err.CONNECTION_LOSS
+            and (current := _version_now(plan, access)) is not None
+        ):
+            return current
         what, mend = REFUSED.get(
             error.code,
             (f"the reconfiguration failed with error {error.code}", "see `zkd ensemble`"),
@@ -152,22 +157,22 @@ def _version_now(plan: Plan, access: Access) -> int | None:
     end = time.monotonic() + access.timeout_s
     wanted = plan.change.after.text().rpartition("\n")[0]
     while time.monotonic() < end:
-        for one in plan.ensemble.members:
-            found = membership_at(one.status.server, access)
-            if found is not None and found.text().rpartition("\n")[0] == wanted:
-                return found.version
+        for member in plan.ensemble.members:
+            membership = membership_at(member.status.server, access)
+            if membership is not None and membership.text().rpartition("\n")[0] == wanted:
+                return membership.version
         time.sleep(_LOOK_AGAIN_S)
     return None
 
 
 def wait_for_all(plan: Plan, access: Access) -> list[str]:
     """Wait until the members serve in their new roles, and return any remaining hindrances."""
-    known = [*plan.ensemble.members, *(one.member for one in plan.joiners)]
-    staying = [one.status.server for one in known if one.id in plan.change.after.servers]
+    known = [*plan.ensemble.members, *(joiner.member for joiner in plan.joiners)]
+    staying = [member.status.server for member in known if member.id in plan.change.after.servers]
     end = time.monotonic() + SERVE_WITHIN_S
     while True:
-        found = survey(",".join(staying), access)
-        reasons = list(hindrances(found))
+        ensemble = survey(",".join(staying), access)
+        reasons = list(hindrances(ensemble))
         if not reasons or time.monotonic() >= end:
             return reasons
         time.sleep(_LOOK_AGAIN_S)
@@ -194,5 +199,11 @@ def is_tls_only(ensemble: Ensemble, access: Access, port: int) -> bool:
     """Whether no member serves without TLS. Members that do not say so are tried at `port`."""
     if plain_port(ensemble, access) is not None:
         return False
-    silent = (one for one in ensemble.members if one.mode and "client_port" not in one.status.facts)
-    return not any(inquire(joined(one.host, port), access.timeout_s).serving for one in silent)
+    silent = (
+        member
+        for member in ensemble.members
+        if member.mode and "client_port" not in member.status.facts
+    )
+    return not any(
+        inquire(joined(member.host, port), access.timeout_s).serving for member in silent
+    )

@@ -68,7 +68,7 @@ class Losses:
             "server": self.server,
             "members": sorted([self.server, *self.others]),
             "running": self.running,
-            "held": [one.as_object() for one in self.held],
+            "held": [held.as_object() for held in self.held],
             "refused": self.refused,
         }
 
@@ -86,11 +86,11 @@ def refusals(
             "this server, and run `zkd ensemble` if they do not start serving. If one of them is "
             "empty, stop it and run this command again"
         )
-    for one in others:
-        if (one.epoch, one.zxid) > (own.epoch, own.zxid):  # an election would prefer it
+    for held in others:
+        if (held.epoch, held.zxid) > (own.epoch, own.zxid):  # an election would prefer it
             yield (
-                f"{one.place} has newer transactions, up to 0x{one.zxid:x} in epoch {one.epoch}: "
-                "run this command on that server instead"
+                f"{held.place} has newer transactions, up to 0x{held.zxid:x} in epoch "
+                f"{held.epoch}: run this command on that server instead"
             )
 
 
@@ -126,9 +126,9 @@ def recover(
             locked.callback(DirectoryLock(server.data_dir).release)
         owned.callback(give_to_owner, server.data_dir)
         own = _in_directory(server.data_dir, server.data_log_dir)
-        held = [_held(one, access) for one in others]
-        rest = [one for one in old.servers if one != sid]
-        running = [one for one in rest if _runs(old.servers[one], access)]
+        held = [_held(other, access) for other in others]
+        rest = [other for other in old.servers if other != sid]
+        running = [other for other in rest if _runs(old.servers[other], access)]
         refused = list(refusals(old, sid, running, own, held))
         losses = Losses(sid, rest, running, [own, *held], refused)
         agree(losses)
@@ -137,7 +137,7 @@ def recover(
         backup = _keep(config)
         seal_history(server)
         locked.close()
-        highest = max(max(one.zxid, one.epoch << 32) for one in losses.held)
+        highest = max(max(held.zxid, held.epoch << 32) for held in losses.held)
         renewal = Renewal(highest_zxid=highest, keep_sessions=keep_sessions)
         with recovered(server.data_dir, server.data_log_dir, storage_settings(server), renewal):
             _begin(server, config, sid, old, own)

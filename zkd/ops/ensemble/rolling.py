@@ -97,9 +97,9 @@ class Rolling:
         left, faults = order(ensemble, self.done), list(reasons)
         for sid in sorted(self.done - set(ids(ensemble.members))):
             faults.append(f"--done lists server {sid}, which is not a member")
-        for one in irreplaceable(ensemble, left):
+        for member in irreplaceable(ensemble, left):
             why = "clients would have to wait while it restarts"
-            faults.append(f"without {one.name} there is no quorum: {why}")
+            faults.append(f"without {member.name} there is no quorum: {why}")
         return ensemble, left, faults
 
     def commands(self, member: Member) -> list[str]:
@@ -107,13 +107,13 @@ class Rolling:
         run = self.run
         if run is None:
             run = HERE if member.id == self.here else BY_SSH
-        return [filled(one, member) for one in (self.install, run) if one is not None]
+        return [filled(command, member) for command in (self.install, run) if command is not None]
 
     def go(self, ensemble: Ensemble, *, only_one: bool = False) -> Ensemble:
         """Restart all that are left, or the first of them alone. Raises NotBack."""
-        wanted = [one.id for one in order(ensemble, self.done)]
+        wanted = [member.id for member in order(ensemble, self.done)]
         for number in range(1, len(wanted) + 1):
-            left = [one for one in order(ensemble, self.done) if one.id in wanted]
+            left = [member for member in order(ensemble, self.done) if member.id in wanted]
             if not left:
                 break  # the others have left the ensemble
             member = left[0]
@@ -162,14 +162,14 @@ class Rolling:
 
     def _back(self, ensemble: Ensemble, member: Member) -> Ensemble:
         present = look_again(ensemble, self.access)
-        found, reasons = settled(present, self.access, self.wait_s)
+        surveyed, reasons = settled(present, self.access, self.wait_s)
         if reasons:
             what = (
                 f"the ensemble is not healthy {self.wait_s:g} s after the restart: "
                 f"{'; '.join(reasons)}"
             )
             raise NotBack(member, what)
-        return found
+        return surveyed
 
     def _undo(self, ensemble: Ensemble, member: Member, undo: str, error: NotBack) -> None:
         """Bring a member back as it was before. Raises NotBack with what has come of it."""
@@ -188,7 +188,7 @@ class Rolling:
         ) from None
 
     def _note(self, member: Member, ensemble: Ensemble, seconds: float) -> None:
-        now = next((one for one in ensemble.members if one.id == member.id), member)
+        now = next((other for other in ensemble.members if other.id == member.id), member)
         self.restarted.append(Restarted(member, member.version, now.version, seconds))
         versions = "" if self.install is None else f", {_change(member, now)}"
         self.tell(f"  serving again after {seconds:.1f} s{versions}")
@@ -216,8 +216,8 @@ def settled(ensemble: Ensemble, access: Access, within_s: float) -> tuple[Ensemb
 def on_this_machine(members: Iterable[Member]) -> int | None:
     """The member that runs on this machine; None if none does, or several: their services have
     names of their own."""
-    found = [one.id for one in members if _is_here(one.host)]
-    return found[0] if len(found) == 1 else None
+    local_ids = [member.id for member in members if _is_here(member.host)]
+    return local_ids[0] if len(local_ids) == 1 else None
 
 
 def _is_here(host: str) -> bool:

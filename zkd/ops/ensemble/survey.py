@@ -49,7 +49,9 @@ def survey(given: str, access: Access) -> Ensemble:
     if membership is None:
         membership = listed
     if not membership.servers:
-        return Ensemble(membership, [Member(None, one) for one in own], current, tuple(addresses))
+        return Ensemble(
+            membership, [Member(None, status) for status in own], current, tuple(addresses)
+        )
     members = asking.members(membership, own)
     ensemble = Ensemble(membership, members, current, tuple(addresses))
     _compare_with_leader(ensemble, access)
@@ -58,47 +60,48 @@ def survey(given: str, access: Access) -> Ensemble:
 
 def members_of(given: str, access: Access) -> Ensemble:
     """Return the `survey` of an ensemble that serves. Raises OperatorError otherwise."""
-    found = survey(given, access)
-    if not found.current:
-        said = "; ".join(f"{one.name}: {one.status.error}" for one in found.members)
+    ensemble = survey(given, access)
+    if not ensemble.current:
+        said = "; ".join(f"{member.name}: {member.status.error}" for member in ensemble.members)
         raise OperatorError(
             "no server is serving, so the membership is unknown",
             said,
             "specify the address of a member that is serving; if a majority is permanently lost, "
             "see `zkd ensemble recover --help`",
         )
-    if not found.membership.servers:
+    if not ensemble.membership.servers:
         raise OperatorError(
             "this server is not a member of an ensemble",
             given,
             "specify the address of an ensemble member",
         )
-    return found
+    return ensemble
 
 
 def look_again(ensemble: Ensemble, access: Access) -> Ensemble:
     """The members as they are now: new ones too. While nobody says who they are, the same ones."""
-    servers = [*(one.status.server for one in ensemble.members), *ensemble.given]
-    found = survey(",".join(dict.fromkeys(servers)), access)
-    if found.current and found.membership.servers:
-        return found
-    statuses = {one.status.server: one.status for one in found.members}
+    servers = [*(member.status.server for member in ensemble.members), *ensemble.given]
+    surveyed = survey(",".join(dict.fromkeys(servers)), access)
+    if surveyed.current and surveyed.membership.servers:
+        return surveyed
+    statuses = {member.status.server: member.status for member in surveyed.members}
     members = [
-        replace(one, status=statuses[one.status.server], lag=None) for one in ensemble.members
+        replace(member, status=statuses[member.status.server], lag=None)
+        for member in ensemble.members
     ]
     return replace(ensemble, members=members)
 
 
 def asked_again(ensemble: Ensemble, access: Access) -> Ensemble:
     """The state of the same members at the same addresses. It opens no session."""
-    statuses = _Asking(access).all([one.status.server for one in ensemble.members])
+    statuses = _Asking(access).all([member.status.server for member in ensemble.members])
     members = [
-        Member(one.line, status if one.line is None else _checked(one.line, status))
-        for one, status in zip(ensemble.members, statuses, strict=True)
+        Member(member.line, status if member.line is None else _checked(member.line, status))
+        for member, status in zip(ensemble.members, statuses, strict=True)
     ]
-    found = replace(ensemble, members=members)
-    _compare_with_leader(found, access)
-    return found
+    refreshed = replace(ensemble, members=members)
+    _compare_with_leader(refreshed, access)
+    return refreshed
 
 
 def asked_alone(line: ServerLine, ensemble: Ensemble, access: Access) -> Member:
@@ -121,45 +124,49 @@ class _Asking:
 
     def all(self, addresses: Sequence[str]) -> list[ServerStatus]:
         """What the servers at these addresses answer, asked at the same time."""
-        new = [one for one in dict.fromkeys(addresses) if one not in self._asked]
+        new = [address for address in dict.fromkeys(addresses) if address not in self._asked]
         if new:
             with ThreadPoolExecutor(len(new)) as threads:
                 timeout_s = self._access.timeout_s
-                answers = threads.map(lambda one: inquire(one, timeout_s, self._tls), new)
+                answers = threads.map(lambda address: inquire(address, timeout_s, self._tls), new)
                 self._asked.update(zip(new, answers, strict=True))
-        return [self._asked[one] for one in addresses]
+        return [self._asked[address] for address in addresses]
 
     def membership(self, servers: Iterable[ServerStatus]) -> Membership | None:
         """Return the members that the first serving server names; none for a standalone server."""
-        for one in servers:
-            if one.serving and one.facts.get("mode") == "standalone":
+        for status in servers:
+            if status.serving and status.facts.get("mode") == "standalone":
                 return Membership()  # in a copy of a member, /zookeeper/config lists the original
-            if one.serving and one.facts.get("mode") != "read-only":
-                found = membership_at(one.server, self._access)
-                if found is not None:
-                    return found
+            if status.serving and status.facts.get("mode") != "read-only":
+                reported = membership_at(status.server, self._access)
+                if reported is not None:
+                    return reported
         return None
 
     def places(self, membership: Membership, own: Sequence[ServerStatus]) -> list[str]:
         """The address of each member's client port, in the order of `membership`."""
         port = address_of(own[0].server)[1]
-        known = {one.facts["server_id"]: one.server for one in own if "server_id" in one.facts}
-        others = [one.server for one in own if "server_id" not in one.facts]
-        found = []
+        known = {
+            status.facts["server_id"]: status.server
+            for status in own
+            if "server_id" in status.facts
+        }
+        others = [status.server for status in own if "server_id" not in status.facts]
+        places = []
         for sid, line in membership.servers.items():
             place = known.get(sid) or _place(line, port, others, secure=self._access.secure)
             if place in others:
                 others.remove(place)
             self._access.expect(place, line)
-            found.append(place)
-        return found
+            places.append(place)
+        return places
 
     def members(self, membership: Membership, own: Sequence[ServerStatus]) -> list[Member]:
         lines = membership.servers.values()
-        found = self.all(self.places(membership, own))
+        statuses = self.all(self.places(membership, own))
         members = []
-        for line, status in zip(lines, found, strict=True):
-            is_shared = status.serving and sum(one is status for one in found) > 1
+        for line, status in zip(lines, statuses, strict=True):
+            is_shared = status.serving and sum(server is status for server in statuses) > 1
             if is_shared and status.facts.get("server_id") != line.id:
                 members.append(Member(line, self._through(status, line)))
             else:
@@ -190,16 +197,16 @@ def _place(line: ServerLine, port: int, others: Sequence[str], *, secure: bool) 
     if (client := line.client_endpoint(secure=secure)) is not None:
         return joined(client.host, client.port)
     host = line.addresses[0].host
-    return next((one for one in others if address_of(one)[0] == host), joined(host, port))
+    return next((other for other in others if address_of(other)[0] == host), joined(host, port))
 
 
 def _checked(line: ServerLine, status: ServerStatus) -> ServerStatus:
     """Return the status, or an error if another member than the line's has answered."""
-    found = status.facts.get("server_id", line.id)
-    if found == line.id:
+    sid = status.facts.get("server_id", line.id)
+    if sid == line.id:
         return status
-    why = f"server {found} responds at that address: also specify the address of server {line.id}"
-    return ServerStatus(status.server, error=why, other_id=found)
+    why = f"server {sid} responds at that address: also specify the address of server {line.id}"
+    return ServerStatus(status.server, error=why, other_id=sid)
 
 
 def membership_at(server: str, access: Access) -> Membership | None:
@@ -208,8 +215,8 @@ def membership_at(server: str, access: Access) -> Membership | None:
         conf = ask(*address_of(server), "conf", access.timeout_s, access.context())
     except OSError:
         return None
-    _, found, text = conf.partition(_MEMBERSHIP)
-    if found:
+    _, has_membership, text = conf.partition(_MEMBERSHIP)
+    if has_membership:
         return _read(text)
     if "serverId=" in conf:
         return Membership()
@@ -244,13 +251,13 @@ def _compare_with_leader(ensemble: Ensemble, access: Access) -> None:
     if leader is None or leader.zxid is None:
         return
     end = time.monotonic() + CATCH_UP_S
-    for one in ensemble.members:
-        if one.mode and one.zxid is not None:
-            one.epoch = leader.zxid >> 32
-            one.lag = lag(one.zxid, leader.zxid)
-            while one.lag:
-                one.lag = lag(_zxid_at(one.status.server, access) or one.zxid, leader.zxid)
-                if not one.lag or time.monotonic() > end:
+    for member in ensemble.members:
+        if member.mode and member.zxid is not None:
+            member.epoch = leader.zxid >> 32
+            member.lag = lag(member.zxid, leader.zxid)
+            while member.lag:
+                member.lag = lag(_zxid_at(member.status.server, access) or member.zxid, leader.zxid)
+                if not member.lag or time.monotonic() > end:
                     break
                 time.sleep(CATCH_UP_S / 20)
 

@@ -61,7 +61,7 @@ def _lacks_author(change: HistoryEntry) -> bool:
 
 def _completed(changes: list[HistoryEntry], config: Config, late: set[str]) -> list[HistoryEntry]:
     lacking = list(filter(_lacks_author, changes))
-    wanted = sorted({(one.zxid, one.header.session) for one in lacking})
+    wanted = sorted({(entry.zxid, entry.header.session) for entry in lacking})
     try:
         question = {"transactions": wanted}
         replies = members.ask(folder_of_server(config), AUTHORS, question, late=late)

@@ -122,7 +122,7 @@ class Fork:
         os.dup2(output, 1)
         os.dup2(output, 2)
         # The caller may wait for the end of any inherited pipe, or hold a lock by flock(1).
-        last = max(int(one.name) for one in Path("/proc/self/fd").iterdir())
+        last = max(int(entry.name) for entry in Path("/proc/self/fd").iterdir())
         os.closerange(3, self._reporting)
         os.closerange(self._reporting + 1, last + 1)
 

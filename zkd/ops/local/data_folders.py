@@ -104,10 +104,10 @@ def warn_root(config: Config, log: Log) -> None:
     """Root has started the server of another user. The supervisor gives that user the files when
     all serves and at an orderly stop; those that are made in between are root's after a crash."""
     for folder in dict.fromkeys((config.data_dir, config.data_log_dir)):
-        found = folder.stat()
-        if os.geteuid() == 0 != found.st_uid:
-            name = rights.user_name(found.st_uid)
-            command = rights.how_to_give(folder, found.st_uid, found.st_gid)
+        info = folder.stat()
+        if os.geteuid() == 0 != info.st_uid:
+            name = rights.user_name(info.st_uid)
+            command = rights.how_to_give(folder, info.st_uid, info.st_gid)
             log.warning(
                 "data.owner", folder=str(folder), owner=name,
                 what="the server is running as root: new files are owned by root until the server "
@@ -120,11 +120,11 @@ def foreign(config: Config) -> Iterator[exposures.Exposure]:
     """Files of the server that belong to another user than their directory, as after a start by
     root: the server's own user cannot open them."""
     for folder in dict.fromkeys((config.data_dir, config.data_log_dir)):
-        found = folder.stat()
+        info = folder.stat()
         for path in _written(folder):
-            if path.stat().st_uid != found.st_uid:
-                name = rights.user_name(found.st_uid)
-                command = rights.how_to_give(folder, found.st_uid, found.st_gid)
+            if path.stat().st_uid != info.st_uid:
+                name = rights.user_name(info.st_uid)
+                command = rights.how_to_give(folder, info.st_uid, info.st_gid)
                 what = (
                     f"it is owned by {rights.user_name(path.stat().st_uid)}, but its directory is "
                     f"owned by {name}"

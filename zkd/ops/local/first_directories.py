@@ -58,8 +58,8 @@ def initialize(file: Path, my_id: int | None, *, empty: bool) -> Initialized:
     data_dir, log_dir = data_directories(file)
     aside = put_data_aside(data_dir, log_dir) if empty else ()
     directories = dict.fromkeys((data_dir, log_dir))
-    if found := [path for directory in directories for path in data_in(directory)]:
-        _name_data(file, data_dir, my_id, found)
+    if existing := [path for directory in directories for path in data_in(directory)]:
+        _name_data(file, data_dir, my_id, existing)
         give_to_owner(data_dir)
         return Initialized(data_dir, log_dir, [], aside, kept=True)
     made = [directory for directory in directories if _make(directory)]
@@ -78,9 +78,9 @@ def data_in(folder: Path) -> Iterator[Path]:
         yield from folder.glob(pattern)
 
 
-def _name_data(file: Path, data_dir: Path, my_id: int | None, found: list[Path]) -> None:
+def _name_data(file: Path, data_dir: Path, my_id: int | None, existing: list[Path]) -> None:
     """Write the missing myid of a server with data. Raises OperatorError in every other case."""
-    if apache := [path for path in found if path.name == APACHE]:
+    if apache := [path for path in existing if path.name == APACHE]:
         mend = "migrate this Apache ZooKeeper data (docs/migration.md), or choose another directory"
         raise OperatorError(_HAS_DATA, str(apache[0]), mend)
     if my_id is not None and not (data_dir / MYID).exists():
@@ -98,7 +98,7 @@ def _name_data(file: Path, data_dir: Path, my_id: int | None, found: list[Path])
     else:
         keep = "start the server with this data"
     mend = f"{keep}, specify another directory, or move the data aside with --empty"
-    raise OperatorError(_HAS_DATA, str(found[0]), mend)
+    raise OperatorError(_HAS_DATA, str(existing[0]), mend)
 
 
 def _refuse_outvoted(config: Config) -> None:
@@ -137,9 +137,9 @@ def put_data_aside(data_dir: Path, log_dir: Path) -> tuple[Path, ...]:
         there = Folders(data_dir, log_dir)
         roll_back(there)
         rename_old_files(log_dir)
-        found = [*files_of(log_dir), *files_of(data_dir), *later_snapshots(data_dir, -1)]
-        found += [data_dir / name for name in _KNOWN if (data_dir / name).exists()]
-        return put_aside(there, dict.fromkeys(found))
+        files = [*files_of(log_dir), *files_of(data_dir), *later_snapshots(data_dir, -1)]
+        files += [data_dir / name for name in _KNOWN if (data_dir / name).exists()]
+        return put_aside(there, dict.fromkeys(files))
 
 
 def _make(folder: Path) -> bool:

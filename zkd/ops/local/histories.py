@@ -18,14 +18,14 @@ from zkd.storage.files import HISTORY_NAME, find_log
 
 def backup_history(store: Store) -> ArchiveHistory:
     """The timelines in a store. Raises OperatorError if there are none."""
-    found = timelines(store)
-    if not found:
+    stored = timelines(store)
+    if not stored:
         mend = (
             "check that it is mounted; specify the directory that `zkd backup` writes to, or a "
             "server's CONFIG"
         )
         raise OperatorError("no backup or server data found", store.where, mend)
-    return ArchiveHistory(found, store.where)
+    return ArchiveHistory(stored, store.where)
 
 
 @contextmanager
@@ -38,7 +38,7 @@ def server_history(config: Config) -> Iterator[ArchiveHistory]:
             yield ArchiveHistory(left, store.where)
             return
         with closing(present_timeline(config)) as present:
-            earlier = [one for one in timelines(store) if one.name != present.name]
+            earlier = [timeline for timeline in timelines(store) if timeline.name != present.name]
             yield ArchiveHistory([*earlier, present], store.where)
 
 

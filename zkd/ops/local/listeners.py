@@ -40,23 +40,23 @@ def folder_of(host: str, port: int) -> Path:
             where,
             "run the command there",
         )
-    found = folder_at(addresses, port)
-    if found is None:
+    folder = folder_at(addresses, port)
+    if folder is None:
         raise OperatorError(
             "no zkd server on this machine is listening there, or this user cannot access it",
             where,
             "run this as the server's user or as root, or specify the server's CONFIG",
         )
-    return found
+    return folder
 
 
 def local_addresses(host: str) -> set[bytes]:
     """Those of the host's addresses that belong to this machine, as 4 or 16 bytes."""
     try:
-        found = filter(network.is_local, network.resolve(host))
+        places = filter(network.is_local, network.resolve(host))
     except OSError as error:
         raise OperatorError(f"cannot resolve the host name: {error.strerror}", host) from None
-    return {socket.inet_pton(one.family, one.host.partition("%")[0]) for one in found}
+    return {socket.inet_pton(place.family, place.host.partition("%")[0]) for place in places}
 
 
 def process_at(port: int) -> str:
@@ -77,15 +77,15 @@ def users_at(addresses: set[bytes], port: int) -> set[int]:
 
 def _listening(addresses: set[bytes] | None, port: int) -> dict[str, int]:
     """The user of each such socket, by its inode. None stands for any address."""
-    found = {}
+    listening = {}
     for name in ("tcp", "tcp6"):
         for fields in _rows(PROC / "net" / name):
             listens_at, colon, hexadecimal = fields[1].partition(":")
             if colon and fields[3] == LISTENING and int(hexadecimal, 16) == port:
                 packed = packed_address(listens_at)
                 if addresses is None or not any(packed) or packed in addresses:
-                    found[fields[9]] = int(fields[7])
-    return found
+                    listening[fields[9]] = int(fields[7])
+    return listening
 
 
 def packed_address(text: str) -> bytes:
@@ -207,7 +207,7 @@ def _is_foreign(config: Config, host: str, port: int) -> bool:
         return True
     if not addresses:
         return own is not None  # otherwise the server is in a container that shares the volume
-    found = folder_at(addresses, port)
-    if found is not None and found.is_dir():
-        return not holder.holds(found, config.data_dir)
+    folder = folder_at(addresses, port)
+    if folder is not None and folder.is_dir():
+        return not holder.holds(folder, config.data_dir)
     return own is not None and users != {own.stat().st_uid}

@@ -98,7 +98,7 @@ LOAD: Final = {
     "fed_by": OrNull(_whole), "data_age_seconds": OrNull(_number),
 }  # fmt: skip
 """The fields of "facts" that the console's overview lists unchanged."""
-_TENANT: Final = {one.name: OrNull(_number) for one in fields(TenantRow)} | {"tenant": _text}
+_TENANT: Final = {field.name: OrNull(_number) for field in fields(TenantRow)} | {"tenant": _text}
 _ATTEMPTS: Final = {"good_ms": OrNull(_whole), "failed": _flag, "error": OrNull(_text)}
 _BACKUPS: Final = {
     "time_ms": _time,
@@ -145,7 +145,7 @@ SHAPES: Final[Mapping[str, Shape]] = {
         "rows": [_CONNECTION | _IDENTITIES | {"ephemerals": _whole}],
     },
     "top": {
-        "lists": {one.name: [_TOP_ROW] for one in fields(TopLists)},
+        "lists": {field.name: [_TOP_ROW] for field in fields(TopLists)},
         "path_depth": _whole,
         "connections": OrNull(_number),
         "clients": [{name: _CONNECTION[name] for name in ("session", "address", "user")}],

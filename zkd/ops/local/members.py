@@ -43,7 +43,7 @@ class Replies:
 
     def silent_json(self) -> list[dict[str, Any]]:
         """The value of the JSON field `silent_members`."""
-        return [{"id": sid, **one._asdict()} for sid, one in self.silent.items()]
+        return [{"id": sid, **silence._asdict()} for sid, silence in self.silent.items()]
 
     def clocks_ahead_ms(self) -> dict[int, int]:
         """How far each member's clock is ahead of the own server's, if it differs noticeably."""
@@ -54,7 +54,7 @@ class Replies:
         command."""
         silent, clocks = self.silent.items(), self.clocks_ahead_ms().items()
         return [
-            *(f"warning: server {sid} did not answer: {one.text}" for sid, one in silent),
+            *(f"warning: server {sid} did not answer: {silence.text}" for sid, silence in silent),
             *(f"warning: the {describe_clock(sid, ahead_ms)}" for sid, ahead_ms in clocks),
         ]
 
@@ -91,12 +91,12 @@ def ask(
         raise not_running(sockets)
     late = set() if late is None else late
     launches = {name: launch for name, launch in launches.items() if name not in late}
-    found = _wait(sockets, launches, query) if launches else {}
-    late.update(launches.keys() - found.keys())
-    if not found:
+    replies = _wait(sockets, launches, query) if launches else {}
+    late.update(launches.keys() - replies.keys())
+    if not replies:
         mend = "see the server's log; try again if a process has just restarted"
         raise OperatorError("no response from: admin, peer", str(sockets), mend)
-    return checked(_replies(found.get("admin"), found.get("peer"), query), topic, arguments)
+    return checked(_replies(replies.get("admin"), replies.get("peer"), query), topic, arguments)
 
 
 def checked(replies: Replies, topic: str, arguments: Any) -> Replies:
@@ -114,9 +114,9 @@ def _wait(sockets: Path, launches: dict[str, int], query: AskMembers) -> dict[st
     """The replies of the local processes that respond in time, by their names."""
     try:
         with asking(sockets, launches, query) as wait:
-            found = wait(query.timeout_s, {"admin"})
-            is_alone = found.get("admin", {}).get("members") == []
-            return found if is_alone else wait(query.timeout_s + SLACK_S, {"peer"})
+            replies = wait(query.timeout_s, {"admin"})
+            is_alone = replies.get("admin", {}).get("members") == []
+            return replies if is_alone else wait(query.timeout_s + SLACK_S, {"peer"})
     except (OSError, ZMQError) as error:
         raise OperatorError(f"the server cannot be asked: {error}", str(sockets)) from None
 
@@ -124,22 +124,22 @@ def _wait(sockets: Path, launches: dict[str, int], query: AskMembers) -> dict[st
 def _replies(admin: Reply | None, peer: Reply | None, query: AskMembers) -> Replies:
     """Join the replies of both processes. A server of an earlier release sends only statistics."""
     own_id = (admin or {}).get("server_id") or (peer or {}).get("server_id") or 0
-    found: dict[int, Any] = {}
+    results: dict[int, Any] = {}
     if peer is None and admin is not None:
         text = f"the peer process of server {own_id} does not respond, so it was not asked"
-        found = dict.fromkeys(admin.get("members", ()), Silence("error", text))
+        results = dict.fromkeys(admin.get("members", ()), Silence("error", text))
     elif peer is not None:
-        found = {sid: _read(body) for sid, body in peer.get("bodies", {}).items()}
+        results = {sid: _read(body) for sid, body in peer.get("bodies", {}).items()}
     if admin is None:
-        found[own_id] = Silence("timeout", f"it did not respond within {query.timeout_s:g} s")
+        results[own_id] = Silence("timeout", f"it did not respond within {query.timeout_s:g} s")
     elif "body" in admin:
-        found[own_id] = _read(admin["body"])
+        results[own_id] = _read(admin["body"])
     else:
-        found[own_id] = Silence("older", "it runs an earlier release of zkd")
+        results[own_id] = Silence("older", "it runs an earlier release of zkd")
     replies = Replies(own_id)
-    for sid, one in sorted(found.items()):
+    for sid, result in sorted(results.items()):
         if query.only is None or sid in query.only:
-            (replies.silent if isinstance(one, Silence) else replies.answers)[sid] = one
+            (replies.silent if isinstance(result, Silence) else replies.answers)[sid] = result
     return replies
 
 

@@ -63,7 +63,9 @@ def committed_of(config: Config) -> int | None:
         answers = ask(config, ("frontend",), Statistics()).values()
     except (OperatorError, OSError, ZMQError):
         return None
-    return max((int(one["applied"]) for one in answers if one.get("serving")), default=None)
+    return max(
+        (int(answer["applied"]) for answer in answers if answer.get("serving")), default=None
+    )
 
 
 def recent_callers(config: Config) -> list[Caller]:
@@ -77,7 +79,7 @@ def recent_callers(config: Config) -> list[Caller]:
         answers = _ask(folder, launches, Statistics(["callers"]), CALLERS_WITHIN_S)
     except (OperatorError, OSError, ZMQError):
         return []
-    return [Caller.of(one) for answer in answers.values() for one in answer.get("callers", ())]
+    return [Caller.of(row) for answer in answers.values() for row in answer.get("callers", ())]
 
 
 def folder_of_server(config: Config) -> Path:

@@ -30,7 +30,7 @@ def closed_files(config: Config, more: Iterable[tuple[str, Path]] = ()) -> list[
         ("sasl.users", config.sasl_users),
         ("sasl.keytab", config.sasl_keytab),
         ("java.security.auth.login.config", config.login_config),
-        *(store for one in sets_of(config) for store in _stores(one)),
+        *(store for tls_set in sets_of(config) for store in _stores(tls_set)),
         *more,
     ]
     written = {"dataDir": config.data_dir, "dataLogDir": config.data_log_dir}
@@ -56,7 +56,7 @@ def _is_draft(config: Config) -> bool:
     """Whether the file is for the service, and in a place that no unit can see. Such a file is
     checked before it is installed, for example by Ansible's `validate`."""
     source = config.source
-    if source is None or not any(source.absolute().is_relative_to(one) for one in HIDDEN):
+    if source is None or not any(source.absolute().is_relative_to(hidden) for hidden in HIDDEN):
         return False
     user = service_user.user_of(config.data_dir, source)
     return user is not None and user.name == service_user.SERVICE_NAME
@@ -67,28 +67,30 @@ def store_findings(config: Config, hosts: tuple[str, ...]) -> dict[str, list[Fin
     that clients use. Raises OperatorError if the server uses no TLS."""
     from zkd.config.tls import authority, examine  # cryptography is slow to import
 
-    found = {}
-    for one in sets_of(config):
-        closed = _closed(config, list(_stores(one)))
-        found[one.prefix] = [examine.Finding(True, c.what, str(c.path), c.command) for c in closed]
-        named = one if one.mutual else Set(one.prefix, one.settings, hosts)
-        found[one.prefix] += examine.examine(named, authority.now())
-    if not found:
+    findings = {}
+    for tls_set in sets_of(config):
+        closed = _closed(config, list(_stores(tls_set)))
+        findings[tls_set.prefix] = [
+            examine.Finding(True, c.what, str(c.path), c.command) for c in closed
+        ]
+        named = tls_set if tls_set.mutual else Set(tls_set.prefix, tls_set.settings, hosts)
+        findings[tls_set.prefix] += examine.examine(named, authority.now())
+    if not findings:
         raise OperatorError("this configuration does not use TLS", str(config.source))
-    return found
+    return findings
 
 
-def _stores(one: Set) -> Iterator[tuple[str, Path | None]]:
-    yield f"{one.prefix}keyStore.location", one.settings.key_store_location
-    yield f"{one.prefix}keyStore.passwordPath", one.settings.key_store_password_path
-    yield f"{one.prefix}trustStore.location", one.settings.trust_store_location
-    yield f"{one.prefix}trustStore.passwordPath", one.settings.trust_store_password_path
+def _stores(tls_set: Set) -> Iterator[tuple[str, Path | None]]:
+    yield f"{tls_set.prefix}keyStore.location", tls_set.settings.key_store_location
+    yield f"{tls_set.prefix}keyStore.passwordPath", tls_set.settings.key_store_password_path
+    yield f"{tls_set.prefix}trustStore.location", tls_set.settings.trust_store_location
+    yield f"{tls_set.prefix}trustStore.passwordPath", tls_set.settings.trust_store_password_path
 
 
 def _closed(config: Config, paths: list[tuple[str, Path | None]]) -> list[Exposure]:
     """One error for each obstacle, however many keys lead to it."""
     user = service_user.user_of(config.data_dir, config.source)
-    found: dict[Path, Exposure] = {}
+    exposures: dict[Path, Exposure] = {}
     for key, path in paths:
         if user is None or path is None or not path.exists():
             continue
@@ -98,5 +100,5 @@ def _closed(config: Config, paths: list[tuple[str, Path | None]]) -> list[Exposu
             if denial.path != path:
                 action = "enter this directory to reach"
             what = f"the server's user, {user.name}, cannot {action} {key}"
-            found.setdefault(denial.path, Exposure(what, denial.path, denial.command))
-    return list(found.values())
+            exposures.setdefault(denial.path, Exposure(what, denial.path, denial.command))
+    return list(exposures.values())

@@ -68,20 +68,21 @@ def sessions_at(directory: Path, only: int | None = None, *, of_all: bool = Fals
                 connections[sid] = row | {"expires_ms": now_ms + row["timeout_ms"] - row["idle_ms"]}
     # Only the leader tracks global sessions. Another member knows when its own clients last spoke.
     known = connections | {
-        one["sid"]: one for one in peer.get("local_sessions", []) + peer.get("sessions", [])
+        session["sid"]: session
+        for session in peer.get("local_sessions", []) + peer.get("sessions", [])
     }
     if only is not None or of_all:
         stored = {sid: {"timeout_ms": ms} for sid, ms in peer.get("global_sessions", {}).items()}
         known = stored | known
-    found = []
+    rows = []
     for sid in sorted(known, key=lambda sid: sid & UNSIGNED):
-        one, conn = known[sid], connections.get(sid, {})
+        entry, conn = known[sid], connections.get(sid, {})
         if only in (None, sid & UNSIGNED):
-            found.append(
+            rows.append(
                 SessionRow(
                     hex(sid & UNSIGNED),
-                    one["timeout_ms"],
-                    max(0, round(one["expires_ms"] - now_ms)) if "expires_ms" in one else None,
+                    entry["timeout_ms"],
+                    max(0, round(entry["expires_ms"] - now_ms)) if "expires_ms" in entry else None,
                     conn.get("address", ""),
                     conn.get("frontend", ""),
                     conn.get("queued", 0),
@@ -89,7 +90,7 @@ def sessions_at(directory: Path, only: int | None = None, *, of_all: bool = Fals
                     conn.get("server"),
                 )
             )
-    return SessionList(found, replies)
+    return SessionList(rows, replies)
 
 
 def shed_at(directory: Path, percent: float) -> tuple[dict[str, int], int]:

@@ -126,11 +126,11 @@ class TrustedSession:
 def _connect(runtime_dir: Path, mend: str) -> socket.socket:
     """Connect to the first front-end that answers."""
     for place in trusted_places(runtime_dir):
-        found = socket.socket(socket.AF_UNIX)
+        link = socket.socket(socket.AF_UNIX)
         try:
-            found.connect(str(place))
+            link.connect(str(place))
         except OSError:
-            found.close()
+            link.close()
         else:
-            return found
+            return link
     raise OperatorError("no front-end of this server is responding", str(runtime_dir), mend)

@@ -46,18 +46,20 @@ def this_member(sockets: Path) -> Ask:
 
 def of_others(replies: Replies) -> Replies:
     """The replies without the own server's silence, for a caller that reads that server itself."""
-    silent = {sid: one for sid, one in replies.silent.items() if sid != replies.own_id}
+    silent = {sid: silence for sid, silence in replies.silent.items() if sid != replies.own_id}
     return replace(replies, silent=silent)
 
 
 def _made(kind: type[T], row: Mapping[str, Any]) -> T:
     """An object from its JSON fields, without those that only a later release knows."""
-    return kind(**{one.name: row[one.name] for one in fields(kind) if one.name in row})
+    return kind(**{field.name: row[field.name] for field in fields(kind) if field.name in row})
 
 
 def _rows(replies: Replies, name: str) -> list[dict[str, Any]]:
     """The list `name` of all answers, with the field `server` in each row."""
-    return [row | {"server": sid} for sid, one in replies.answers.items() for row in one[name]]
+    return [
+        row | {"server": sid} for sid, answer in replies.answers.items() for row in answer[name]
+    ]
 
 
 # -- sessions --------------------------------------------------------------------------------------
@@ -80,8 +82,10 @@ def session_page(ask: Ask, paging: Paging) -> SessionPage:
     replies = ask("session_page", paging._asdict())
     answers = replies.answers.values()
     rows, more = paging.cut(_rows(replies, "rows"))
-    total, matching = (sum(one[name] for one in answers) for name in ("total", "matching"))
-    return SessionPage(rows, more or any(one["more"] for one in answers), total, matching, replies)
+    total, matching = (sum(answer[name] for answer in answers) for name in ("total", "matching"))
+    return SessionPage(
+        rows, more or any(answer["more"] for answer in answers), total, matching, replies
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,8 +105,10 @@ def connections(
     names = ["session", "established_ms", *wanted] if wanted else []
     replies = ask("connections", {"sessions": named, "fields": names, "watch_paths": watch_paths})
     rows = sorted(_rows(replies, "rows"), key=lambda row: row["established_ms"])
-    found = {row["session"]: row for row in rows if sessions is None or row["session"] in sessions}
-    return Connections(found, replies)
+    by_session = {
+        row["session"]: row for row in rows if sessions is None or row["session"] in sessions
+    }
+    return Connections(by_session, replies)
 
 
 # -- load ------------------------------------------------------------------------------------------
@@ -128,14 +134,14 @@ def load(ask: Ask, limit: int, *, with_events: bool = False) -> Load:
     answers = replies.answers
     lists = {
         sid: TopLists(
-            *([_made(Row, row) for row in one["lists"][part.name]] for part in fields(TopLists))
-        ).marked(one["path_depth"])
-        for sid, one in answers.items()
+            *([_made(Row, row) for row in answer["lists"][part.name]] for part in fields(TopLists))
+        ).marked(answer["path_depth"])
+        for sid, answer in answers.items()
     }
     return Load(
         joined_lists(lists, replies.own_id, limit),
         {hexadecimal(row["session"]): row for row in _rows(replies, "clients")},
-        {sid: one["connections"] for sid, one in answers.items()},
+        {sid: answer["connections"] for sid, answer in answers.items()},
         [event for _, event in _by_time(replies, "events")],
         [event for _, event in _by_time(replies, "slow")],
         replies,
@@ -145,8 +151,10 @@ def load(ask: Ask, limit: int, *, with_events: bool = False) -> Load:
 def slow_requests(ask: Ask, limit: int) -> tuple[list[dict[str, Any]], Replies]:
     """The last `limit` slow requests of all members, the newest first, each with `server`."""
     replies = ask("slow_requests", {})
-    found = sorted(_rows(replies, "requests"), key=lambda one: one["time_ms"], reverse=True)
-    return found[:limit], replies
+    requests = sorted(
+        _rows(replies, "requests"), key=lambda request: request["time_ms"], reverse=True
+    )
+    return requests[:limit], replies
 
 
 # -- events ----------------------------------------------------------------------------------------
@@ -165,17 +173,17 @@ class Timeline:
 def timeline(ask: Ask, since_ms: int, until_ms: int | None, limit: int | None = None) -> Timeline:
     """The last `limit` events of all members between two Unix times."""
     replies = ask("events", {"since_ms": since_ms, "until_ms": until_ms, "limit": limit})
-    found = _by_time(replies, "events")
-    events = [(sid, judged(one, replies.answers[sid]["time_ms"])) for sid, one in found]
+    recorded = _by_time(replies, "events")
+    events = [(sid, judged(event, replies.answers[sid]["time_ms"])) for sid, event in recorded]
     events.sort(key=lambda pair: place_in_time(pair[1]))
     last = events[-limit:] if limit else events
-    more = len(last) < len(events) or any(one["more"] for one in replies.answers.values())
+    more = len(last) < len(events) or any(answer["more"] for answer in replies.answers.values())
     return Timeline(last, more, replies)
 
 
 def _by_time(replies: Replies, name: str) -> list[tuple[int, Event]]:
-    found = ((sid, _event(row)) for sid, one in replies.answers.items() for row in one[name])
-    return sorted(found, key=lambda pair: pair[1].time_ms)
+    events = ((sid, _event(row)) for sid, answer in replies.answers.items() for row in answer[name])
+    return sorted(events, key=lambda pair: pair[1].time_ms)
 
 
 def _event(row: Mapping[str, Any]) -> Event:

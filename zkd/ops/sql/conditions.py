@@ -34,7 +34,7 @@ class Condition(NamedTuple):
 
 def texts(conditions: Sequence[Condition], column: str, operator: str) -> list[str]:
     """The texts with which a column is compared by this operator."""
-    values = (one.value for one in conditions if one[:2] == (column, operator))
+    values = (condition.value for condition in conditions if condition[:2] == (column, operator))
     return [value for value in values if isinstance(value, str) and "\0" not in value]
 
 
@@ -45,19 +45,19 @@ def equal_text(conditions: Sequence[Condition], column: str) -> str | None:
 
 def equal_number(conditions: Sequence[Condition], column: str) -> int | None:
     """The whole number that a column must be equal to; None if there is none."""
-    values = (one.value for one in conditions if one[:2] == (column, EQUAL))
+    values = (condition.value for condition in conditions if condition[:2] == (column, EQUAL))
     return next((value for value in values if isinstance(value, int)), None)
 
 
 def prefix(conditions: Sequence[Condition], column: str) -> str:
     """The longest known text with which all wanted values of a column begin."""
-    found = ["", *texts(conditions, column, EQUAL)]
+    prefixes = ["", *texts(conditions, column, EQUAL)]
     for operator, wildcard in _WILDCARDS.items():
-        found += [wildcard.split(text)[0] for text in texts(conditions, column, operator)]
+        prefixes += [wildcard.split(text)[0] for text in texts(conditions, column, operator)]
     lowest, highest = texts(conditions, column, FROM), texts(conditions, column, UPTO)
     if lowest and highest:
-        found.append(commonprefix([max(lowest), min(highest)]))  # noqa: RUF071  by characters
-    return max(found, key=len)
+        prefixes.append(commonprefix([max(lowest), min(highest)]))  # noqa: RUF071  by characters
+    return max(prefixes, key=len)
 
 
 def bounds(conditions: Sequence[Condition], column: str) -> tuple[int | None, int | None]:
@@ -76,20 +76,20 @@ def bounds(conditions: Sequence[Condition], column: str) -> tuple[int | None, in
 def in_ms(conditions: Sequence[Condition], column: str, ms_column: str) -> list[Condition]:
     """The conditions on a column of times as text, as conditions on the column that has the same
     times in ms since 1970."""
-    found = []
+    converted = []
     for name, operator, value in conditions:
         if name == column and isinstance(value, str) and _TIME.fullmatch(_plain_time(value)):
             with suppress(ValueError):  # a day that does not exist
                 moment = datetime.fromisoformat(_plain_time(value)).replace(tzinfo=UTC)
-                found.append(Condition(ms_column, operator, round(moment.timestamp() * 1000)))
-    return found
+                converted.append(Condition(ms_column, operator, round(moment.timestamp() * 1000)))
+    return converted
 
 
-def compare_times(one: str, other: str) -> int:
+def compare_times(text: str, other: str) -> int:
     """A collation by which zkd's `2026-01-31T12:00:00.250Z` and SQLite's `2026-01-31 12:00:00.250`
     are equal."""
-    one, other = _plain_time(one), _plain_time(other)
-    return (one > other) - (one < other)
+    text, other = _plain_time(text), _plain_time(other)
+    return (text > other) - (text < other)
 
 
 def _plain_time(text: str) -> str:

@@ -142,9 +142,9 @@ def _sources(
         # The history is opened first: it looks whether the databases are in use, and that would
         # drop the lock of a read transaction that this process has begun.
         if history.VIEW.name in views:
-            found = stack.enter_context(target.history())
+            opened = stack.enter_context(target.history())
             server = None if target.stored else target.files
-            sources[history.VIEW.name] = partial(history.rows, found, server, set())
+            sources[history.VIEW.name] = partial(history.rows, opened, server, set())
         if znodes.NAME in views or sessions.VIEW.name in views:
             if target.stored:
                 mend = "specify a server's CONFIG or dataDir; a backup has only the history view"
@@ -169,14 +169,14 @@ def _connections(
         sockets = folder_of_server(config)
         members = member_views.all_members(sockets, member_views.LONG_S)
         asked = members if of_all else member_views.this_member(sockets)
-        found = member_views.connections(asked, None, sessions.FIELDS)
+        joined = member_views.connections(asked, None, sessions.FIELDS)
     except (OperatorError, OSError):
         return _own_connections(config)
-    for line in member_views.of_others(found.replies).warnings():
+    for line in member_views.of_others(joined.replies).warnings():
         warn(f"zkd: {line}")
-    if found.replies.own_id in found.replies.answers:
-        return found.by_session
-    return found.by_session | _own_connections(config)
+    if joined.replies.own_id in joined.replies.answers:
+        return joined.by_session
+    return joined.by_session | _own_connections(config)
 
 
 def _own_connections(config: Config) -> dict[int, dict[str, Any]]:
@@ -185,9 +185,9 @@ def _own_connections(config: Config) -> dict[int, dict[str, Any]]:
         answers = ask(config, ("frontend",), Statistics(["connections"]))
     except (OperatorError, OSError, ZMQError):
         return {}
-    found = (one for answer in answers.values() for one in answer["connections"])
+    rows = (connection for answer in answers.values() for connection in answer["connections"])
     return {
-        one["sid"]: one | {"address": f"{one['address']}:{one['port']}"}
-        for one in found
-        if one["sid"]
+        connection["sid"]: connection | {"address": f"{connection['address']}:{connection['port']}"}
+        for connection in rows
+        if connection["sid"]
     }

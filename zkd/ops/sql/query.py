@@ -84,7 +84,7 @@ class Query:
 
     def _only_statement(self, text: str) -> tuple[str, Sequence[tuple[str, str | None]]]:
         """The statement in a text, and the names and declared types of its columns."""
-        found = []
+        statements = []
         rest: str | None = text
         while rest:
             try:
@@ -98,12 +98,12 @@ class Query:
             if not details.is_readonly:
                 raise _only_reads()
             if details.description:
-                found.append((details.first_query, details.description))
+                statements.append((details.first_query, details.description))
             rest = details.query_remaining
-        if len(found) != 1:
-            what = f"there are {len(found)} statements"
+        if len(statements) != 1:
+            what = f"there are {len(statements)} statements"
             raise OperatorError(what, WHERE, "specify exactly one SELECT statement")
-        return found[0]
+        return statements[0]
 
     def rows(self, sources: Mapping[str, Rows]) -> Iterator[Row]:
         """Run the statement on the rows of its views. Zxids and sessions come as hexadecimal text.
@@ -159,10 +159,10 @@ class Doubts:
 
     def examine(self, column: Column, value: object, equal: bool) -> None:
         """The column is compared with a value, or with the set of values of an `IN`."""
-        for one in value if isinstance(value, set) else (value,):
-            if column.name not in self._warned and (said := advice(column, one, equal=equal)):
+        for item in value if isinstance(value, set) else (value,):
+            if column.name not in self._warned and (said := advice(column, item, equal=equal)):
                 self._warned.add(column.name)
-                shown = f"'{one[:SHOWN_CHARS]}'" if isinstance(one, str) else one
+                shown = f"'{item[:SHOWN_CHARS]}'" if isinstance(item, str) else item
                 self._warn(f"{column.name} is compared with {shown}, but {said}")
 
 

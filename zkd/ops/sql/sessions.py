@@ -57,8 +57,12 @@ class Sessions:
         """`connections`: by session, each with FIELDS as far as they are known."""
         self._tree = tree
         self._connections = connections
-        self._identities = {(one.session, one.address): one.identity for one in sorted(callers)}
-        self._timeouts = {sid: int(one["timeout_ms"]) for sid, one in connections.items()}
+        self._identities = {
+            (caller.session, caller.address): caller.identity for caller in sorted(callers)
+        }
+        self._timeouts = {
+            sid: int(connection["timeout_ms"]) for sid, connection in connections.items()
+        }
         self._timeouts.update(tree.sessions)
 
     def rows(self, conditions: Sequence[Condition], _: frozenset[str]) -> Iterator[Session]:

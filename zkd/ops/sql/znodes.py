@@ -66,11 +66,11 @@ class TreeIndex:
     @cached_property
     def _owned(self) -> dict[int, list[str]]:
         """The paths of the changed znodes by their raw owners."""
-        found: dict[int, list[str]] = {}
+        paths: dict[int, list[str]] = {}
         for path, node in self._changed.items():
             if node is not None:
-                found.setdefault(stats.owner(node[1]), []).append(path)
-        return found
+                paths.setdefault(stats.owner(node[1]), []).append(path)
+        return paths
 
     @cached_property
     def ephemeral_counts(self) -> Counter[int]:

@@ -36,7 +36,7 @@ def callers(state: MemberState, question: Any) -> dict[str, Any]:
     reports, is_complete = _reports(state)
     reached = dict(state.recorder.callers.reached)
     if is_complete:
-        reached[config.my_id or 0] = min(one["applied"] for one in reports)
+        reached[config.my_id or 0] = min(report["applied"] for report in reports)
     ranges = {
         server: (after, upto)
         for server, zxid in reached.items()
@@ -49,7 +49,7 @@ def callers(state: MemberState, question: Any) -> dict[str, Any]:
     pages = []
     for server, (after, asked_upto) in ranges.items():
         begin, upto = first_run(kept, after, asked_upto)
-        unfiled = [one for one in known if one.server == server and one.last > after]
+        unfiled = [caller for caller in known if caller.server == server and caller.last > after]
         unfiled = _of_writers(certain_callers(unfiled, upto), after, upto, config.data_log_dir)
         pages.append(page(store, unfiled, server, begin, upto))
     return {"pages": pages}
@@ -60,7 +60,7 @@ def _kept(store: FolderStore, log_dir: Path) -> list[tuple[int, int]]:
     them. The log may reach back further, but callers leave with their segments."""
     with closing(LogReader(find_log(log_dir), cache_bytes=0)) as log:
         purged_to = log.meta().purged_to
-    filed = [(one.after, one.last) for one in segment_files(store, [(0, MAX_ZXID)])]
+    filed = [(file.after, file.last) for file in segment_files(store, [(0, MAX_ZXID)])]
     return [*filed, (max([purged_to, *(last for _, last in filed)]), MAX_ZXID)]
 
 
@@ -79,19 +79,23 @@ def page(
 ) -> dict[str, Any]:
     """One server's callers above `after` up to `upto`, or up to a lower zxid if there are many.
     `unfiled` has its callers from the journal. Raises OperatorError."""
-    found, end = Callers(unfiled), upto
+    callers, end = Callers(unfiled), upto
     count = 0
     for number, file in enumerate(segment_files(store, [(after, upto)])):
         if (number >= PAGE_FILES or count >= PAGE_CALLERS) and file.after > after:
             end = file.after
             break
-        own = [one for one in callers_in(store, file) if one.server == server and one.last > after]
-        found.widen(own)
+        own = [
+            caller
+            for caller in callers_in(store, file)
+            if caller.server == server and caller.last > after
+        ]
+        callers.widen(own)
         count += len(own)
-    beginnings = sorted(one.first for one in found if one.first > after)
+    beginnings = sorted(caller.first for caller in callers if caller.first > after)
     if len(beginnings) > PAGE_CALLERS:
         end = min(end, beginnings[PAGE_CALLERS - 1])
-    return {"server": server, "after": after, "upto": end, "callers": certain_callers(found, end)}
+    return {"server": server, "after": after, "upto": end, "callers": certain_callers(callers, end)}
 
 
 def authors(state: MemberState, question: Any) -> dict[str, Any]:
@@ -102,15 +106,15 @@ def authors(state: MemberState, question: Any) -> dict[str, Any]:
     zxids, sessions = [zxid for zxid, _ in wanted], {session for _, session in wanted}
     reports, _ = _reports(state)
     unfiled = _unfiled(state, reports, min(zxids, default=MAX_ZXID) - 1)
-    last = min((one["applied"] for one in reports), default=state.recorder.committed)
+    last = min((report["applied"] for report in reports), default=state.recorder.committed)
     known = Callers(certain_callers(unfiled.within(sessions, 0, last), last))
     store = FolderStore(state.config.data_dir / HISTORY_NAME)
     for file in segment_files(store, [(zxids[0] - 1, zxids[-1])] if zxids else []):
         if bisect_right(zxids, file.after) < bisect_right(zxids, file.last):
-            known.widen(one for one in callers_in(store, file) if one.session in sessions)
-    found = {known.find(session, zxid) for zxid, session in wanted}
+            known.widen(caller for caller in callers_in(store, file) if caller.session in sessions)
+    callers = {known.find(session, zxid) for zxid, session in wanted}
     return {
-        "callers": [one for one in found if one is not None],
+        "callers": [caller for caller in callers if caller is not None],
         "applied": last,
         "records": bool(state.config.history_retain),
     }
@@ -120,7 +124,7 @@ def _reports(state: MemberState) -> tuple[list[Reply], bool]:
     """The front-ends' last callers and applied zxids, and whether all front-ends have answered."""
     names = [name for name in living(state.runtime_dir()) if name.startswith("frontend")]
     answers = state.questions.wait(Statistics(["callers"]), names)
-    reports = [one for name, one in answers.by_name.items() if name in names]
+    reports = [answer for name, answer in answers.by_name.items() if name in names]
     return reports, bool(reports) and not answers.missing
 
 
@@ -141,4 +145,4 @@ def _of_writers(callers: list[Caller], after: int, upto: int, log_dir: Path) -> 
             return callers
         rows: Any = log.db.execute(SESSIONS, (after, upto))
         sessions = {int.from_bytes(raw, "big", signed=True) for (raw,) in rows}
-    return [one for one in callers if one.session in sessions]
+    return [caller for caller in callers if caller.session in sessions]

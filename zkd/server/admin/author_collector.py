@@ -113,7 +113,9 @@ class AuthorCollector:
         after = dict.fromkeys([*replies.answers, *pages], others) | after
         progress, self._progress = self._progress, Progress()  # an error must not skip pages
         reached = progress.advance(after | reached, after, pages, replies.silent, left_out)
-        recorder.learn(callers_of(replies), [one for own in pages.values() for one in own], reached)
+        recorder.learn(
+            callers_of(replies), [page for own in pages.values() for page in own], reached
+        )
         self._progress = progress
         moved = {sid for sid, zxid in (reached | progress.ahead).items() if zxid != after[sid]}
         self._unfinished = moved - asked - left_out
@@ -123,7 +125,7 @@ class AuthorCollector:
         with closing(LogReader(find_log(self._config.data_log_dir), cache_bytes=0)) as log:
             logged = log.meta().purged_to, upto
         store = FolderStore(self._config.data_dir / HISTORY_NAME)
-        return [logged, *((one.after, one.last) for one in segment_files(store, [(0, upto)]))]
+        return [logged, *((file.after, file.last) for file in segment_files(store, [(0, upto)]))]
 
 
 def distant(config: Config) -> set[int]:
@@ -172,7 +174,9 @@ class Progress:
             begin = after[sid]
             if min(ranges)[0] > begin and not left_out:
                 begin = min(ranges)[0]
-                if may_deliver := {one for one in silent if has_callers(one, silent[one], sid)}:
+                if may_deliver := {
+                    member for member in silent if has_callers(member, silent[member], sid)
+                }:
                     self._awaited |= may_deliver
                     self.ahead[sid] = begin
             (self.ahead if sid in self.ahead else complete)[sid] = end_of_run(begin, ranges)

@@ -56,14 +56,14 @@ class Certificates:
     def _read(self) -> None:
         from zkd.config.tls.examine import ends  # with all of `cryptography`
 
-        found = {}
-        for one in self._sets:
+        expiries = {}
+        for tls_set in self._sets:
             try:
-                found.update(ends(one))
+                expiries.update(ends(tls_set))
             except (OperatorError, ValueError) as e:
-                self._log.warning("certificate.unreadable", keys=f"{one.prefix}*", error=str(e))
-        self._ends = {path: end.timestamp() for path, end in found.items()}
-        self._seen = {path: _changed(path) for path in found}
+                self._log.warning("certificate.unreadable", keys=f"{tls_set.prefix}*", error=str(e))
+        self._ends = {path: end.timestamp() for path, end in expiries.items()}
+        self._seen = {path: _changed(path) for path in expiries}
 
     def _tell(self, path: Path, days: int) -> None:
         mend = "replace the file (`zkd tls renew`); the server reloads it without a restart"

@@ -64,8 +64,8 @@ def _decode_common(zxid: int, body: bytes) -> Commit | None:
 def decode_records(zxid: int, body: bytes) -> Commit:
     """Return the same as `decode`, for any transaction, by way of its records."""
     entry = txn.decode(body)
-    header, found = entry.header, tuple(map(_public, changes(entry)))
-    return Commit(zxid, header.time_ms, header.session, header.cxid, header.type, found, body)
+    header, converted = entry.header, tuple(map(_public, changes(entry)))
+    return Commit(zxid, header.time_ms, header.session, header.cxid, header.type, converted, body)
 
 
 def _public(change: TxnChange) -> Change:
@@ -74,7 +74,9 @@ def _public(change: TxnChange) -> Change:
     owned = change.ephemeral or header.type in (Op.CREATE_SESSION, Op.CLOSE_SESSION)
     acl = None
     if kind in ("create", "set_acl"):
-        acl = compact(encode((one.perms, one.id.scheme, one.id.id) for one in change.acl or ()))
+        acl = compact(
+            encode((entry.perms, entry.id.scheme, entry.id.id) for entry in change.acl or ())
+        )
     version = None if kind == "create" else change.version
     owner = header.session if owned else 0
     return Change(kind, change.path or None, change.data, version, owner, change.error, acl)

@@ -114,7 +114,9 @@ class Recorder:
         with self._files:
             for file in filed_callers.segment_files(self._store, ranges):
                 filed_callers.amend(self._store, file, callers)
-            self.callers.learn((one for one in callers if one.last > self._recorded), reached)
+            self.callers.learn(
+                (caller for caller in callers if caller.last > self._recorded), reached
+            )
 
     def run(self) -> None:
         """Record until `stop`."""
@@ -271,21 +273,25 @@ class Recorder:
         """Renew the values of the metrics."""
         sizes = self._store.sizes()
         self._bytes = sum(sizes.values())
-        found = [file.first_ms for name in sizes if isinstance(file := parse(name), SegmentFile)]
+        first_times = [
+            file.first_ms for name in sizes if isinstance(file := parse(name), SegmentFile)
+        ]
         first = timeline.log.body(timeline.log.first() or 0)
-        self._oldest_ms = min(found + ([] if first is None else [time_of(first)]), default=0)
+        self._oldest_ms = min(first_times + ([] if first is None else [time_of(first)]), default=0)
 
     def _measure_shortfall(self, timeline: ServerTimeline, limits: HistoryLimits) -> None:
         """Warn when moments within history.retain can no longer be restored."""
         timeline.list_again(self._store.names())
-        earlier = [one for one in timelines(self._store) if one.name != timeline.name]
-        found, horizon_ms = [*earlier, timeline], time.time() * 1000 - limits.time_ms
-        lost_ms = shortfall_ms(found, horizon_ms)
+        earlier = [other for other in timelines(self._store) if other.name != timeline.name]
+        all_timelines, horizon_ms = [*earlier, timeline], time.time() * 1000 - limits.time_ms
+        lost_ms = shortfall_ms(all_timelines, horizon_ms)
         if timeline.log.meta().generation != timeline.meta.generation:
             return  # a snapshot has replaced the log meanwhile; the next timeline is measured
         if lost_ms and not self._shortfall_s:
             mend = "raise the size or lower the time in history.retain, or free disk space"
-            if not shortfall_ms((one for one in found if len(one.spans()) < 2), horizon_ms):
+            if not shortfall_ms(
+                (other for other in all_timelines if len(other.spans()) < 2), horizon_ms
+            ):
                 mend = "the history has a gap, and its size is not the cause; see history.gap"
             self._log.warning(
                 "history.short",

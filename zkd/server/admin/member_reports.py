@@ -64,19 +64,19 @@ def tenants(state: MemberState, _: Any) -> dict[str, Any]:
     answers = state.questions.wait(Statistics(["metrics", "scrape"]))
     if missing := [name for name in answers.missing if name != "storage"]:
         raise TimeoutError(f"no response from: {', '.join(missing)}")
-    rows = tenants_in(merge(one.get("metrics", {}) for one in answers.by_name.values()))
+    rows = tenants_in(merge(answer.get("metrics", {}) for answer in answers.by_name.values()))
     leads = answers.by_name.get("peer", {}).get("mode") in ("leader", "standalone")
     return {"leads": leads, "tenants": [asdict(row) for row in rows]}
 
 
 def backups(state: MemberState, _: Any) -> dict[str, Any]:
     """The backups, the snapshots and the history of this server."""
-    found, now_ms = summary(state.config), int(time.time() * 1000)
-    failures = [one.time_ms for one in _events(state) if one.event == "snapshot.failed"]
-    newest_ms = found["snapshots"]["newest_ms"] or 0
-    found["snapshots"]["failed_ms"] = max((ms for ms in failures if ms > newest_ms), default=None)
-    found["history"] = state.recorder.extent() if state.config.history_retain else None
-    return {"time_ms": now_ms, **found}
+    report, now_ms = summary(state.config), int(time.time() * 1000)
+    failures = [event.time_ms for event in _events(state) if event.event == "snapshot.failed"]
+    newest_ms = report["snapshots"]["newest_ms"] or 0
+    report["snapshots"]["failed_ms"] = max((ms for ms in failures if ms > newest_ms), default=None)
+    report["history"] = state.recorder.extent() if state.config.history_retain else None
+    return {"time_ms": now_ms, **report}
 
 
 def _events(state: MemberState) -> list[Event]:
@@ -93,7 +93,7 @@ def facts(state: MemberState, arguments: Any) -> dict[str, Any]:
     The argument `role` adds `role`, `serving` and the load. The argument `problems` adds `role`,
     `serving` and `problems`, at the cost of all metrics."""
     config = state.config
-    found: dict[str, Any] = {
+    report: dict[str, Any] = {
         "version": full_version().partition(",")[0],
         "console_url": console_url(config, state.admin_port),
         "client_addresses": _client_addresses(config),
@@ -102,15 +102,15 @@ def facts(state: MemberState, arguments: Any) -> dict[str, Any]:
     }
     with suppress(OSError):
         disks = map(shutil.disk_usage, (config.data_dir, config.data_log_dir))
-        disk = min(disks, key=lambda one: one.free)
-        found |= {"disk_free_bytes": disk.free, "disk_total_bytes": disk.total}
+        disk = min(disks, key=lambda disk: disk.free)
+        report |= {"disk_free_bytes": disk.free, "disk_total_bytes": disk.total}
     if isinstance(arguments, dict) and arguments.get("problems"):
         seen = _symptoms(state)
-        found |= {"role": seen.role or None, "serving": bool(seen.role) and seen.serving}
-        found["problems"] = list(map(asdict, problems(seen)))
+        report |= {"role": seen.role or None, "serving": bool(seen.role) and seen.serving}
+        report["problems"] = list(map(asdict, problems(seen)))
     elif isinstance(arguments, dict) and arguments.get("role"):
-        found |= _load(state)
-    return found | {"time_ms": int(time.time() * 1000)}
+        report |= _load(state)
+    return report | {"time_ms": int(time.time() * 1000)}
 
 
 def _load(state: MemberState) -> dict[str, Any]:
@@ -123,7 +123,9 @@ def _load(state: MemberState) -> dict[str, Any]:
         "role": peer.get("mode"),
         "serving": peer.get("serving"),
         "zxid": peer.get("zxid"),
-        "connections": sum(one["connection_count"] for one in frontends) if frontends else None,
+        "connections": sum(frontend["connection_count"] for frontend in frontends)
+        if frontends
+        else None,
         "latency_ms": latencies(frontends)[1] if frontends else None,
     } | {name: peer.get(name) for name in ("uptime_ms", "fed_by", "data_age_seconds")}
 
@@ -149,7 +151,7 @@ def _host(config: Config, listened: str | None) -> str:
     """The host of a port that listens on this address: for a wildcard, the host of the server."""
     line = reachable(config).servers.get(config.my_id or 0) if config.distributed else None
     hosts = (listened, line.addresses[0].host if line is not None else "")
-    return next((one for one in hosts if one and one not in WILDCARDS), socket.gethostname())
+    return next((host for host in hosts if host and host not in WILDCARDS), socket.gethostname())
 
 
 def _is_loopback(host: str) -> bool:
@@ -164,7 +166,7 @@ def _symptoms(state: MemberState) -> Symptoms:
         events = read_events(state.config.data_dir)
     return Symptoms.of(
         Gathered.of(answers, state.config.frontends),
-        metrics=merge(one["metrics"] for one in answers.values() if "metrics" in one),
+        metrics=merge(answer["metrics"] for answer in answers.values() if "metrics" in answer),
         events=events,
         time_ms=int(time.time() * 1000),
     )

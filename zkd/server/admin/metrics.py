@@ -130,8 +130,8 @@ def as_families(
     """The server's metrics, how many processes are `missing` in them, and the plugins' own; a
     name of zkd's, or one that occurs twice, is not a plugin's to use."""
     merged = merge(dumps)
-    found = families(merged)
-    found.append(
+    result = families(merged)
+    result.append(
         MetricFamily(
             "zkd_missing_processes",
             "gauge",
@@ -139,14 +139,14 @@ def as_families(
             samples={"": missing},
         )
     )
-    taken = {family.name for family in found} | set(BY_NAME)
+    taken = {family.name for family in result} | set(BY_NAME)
     for family in (*others, *families_in(merged)):
         if family.name not in taken:
             taken.add(family.name)
             samples = {printable(key): value for key, value in family.samples.items()}
             same = samples.keys() == family.samples.keys()
-            found.append(family if same else replace(family, samples=samples))
-    return found
+            result.append(family if same else replace(family, samples=samples))
+    return result
 
 
 # -- counters that do not fall when a process is silent or restarts --------------------------------
@@ -184,16 +184,16 @@ class CounterTotals:
 
 def _sums(dump: Dump) -> Dump:
     """What grows, without the samples of summaries: quantiles come from live processes."""
-    found = {}
+    sums = {}
     for name, value in dump.items():
         kind = BY_NAME[name].kind if name in BY_NAME else None
         if kind in SUMMARIES:
             value = (*value[:4], ())
         elif kind in SUMMARY_SETS:
-            value = {key: (*one[:4], ()) for key, one in value.items()}
+            value = {key: (*summary[:4], ()) for key, summary in value.items()}
         if kind in GROWING:
-            found[name] = value
-    return found
+            sums[name] = value
+    return sums
 
 
 # -- pressure, swap and the cgroup's memory --------------------------------------------------------

@@ -110,14 +110,14 @@ class LogPurged(Exception):
 
 def pages_of(observers: Sequence[Loaded[CommitObserver]], faults: Faults) -> dict[str, Page]:
     """The paths that observers answer, each the first one's that wants it. May block."""
-    found: dict[str, Page] = {}
+    pages: dict[str, Page] = {}
     for loaded in observers:
         try:
             for page in loaded.item.pages():
-                found.setdefault(page.path, page)
+                pages.setdefault(page.path, page)
         except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
             faults.report(loaded.source, "raised", "raised an exception in pages", error)
-    return found
+    return pages
 
 
 class ObserverRunner:

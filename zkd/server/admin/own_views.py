@@ -89,7 +89,9 @@ class OwnViews:
     def _with_main_users(self, rows: list[Connection]) -> list[Connection]:
         query = Statistics(owners=[row["session"] for row in rows])
         answers = self._questions.wait(query, self._frontends.names).by_name.values()
-        users = {key: user for one in answers for key, (_, user) in one.get("owners", {}).items()}
+        users = {
+            key: user for answer in answers for key, (_, user) in answer.get("owners", {}).items()
+        }
         return [row | {"main_user": users.get(row["session"], "")} for row in rows]
 
     def _watched(self, session: int, most: int) -> list[str]:
@@ -99,20 +101,20 @@ class OwnViews:
     def _read_connections(self) -> list[Connection]:
         """All connections. The front-ends serve their clients between the slices."""
         began = time.monotonic()
-        found: dict[int, Connection] = {}
+        by_session: dict[int, Connection] = {}
         for name in self._frontends.names:
             after = 0
             while True:
                 ((rows, after),) = self._frontends.ask([name], SessionPage(after, SLICE_ROWS))
-                found |= {row["session"]: row for row in rows}
+                by_session |= {row["session"]: row for row in rows}
                 if not after:
                     break
         with scans.tree_file(self._config) as reader:
-            for session, count in scans.ephemeral_counts(reader, found).items():
-                found[session] |= {"ephemerals": count, "server": self._config.my_id or 0}
+            for session, count in scans.ephemeral_counts(reader, by_session).items():
+                by_session[session] |= {"ephemerals": count, "server": self._config.my_id or 0}
         pause_s = min(PAUSE_FACTOR * (time.monotonic() - began), PAUSE_S_MAX)
-        self._connections_last_s = pause_s if len(found) >= MANY_CONNECTIONS else 0.0
-        return list(found.values())
+        self._connections_last_s = pause_s if len(by_session) >= MANY_CONNECTIONS else 0.0
+        return list(by_session.values())
 
     # -- load ----------------------------------------------------------------------------------
 
@@ -138,14 +140,14 @@ class OwnViews:
                 {name: row[name] for name in ("session", "address", "user")}
                 for row in clients.values()
             ],
-            "events": [asdict(one) for one in events[-LATEST_MAX:]],
-            "slow": [asdict(one) for one in slow[-LATEST_MAX:]],
+            "events": [asdict(event) for event in events[-LATEST_MAX:]],
+            "slow": [asdict(event) for event in slow[-LATEST_MAX:]],
         }
 
     def slow_requests(self, _: Mapping[str, Any]) -> Json:
         """The recent slow requests of all front-ends."""
         parts = self._frontends.ask_all(SlowRequests())
-        return {"requests": [one for part in parts for one in part]}
+        return {"requests": [request for part in parts for request in part]}
 
     def _read_metrics(self) -> Dump:
         answers = self._questions.wait(Statistics(["metrics", "scrape"]))
@@ -158,14 +160,15 @@ class OwnViews:
         null."""
         until_ms, limit = asked["until_ms"], asked["limit"]
         events = [
-            one
-            for one in self._events.get(EVENTS_EVERY_S)
-            if one.until_ms >= asked["since_ms"] and (until_ms is None or one.time_ms <= until_ms)
+            event
+            for event in self._events.get(EVENTS_EVERY_S)
+            if event.until_ms >= asked["since_ms"]
+            and (until_ms is None or event.time_ms <= until_ms)
         ]
         last = events[-limit:] if limit else events
         return {
             "time_ms": int(time.time() * 1000),
-            "events": [asdict(one) for one in last],
+            "events": [asdict(event) for event in last],
             "more": len(last) < len(events),
         }
 

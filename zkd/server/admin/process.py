@@ -114,7 +114,7 @@ class Admin:
             lambda: child.runtime_dir,
         )
         self.recorder = Recorder(self.config, self.log, self.metrics.registry)
-        ports = (one.getsockname()[1] for one in child.admin_listeners)
+        ports = (listener.getsockname()[1] for listener in child.admin_listeners)
         self.views = OwnViews(self.config, self.questions)
         self._authors = AuthorCollector(
             self.config, self.log, self.recorder, lambda: child.runtime_dir
@@ -316,8 +316,8 @@ class Admin:
             self._heard(self.committed)
         self.log.info(
             "plugins.loaded",
-            observers=[one.item.name for one in loaded.observers],
-            exporters=[one.item.name for one in loaded.exporters],
+            observers=[observer.item.name for observer in loaded.observers],
+            exporters=[exporter.item.name for exporter in loaded.exporters],
             refused=len(loaded.refused),
         )
 

@@ -82,7 +82,7 @@ class TraceRunner:
     def _put_writes(self, writes: Sequence[Sample], question: Question) -> None:
         steps = [answer.get("steps", {}) for answer in question.answers.values()]
         for sample in writes:
-            moments = {name: at for one in steps for name, at in one.get(sample.zxid, {}).items()}
+            moments = {name: at for step in steps for name, at in step.get(sample.zxid, {}).items()}
             self._put(sample, moments)
 
     def _put(self, sample: Sample, moments: Mapping[str, float]) -> None:

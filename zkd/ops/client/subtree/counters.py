@@ -80,16 +80,16 @@ def counters_at(client: Client, top: str, paths: list[str]) -> dict[str, int]:
     """The counters at relative paths, except for missing and unreadable znodes. Raises ZkError."""
 
     def read() -> dict[str, int]:
-        found = {}
-        requests = ((one, rq.read(Op.EXISTS, client.full(joined(top, one)))) for one in paths)
+        counters = {}
+        requests = ((path, rq.read(Op.EXISTS, client.full(joined(top, path)))) for path in paths)
         sending = ((path, client.send(request)) for path, request in requests)
         for path, sent in ahead(sending, _READS_IN_FLIGHT):
             try:
-                found[path] = counter_of(client.receive(sent, joined(top, path)).stat)
+                counters[path] = counter_of(client.receive(sent, joined(top, path)).stat)
             except ZkError as error:
                 if error.code not in (Err.NO_NODE, Err.NO_AUTH):
                     raise
-        return found
+        return counters
 
     return patient(client, read)
 
@@ -129,7 +129,7 @@ def _advance(
                 rq.create(child, None, WORLD_ALL, CreateMode.PERSISTENT, 0),
                 rq.delete(child, -1),
             ]
-            size = sum(OPERATION_BYTES + len(one.record) for one in step)
+            size = sum(OPERATION_BYTES + len(request.record) for request in step)
             # The transaction is longer than its request, and has the same limit.
             most = max(1, min(BATCH // 2, min(BATCH_BYTES, max_request // 2) // size))
             for begun in range(0, left, most):

@@ -50,7 +50,7 @@ def export_served(
     with suppress(ZkError):
         total = client.descendants_count(top) + 1 if with_total else 0
     refused: list[str] = []
-    znodes = (found.relative_to(top) for found in subtree(client, top, refused))
+    znodes = (znode.relative_to(top) for znode in subtree(client, top, refused))
     finish = partial(Tally.read_again, client=client, top=top)
     return export(znodes, top, zxid, file, progress, total, refused, finish), refused
 
@@ -106,12 +106,12 @@ def stored_subtree(
     with opened_tree(files, warn) as tree:
 
         def nodes() -> Iterator[SnapshotNode]:
-            found = False
+            exists = False
             for node in tree.nodes():
                 if is_below(node.path, top) and not (top == "/" and is_below(node.path, SYSTEM)):
-                    found = True
+                    exists = True
                     yield node
-            if not found:
+            if not exists:
                 raise OperatorError("there is no such znode", top, f"it is not in {files.path}")
 
         yield tree.zxid, nodes()

@@ -112,13 +112,13 @@ def copy(
     _require_parent(client, top)
     if mode == AUTO:
         first = Tally()
-        for found in subtree(client, source, [], acl=False):
-            first.note(found.relative_to(source))
+        for znode in subtree(client, source, [], acl=False):
+            first.note(znode.relative_to(source))
         _require_few({path: n - first.children[path] for path, n in first.needed().items()}, source)
     total = client.descendants_count(source) + 1 if stat.numChildren else 1
     writer = Writer(client, top, ephemerals=ephemerals)
     refused: list[str] = []
-    znodes = (found.relative_to(source) for found in subtree(client, source, refused))
+    znodes = (znode.relative_to(source) for znode in subtree(client, source, refused))
     tally = Tally()
     writer.write(map(tally.note, znodes), lambda done: progress("znodes", done, total))
     if mode != RESET:

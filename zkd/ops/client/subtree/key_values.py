@@ -76,17 +76,17 @@ def _is_leased(entry: dict[str, Any], where: str) -> bool:
 def _entries(content: bytes, form: str, name: str) -> list[Any]:
     mend = f"specify the output of `{COMMANDS[form]}`"
     try:
-        found = json.loads(textfiles.text_of(content, "the file", name))
+        document = json.loads(textfiles.text_of(content, "the file", name))
     except (ValueError, RecursionError) as error:
         raise OperatorError(f"the file is not JSON: {error}", name, mend) from None
     if form == "etcd":
-        is_answer = isinstance(found, dict) and found.keys() & {"header", "kvs"}
-        if is_answer and found.get("more"):
+        is_answer = isinstance(document, dict) and document.keys() & {"header", "kvs"}
+        if is_answer and document.get("more"):
             raise OperatorError("the file is incomplete: etcd has more keys", name, "omit --limit")
-        found = found.get("kvs", []) if is_answer else None
-    if not isinstance(found, list):
+        document = document.get("kvs", []) if is_answer else None
+    if not isinstance(document, list):
         raise OperatorError(f"the file is not in {form} format", name, mend)
-    return found
+    return document
 
 
 def _pair(entry: Any, form: str, where: str) -> tuple[str, bytes]:

@@ -182,7 +182,7 @@ def _check_first(fields: dict[str, Any], where: str) -> None:
 
 def _check_counters(counters: object, name: str, number: int) -> None:
     if not isinstance(counters, dict) or not all(
-        type(one) is int and 0 <= one <= COUNTER_MAX for one in counters.values()
+        type(counter) is int and 0 <= counter <= COUNTER_MAX for counter in counters.values()
     ):
         what = f"counters must map paths to integers between 0 and {COUNTER_MAX}"
         raise _fault(what, name, number)

@@ -55,7 +55,9 @@ def counter_of(stat: Stat) -> int:
 def read(client: Client, paths: Sequence[str], *, acl: bool) -> Iterator[Found | ZkError]:
     """Yield each znode, or the server's refusal. After a lost connection it is read again."""
     batches = (paths[i : i + _TOGETHER] for i in range(0, len(paths), _TOGETHER))
-    for some, asked in ahead(((one, _asked(client, one, acl)) for one in batches), _IN_FLIGHT):
+    for some, asked in ahead(
+        ((batch, _asked(client, batch, acl)) for batch in batches), _IN_FLIGHT
+    ):
         yield from _received(client, some, asked)
 
 
@@ -63,7 +65,7 @@ def _asked(client: Client, paths: Sequence[str], acl: bool) -> list[Sent]:
     """Send one request for the data of all paths, then one for each ACL."""
     full = [client.full(path) for path in paths]
     acls = (rq.about(Op.GET_ACL, path) for path in full if acl)
-    return [client.send(one) for one in (rq.multi_read(Op.GET_DATA, full), *acls)]
+    return [client.send(request) for request in (rq.multi_read(Op.GET_DATA, full), *acls)]
 
 
 def patient(client: Client, action: Callable[[], Result]) -> Result:
@@ -104,18 +106,18 @@ def _alone(client: Client, path: str, acl: bool) -> Found | ZkError:
 
 
 def _answers(client: Client, paths: Sequence[str], asked: list[Sent]) -> list[Found | ZkError]:
-    found: list[Found | ZkError] = []
+    results: list[Found | ZkError] = []
     for i, (path, answer) in enumerate(zip(paths, client.receive(asked[0], paths[0]), strict=True)):
         try:
             if isinstance(answer, int):
                 raise ZkError(answer, path)
             acl = client.receive(asked[1 + i], path).acl if len(asked) > 1 else ()
-            found.append(Found(path, answer.data, answer.stat, acl))
+            results.append(Found(path, answer.data, answer.stat, acl))
         except ZkError as error:
             if error.code in LOST:
                 raise
-            found.append(error)
-    return found
+            results.append(error)
+    return results
 
 
 def subtree(
@@ -147,15 +149,15 @@ def subtree(
                 paths.extend(joined(path, name) for name in names)
         some = [paths.popleft() for _ in range(min(_AT_ONCE, len(paths)))]
         found_parents = []
-        for found in read(client, some, acl=acl):
-            if isinstance(found, ZkError):
-                if found.path == top:
-                    raise found
-                leave_out(found, refused)
+        for result in read(client, some, acl=acl):
+            if isinstance(result, ZkError):
+                if result.path == top:
+                    raise result
+                leave_out(result, refused)
                 continue
-            yield found
-            if found.stat.numChildren:
-                found_parents.append((found.path, found.stat.numChildren))
+            yield result
+            if result.stat.numChildren:
+                found_parents.append((result.path, result.stat.numChildren))
         parents += reversed(found_parents)
 
 

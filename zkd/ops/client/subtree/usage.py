@@ -39,8 +39,8 @@ class Usages:
         """Count the subtree on a server. Return the paths that an ACL hides. Raises ZkError."""
         refused: list[str] = []
         total = client.get(self._top)[1].numChildren and client.descendants_count(self._top) + 1
-        found = subtree(client, self._top, refused, acl=False, listed=self.listed)
-        for done, znode in enumerate(found, 1):
+        znodes = subtree(client, self._top, refused, acl=False, listed=self.listed)
+        for done, znode in enumerate(znodes, 1):
             self.add(znode.path, len(znode.data or b""))
             if not done % TOLD_EVERY:
                 progress("znodes", done, total)
@@ -77,10 +77,10 @@ class Usages:
     def _rows_of(self, path: str) -> Iterator[Usage]:
         """Yield the rows that count a path: the top, and its ancestors and itself to the depth."""
         names = path[len(self._top) :].lstrip("/").split("/", self.depth)[: self.depth]
-        for one in accumulate(filter(None, names), joined, initial=self._top):
-            if one not in self.rows:
-                self.rows[one] = Usage(one)
-            yield self.rows[one]
+        for place in accumulate(filter(None, names), joined, initial=self._top):
+            if place not in self.rows:
+                self.rows[place] = Usage(place)
+            yield self.rows[place]
 
     def sorted(self) -> list[Usage]:
         """Return the rows, the largest first. Rows of equal size are sorted by path."""

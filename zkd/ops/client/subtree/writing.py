@@ -61,7 +61,7 @@ def request_bytes(path: str, znode: Znode) -> int:
 
 
 def _entries(acl: Iterable[Any]) -> list[AclEntry]:
-    return [(one.perms, one.id.scheme, one.id.id) for one in acl]
+    return [(entry.perms, entry.id.scheme, entry.id.id) for entry in acl]
 
 
 @dataclass(eq=False)
@@ -98,8 +98,8 @@ class Writer:
         """Write znodes, each of which comes after its parent. `progress` hears how many of them are
         done. Raises ZkError."""
         done = 0
-        for batch in _groups(znodes, lambda one: len(one.data or b""), BATCH_BYTES, BATCH):
-            wanted = [one for one in batch if self.ephemerals or one.kind != EPHEMERAL]
+        for batch in _groups(znodes, lambda znode: len(znode.data or b""), BATCH_BYTES, BATCH):
+            wanted = [entry for entry in batch if self.ephemerals or entry.kind != EPHEMERAL]
             self.counts.ephemerals_skipped += len(batch) - len(wanted)
             if wanted:
                 self._write({znode.below(self.top): znode for znode in wanted})
@@ -142,26 +142,28 @@ class Writer:
     def _compared(self, znodes: dict[str, Znode]) -> dict[str, tuple[bool, bool]]:
         """The znodes that exist, and whether their data and their ACL have to be changed."""
         there: dict[str, tuple[bool, bool]] = {}
-        for path, found in zip(znodes, read(self.client, list(znodes), acl=False), strict=True):
-            if not isinstance(found, ZkError) or (found.code == Err.NO_AUTH and not self.replace):
+        for path, present in zip(znodes, read(self.client, list(znodes), acl=False), strict=True):
+            if not isinstance(present, ZkError) or (
+                present.code == Err.NO_AUTH and not self.replace
+            ):
                 there[path] = (False, False)
-            elif found.code != Err.NO_NODE:
-                raise found
+            elif present.code != Err.NO_NODE:
+                raise present
         if self.replace and there:
             paths = list(there)
-            for path, found in zip(paths, read(self.client, paths, acl=True), strict=True):
-                if isinstance(found, Found):
+            for path, present in zip(paths, read(self.client, paths, acl=True), strict=True):
+                if isinstance(present, Found):
                     new = znodes[path]
                     there[path] = (
-                        found.data != new.data and new.path not in self.keep_data,
-                        found.acl != new.acl and not self.keep_acls,
+                        present.data != new.data and new.path not in self.keep_data,
+                        present.acl != new.acl and not self.keep_acls,
                     )
                     if all(there[path]):
-                        self._note_closing(path, _entries(found.acl), _entries(new.acl))
-                elif found.code == Err.NO_NODE:
+                        self._note_closing(path, _entries(present.acl), _entries(new.acl))
+                elif present.code == Err.NO_NODE:
                     del there[path]
                 else:
-                    raise found
+                    raise present
         return there
 
     def _note_closing(self, path: str, old: list[AclEntry], new: list[AclEntry]) -> None:
@@ -226,12 +228,12 @@ class Writer:
         kept: set[str] = set()
         refused: list[str] = []
         try:
-            for found in subtree(self.client, self.top, refused, acl=False):
-                znode = found.relative_to(self.top)
+            for present in subtree(self.client, self.top, refused, acl=False):
+                znode = present.relative_to(self.top)
                 if znode.kind == EPHEMERAL:
-                    kept.update(_above(found.path))
+                    kept.update(_above(present.path))
                 elif znode.path and not known(znode.path):
-                    surplus[found.path] = None
+                    surplus[present.path] = None
         except ZkError as error:
             if self.plan and error.code == Err.NO_NODE:
                 return
@@ -256,7 +258,7 @@ def multis(
 ) -> Iterator[list[tuple[str, rq.Request]]]:
     """Yield paths with their requests in groups that each fit into one multi."""
     room = min(BATCH_BYTES, max_request - MULTI_BYTES)
-    return _groups(changes, lambda one: OPERATION_BYTES + len(one[1].record), room, most)
+    return _groups(changes, lambda write: OPERATION_BYTES + len(write[1].record), room, most)
 
 
 def _above(path: str) -> Iterator[str]:

@@ -239,26 +239,26 @@ def _warnings(
     files: Files, lines: Sequence[ServerLine], members: Membership, where: str
 ) -> list[str]:
     """Check the new members' configurations. Raises OperatorError if one could not start."""
-    found = []
+    warnings = []
     for line in lines:
         text = files[f"{line.addresses[0].host}/{names.CONFIG}"].decode()
         config = files_in.checked(text, line.id, where)
         if config.secure_listen_port <= 0:
             raise OperatorError("the profiles require a secureClientPort", where)
         if names.OPERATOR not in (config.super_user, *config.super_users.values()):
-            found.append(f"{names.OPERATOR} is not a superuser; name others in superUser.NAME")
+            warnings.append(f"{names.OPERATOR} is not a superuser; name others in superUser.NAME")
         is_shared = len(members.servers) > 1 and names.is_loopback(line.addresses[0].host)
         if is_shared and config.admin_server_address in WILDCARDS:
-            found.append(
+            warnings.append(
                 "only one member of a machine gets the admin port; unset admin.serverAddress"
             )
-        found += [f"grade {grade([risk])}: {risk.key}: {risk.what}" for risk in risks(config)]
+        warnings += [f"grade {grade([risk])}: {risk.key}: {risk.what}" for risk in risks(config)]
     voters = len(members.voters())
     if voters == 1:
-        found.append("an ensemble with one voter stops when that voter fails")
+        warnings.append("an ensemble with one voter stops when that voter fails")
     elif voters % 2 == 0:
-        found.append(f"{voters} voters tolerate no more failures than {voters - 1}")
-    return list(dict.fromkeys(found))
+        warnings.append(f"{voters} voters tolerate no more failures than {voters - 1}")
+    return list(dict.fromkeys(warnings))
 
 
 def next_steps(directory: Path, written: Written) -> Iterator[str]:
@@ -356,8 +356,8 @@ def _named_file(path: Path, key: str, where: str) -> dict[str, bytes]:
 
 def _completed(values: Mapping[str, str]) -> dict[str, str]:
     """Return the settings, with what their login plugins need and they do not set themselves."""
-    found = (match[1] for match in map(_LOGIN_KEY.match, values) if match)
-    plugins = [name for name in dict.fromkeys(found) if name not in JAVA_PROVIDERS.values()]
+    login_names = (match[1] for match in map(_LOGIN_KEY.match, values) if match)
+    plugins = [name for name in dict.fromkeys(login_names) if name not in JAVA_PROVIDERS.values()]
     if not plugins:
         return dict(values)
     implied = {f"authProvider.{name}": f"plugin:{name}" for name in plugins} | {

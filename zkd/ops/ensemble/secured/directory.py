@@ -66,19 +66,19 @@ def certificates_in(directory: Path) -> list[Path]:
     patterns = ["*.pem"]
     if (directory / names.TEMPLATE).exists():
         patterns += ["*/*.pem", f"{names.USERS}/*/*.pem"]
-    found = (path for pattern in patterns for path in sorted(directory.glob(pattern)))
-    own = (path for path in found if path.parent != directory / names.SHARED_FILES)
+    paths = (path for pattern in patterns for path in sorted(directory.glob(pattern)))
+    own = (path for path in paths if path.parent != directory / names.SHARED_FILES)
     return [path for path in own if path.name != names.CA_CERTIFICATE]
 
 
 def shared_files(directory: Path) -> Files:
     """The files for the further settings in an ensemble's or a member's directory, by name."""
     with reporting(directory):
-        found = sorted((directory / names.SHARED_FILES).glob("*"))
-        if taken := [path for path in found if path.name in names.OF_A_MEMBER]:
+        paths = sorted((directory / names.SHARED_FILES).glob("*"))
+        if taken := [path for path in paths if path.name in names.OF_A_MEMBER]:
             what = "each member already has another file with this name"
             raise OperatorError(what, str(taken[0]), "rename the file")
-        return {path.name: path.read_bytes() for path in found}
+        return {path.name: path.read_bytes() for path in paths}
 
 
 def checked(text: str, my_id: int, where: str) -> Config:
@@ -107,7 +107,7 @@ def add(directory: Path, files: Files) -> None:
         with reporting(directory):
             for name, data in files.items():
                 path = directory / name
-                for missing in reversed([one for one in path.parents if not one.exists()]):
+                for missing in reversed([parent for parent in path.parents if not parent.exists()]):
                     missing.mkdir(0o700)
                     made.append(missing)
                 descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)

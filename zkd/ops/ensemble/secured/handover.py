@@ -36,10 +36,10 @@ def pinned(path: Path) -> Iterator[Path]:
             except OSError as error:
                 raise OSError(error.errno, error.strerror, str(path)) from None
             opened.callback(os.close, descriptor)
-            found = os.fstat(descriptor)
-            if not stat.S_ISLNK(found.st_mode):
+            info = os.fstat(descriptor)
+            if not stat.S_ISLNK(info.st_mode):
                 place = Path(f"/proc/self/fd/{descriptor}")
-            elif found.st_uid not in (ROOT, os.geteuid()):
+            elif info.st_uid not in (ROOT, os.geteuid()):
                 mend = "check its target; to accept the link, change its owner with chown -h"
                 where = str(place.resolve() / name)
                 raise OperatorError("this symbolic link is owned by another user", where, mend)
@@ -59,7 +59,7 @@ def set_access(path: Path, mode: int, user: int = -1, group: int = -1) -> None:
 
 def make_directory(path: Path, owner: pwd.struct_passwd | None = None) -> None:
     """Create a private directory, for `owner` if given. Missing parents let every user pass."""
-    for missing in reversed([one for one in path.parents if not one.exists()]):
+    for missing in reversed([parent for parent in path.parents if not parent.exists()]):
         missing.mkdir()
         set_access(missing, 0o755)
         make_durable(missing)

@@ -98,8 +98,8 @@ def install(
         ):
             say(text)
         config = configuration.load(member.config)
-        for one in with_contradictions(config, check_plugins(config.raw)):
-            say(str(one))
+        for finding in with_contradictions(config, check_plugins(config.raw)):
+            say(str(finding))
         process = None
         if is_update and is_locked(member.data_dir):
             say("the server is already running")
@@ -120,7 +120,9 @@ def install(
 
 def _refuse_unwritable(member: MemberFiles) -> None:
     for directory in (member.config_dir, member.data_dir, member.log_dir):
-        existing = next(one for one in (directory, *directory.parents) if os.access(one, os.F_OK))
+        existing = next(
+            parent for parent in (directory, *directory.parents) if os.access(parent, os.F_OK)
+        )
         if not os.access(existing, os.W_OK | os.X_OK):
             raise OperatorError("this user cannot write here", str(existing), "run this as root")
 
@@ -189,9 +191,9 @@ def _finish(
         if own.waits:
             with ThreadPoolExecutor() as threads:
                 voters = list(threads.map(asked, config.membership.voters()))
-            running = {one.id or 0 for one in voters if one.waits or one.status.serving}
+            running = {voter.id or 0 for voter in voters if voter.waits or voter.status.serving}
             if not verifier_of(config.membership).contains_quorum(running):
-                absent = ", ".join(one.host for one in voters if one.id not in running)
+                absent = ", ".join(voter.host for voter in voters if voter.id not in running)
                 say(f"server {member.id} is waiting for a quorum; no response yet from {absent}")
                 return False
         if time.monotonic() >= end:

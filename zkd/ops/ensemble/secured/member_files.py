@@ -99,7 +99,7 @@ def _refuse_unusable_logins(config: Config, places: Mapping[str, Path], where: P
     `places`: where the files are now, by the path that they will have."""
     raw = {key: str(places.get(value, value)) for key, value in config.raw.items()}
     wanted = {".".join(key.split(".")[1:3]) for key in raw if key.startswith("plugin.auth.")}
-    if missing := sorted(wanted - {one.source.plugin for one in loader.installed(raw)}):
+    if missing := sorted(wanted - {plugin.source.plugin for plugin in loader.installed(raw)}):
         raise OperatorError(
             f"the settings need the plugin {missing[0]}, which is not installed on this machine",
             str(where),
@@ -109,9 +109,11 @@ def _refuse_unusable_logins(config: Config, places: Mapping[str, Path], where: P
     if not wanted:
         return
     plugins = check_plugins(raw)
-    if errors := [one for one in plugins.findings if one.level is Level.ERROR]:
+    if errors := [finding for finding in plugins.findings if finding.level is Level.ERROR]:
         raise ConfigError(errors, str(where))
-    schemes = {one.item.scheme for one in plugins.providers} | {*loader.JAVA_PROVIDERS.values()}
+    schemes = {provider.item.scheme for provider in plugins.providers} | {
+        *loader.JAVA_PROVIDERS.values()
+    }
     if unknown := sorted(client_schemes(config) - schemes):
         mend = "list the schemes of the plugins in enforce.auth.schemes"
         raise OperatorError(f"no plugin provides the scheme {unknown[0]}", str(where), mend)
@@ -141,7 +143,7 @@ def _refuse_invalid(path: Path, data: bytes) -> None:
             "this file contains no readable certificate", str(path), "copy it again"
         )
     now = authority.now()
-    wrong = [found for found in dates(chain, path, now) if found.wrong]
+    wrong = [finding for finding in dates(chain, path, now) if finding.wrong]
     is_ca = path.name == names.CA_CERTIFICATE
     if wrong and not (is_ca and len(wrong) < len(chain)):  # an old CA may stay beside its successor
         again = "create the ensemble's directory again" if is_ca else "run `zkd tls renew` there"
@@ -216,7 +218,7 @@ def _settings(data: bytes) -> dict[str, str]:
 def _replace(path: Path, data: bytes, group: int) -> Iterator[str]:
     """Write a file in one step, because a running server may read it, and keep the old one."""
     numbered = (path.with_name(f"{path.name}.old.{number}") for number in itertools.count(1))
-    old = next(one for one in numbered if not os.path.lexists(one)) if path.exists() else None
+    old = next(entry for entry in numbered if not os.path.lexists(entry)) if path.exists() else None
     with replacing(path, sync="content and name", mode=0o600) as file:
         _restrict(Path(file.name), group)
         file.write(data)

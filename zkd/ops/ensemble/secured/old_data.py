@@ -78,10 +78,10 @@ def _is_unused(data_dir: Path, log_dir: Path) -> bool:
         with closing(open_tree(data_dir, log_dir, cache_bytes=0)) as tree:
             rows = tree.scan(limit=len(fresh) + 1)
             zxid = tree.zxid
-        found = {(schema.join(parent, name), data or b"") for parent, name, data, _, _ in rows}
+        znodes = {(schema.join(parent, name), data or b"") for parent, name, data, _, _ in rows}
         with closing(LogReader(find_log(log_dir))) as log:
             kinds = (TxnHeader.decode(body).type for _, body in log.read(zxid))
-            return found <= fresh and all(
+            return znodes <= fresh and all(
                 kind in (Op.CREATE_SESSION, Op.CLOSE_SESSION) for kind in kinds
             )
     except (apsw.Error, OperatorError, OSError):

@@ -155,7 +155,9 @@ def for_member(text: str, own: ServerLine) -> str:
 
 def with_members_of(text: str, present: str) -> str:
     """The settings of the configuration `text`, with the members of the configuration `present`."""
-    members = (one for one in properties.pieces(present) if not dynamic_files.without_members(one))
+    members = (
+        piece for piece in properties.pieces(present) if not dynamic_files.without_members(piece)
+    )
     return f"{dynamic_files.without_members(text).rstrip()}\n\n{''.join(members)}"
 
 

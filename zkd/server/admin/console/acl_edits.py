@@ -40,7 +40,7 @@ def entries(
         if scheme == DIGEST and id_ is not None:
             user, _, hashed = id_.partition(":")
             hashes.setdefault(user, {}).setdefault(hashed, set()).add(perms)
-    found: list[AclEntry] = []
+    parsed: list[AclEntry] = []
     for number, fields in _numbered(given):
         try:
             perms, scheme, id_, password = _fields(fields)
@@ -51,14 +51,14 @@ def entries(
                 id_ = f"{user}:{_hash(hashed, perms, hashes.get(user, {}))}"
         except ValueError as error:
             raise refusal(number, str(error)) from None
-        found.append((perms, scheme, id_))
-    return found
+        parsed.append((perms, scheme, id_))
+    return parsed
 
 
 def removed_entries(given: object) -> list[AclEntry]:
     """The entries for the field `acl`, which are to be removed. Their scheme may have no plugin
     any more, and a digest ID needs no hash. Raises ApiError."""
-    found: list[AclEntry] = []
+    parsed: list[AclEntry] = []
     for number, fields in _numbered(given):
         try:
             perms, scheme, id_, password = _fields(fields)
@@ -66,8 +66,8 @@ def removed_entries(given: object) -> list[AclEntry]:
             raise refusal(number, str(error)) from None
         if password or not id_ or scheme == "auth":
             raise refusal(number, "enter the scheme and the ID as the ACLs have them")
-        found.append((perms, scheme, id_.removesuffix(f":{MASK}") if scheme == DIGEST else id_))
-    return found
+        parsed.append((perms, scheme, id_.removesuffix(f":{MASK}") if scheme == DIGEST else id_))
+    return parsed
 
 
 def _numbered(given: object) -> Iterable[tuple[int, object]]:
@@ -85,7 +85,7 @@ def _fields(fields: object) -> tuple[int, str, str, str]:
     """The permissions, the scheme, the ID and the password of an entry. Raises ValueError."""
     named = {"password": ""} | (fields if isinstance(fields, dict) else {})
     texts = [named.get(name) for name in ("perms", "scheme", "id", "password")]
-    valid = [one for one in texts if isinstance(one, str) and not _SURROGATE.search(one)]
+    valid = [text for text in texts if isinstance(text, str) and not _SURROGATE.search(text)]
     if len(valid) < len(texts):
         raise ValueError("`scheme`, `id`, `perms` and `password` must be strings of valid Unicode")
     perms, scheme, id_, password = valid
@@ -103,7 +103,7 @@ def _hash(given: str, perms: int, present: dict[str, set[int]]) -> str:
         return given
     if given != MASK:
         raise ValueError("enter a user name with a password, or USER:HASH with a hash in base64")
-    meant = [one for one in present if len(present) == 1 or perms in present[one]]
+    meant = [entry for entry in present if len(present) == 1 or perms in present[entry]]
     if len(meant) != 1:
         raise ValueError(
             "the hash is masked, and the present ACL does not show which hash is meant; "

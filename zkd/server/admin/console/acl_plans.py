@@ -53,10 +53,10 @@ class Edit:
 
 
 def _by_identity(entries: Iterable[AclEntry]) -> dict[_Key, int]:
-    found: dict[_Key, int] = {}
+    perms_of: dict[_Key, int] = {}
     for perms, scheme, id_ in entries:
-        found[scheme, id_] = found.get((scheme, id_), 0) | perms
-    return found
+        perms_of[scheme, id_] = perms_of.get((scheme, id_), 0) | perms
+    return perms_of
 
 
 def _added(old: Sequence[AclEntry], given: dict[_Key, int]) -> list[AclEntry]:
@@ -117,10 +117,10 @@ class Plan:
 def fingerprint(steps: Iterable[Step]) -> str:
     """A text that is equal for plans that turn the same ACLs into the same ACLs. Locks and other
     znodes may therefore come and go between a plan and its writes."""
-    found = hashlib.sha256()
-    for old, new in sorted({(acls.expand(one.old), acls.expand(one.new)) for one in steps}):
-        found.update(old + new)
-    return found.hexdigest()[:32]
+    digest = hashlib.sha256()
+    for old, new in sorted({(acls.expand(step.old), acls.expand(step.new)) for step in steps}):
+        digest.update(old + new)
+    return digest.hexdigest()[:32]
 
 
 class Planner:

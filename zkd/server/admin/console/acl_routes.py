@@ -51,7 +51,9 @@ def acl(call: Call) -> Json:
     may_administer = call.caller.may(node.acl, Perm.ADMIN, path)
     if not may_administer:
         call.caller.demand(node.acl, Perm.READ, path)
-    provided = {one.item.scheme for one in call.console.site.schemes.registry().providers()}
+    provided = {
+        provider.item.scheme for provider in call.console.site.schemes.registry().providers()
+    }
     return {
         "path": path,
         "acl": acl_edits.shown(node.acl, may_administer=may_administer),
@@ -73,10 +75,12 @@ def set_acl(call: Call) -> Json:
     default = DefaultAcls(call.config.default_acls).of(path)
     new = given_acl(call, acls.parse(node.acl), default.acl if default else None)
     lost = [
-        one for one in LOSSES if caller.may(node.acl, one, path) and not caller.may(new, one, path)
+        perm
+        for perm in LOSSES
+        if caller.may(node.acl, perm, path) and not caller.may(new, perm, path)
     ]
     if lost and call.body.get("force") is not True:
-        what = " or ".join(LOSSES[one] for one in lost)
+        what = " or ".join(LOSSES[perm] for perm in lost)
         raise ApiError("lockout", f"With this ACL, you can no longer {what}.")
     reply = write_routes.write(call, Op.SET_ACL, string(path) + acls.expand(new) + version)
     return {"path": path, "stat": values.stat_fields(Stat.decode(reply))}
@@ -126,7 +130,7 @@ def _require_known(call: Call, entries: list[acls.AclEntry]) -> None:
 
 def _digest_of(call: Call, login: str) -> str:
     """The ID that a client gets for the digest login `USER:PASSWORD`. Raises ValueError."""
-    for provider in (one.item for one in call.console.site.schemes.registry().providers()):
+    for provider in (loaded.item for loaded in call.console.site.schemes.registry().providers()):
         if provider.scheme == acl_edits.DIGEST:
             with suppress(AuthFailed, KeyError):
                 granted = as_identities(provider.authenticate(login.encode(), call.origin))
@@ -195,9 +199,9 @@ def _some(paths: list[str]) -> Json:
     return {"count": len(paths), "paths": paths[:NAMED_MAX]}
 
 
-def _most_common(found: Counter[Gain]) -> Json:
-    listed = [asdict(gain) | {"znodes": znodes} for gain, znodes in found.most_common(NAMED_MAX)]
-    return {"count": len(found), "entries": listed}
+def _most_common(gains: Counter[Gain]) -> Json:
+    listed = [asdict(gain) | {"znodes": znodes} for gain, znodes in gains.most_common(NAMED_MAX)]
+    return {"count": len(gains), "entries": listed}
 
 
 def _edit(call: Call) -> Edit:
@@ -215,16 +219,16 @@ def _edit(call: Call) -> Edit:
 
 def _planned(call: Call) -> Plan:
     edit, deadline = _edit(call), time.monotonic() + PLAN_WITHIN_S
-    found = subtree_routes.without_data(call, COMMAND)
+    subtree = subtree_routes.without_data(call, COMMAND)
     defaults = DefaultAcls(call.config.default_acls)
     planner = Planner(edit, defaults, call.caller.may, partial(stored, call))
-    for node in found.nodes:
+    for node in subtree.nodes:
         planner.add(node.path, node.acl)
         if planner.plan.size > BYTES_MAX or time.monotonic() > deadline:
             limits = f"{BYTES_MAX // 10**6} MB of ACLs and {PLAN_WITHIN_S} s"
             text = f"The console's limits for this are {limits}. Use `{COMMAND}`."
             raise ApiError("too_large", text)
-    for path in found.hidden:
+    for path in subtree.hidden:
         planner.skip(path, acl_plans.UNREADABLE)
     return planner.plan
 
@@ -287,8 +291,8 @@ def why(call: Call) -> Json:
         evidence = Evidence(
             caller.identities, True, entries, registry, call.config, ruling, (), sees_settings
         )
-        found = explanation(operation, path, evidence)
-    return asdict(found) | {"shows_acl": entries is not None, "hint": hint or None}
+        explained = explanation(operation, path, evidence)
+    return asdict(explained) | {"shows_acl": entries is not None, "hint": hint or None}
 
 
 def _verdict(call: Call, acl: bytes | None, perms: int, path: str) -> tuple[Verdict, str]:

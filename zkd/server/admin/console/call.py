@@ -100,16 +100,16 @@ class Call:
 
     def znode(self, path: str, perms: int = Perm.READ, data_bytes: int = 0) -> Znode:
         """The znode at a path, on which the caller must have all of `perms`."""
-        found = self.console.frontends.znode(path, data_bytes)
-        self.caller.demand(found.acl, perms, path)
-        return found
+        node = self.console.frontends.znode(path, data_bytes)
+        self.caller.demand(node.acl, perms, path)
+        return node
 
     def parent(self, child: str, perms: int) -> Znode:
         """The parent of a path that is to be created or deleted, which must grant `perms`."""
         path = parent_and_name(child)[0]
-        found = self.console.frontends.znode(path)
-        self.caller.demand(found.acl, perms, path, child)
-        return found
+        node = self.console.frontends.znode(path)
+        self.caller.demand(node.acl, perms, path, child)
+        return node
 
     def may_on_root(self, perms: int) -> bool:
         """Whether the caller has all of `perms` on the root."""

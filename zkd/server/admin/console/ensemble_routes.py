@@ -52,7 +52,9 @@ def overview(call: Call) -> Json:
     members, replies = _members(call, state, metrics)
     samples = console.monitor.samples(minutes=1)
     rates = {name: typical(samples, name) for name, *_ in RATE_LIMITS}
-    absent = [one for one in members if one["serving"] is False or one["role"] == "read-only"]
+    absent = [
+        member for member in members if member["serving"] is False or member["role"] == "read-only"
+    ]
     events = console.events.get(OUTAGE_EVENTS_EVERY_S if absent else PROBLEM_EVENTS_EVERY_S)
     if absent and call.config.distributed:
         own = {call.config.my_id or 0: contacts_in(events, now_ms)}
@@ -72,7 +74,7 @@ def overview(call: Call) -> Json:
         "ephemerals": metrics.get("ephemerals_count"),
         "members": members,
         "silent_members": replies.silent_json(),
-        "problems": [one.as_object() for one in problems(symptoms)],
+        "problems": [problem.as_object() for problem in problems(symptoms)],
     }
 
 
@@ -84,8 +86,8 @@ def _members(call: Call, state: Gathered, metrics: Mapping[str, Any]) -> tuple[l
     if config.distributed:
         text = peer.get("membership")
         lines = (parse_membership(text) if text else config.membership).servers
-    feeds = bool(config.regions) or any(one.role != PARTICIPANT for one in lines.values())
-    others = [one for one in lines.values() if one.id != own_id]
+    feeds = bool(config.regions) or any(line.role != PARTICIPANT for line in lines.values())
+    others = [line for line in lines.values() if line.id != own_id]
     with ThreadPoolExecutor(1, thread_name_prefix="member") as thread:
         asked = thread.submit(call.console.reports.facts if others else Replies)
         facts = call.console.members.facts(others, feeds=feeds)
@@ -113,43 +115,45 @@ def _members(call: Call, state: Gathered, metrics: Mapping[str, Any]) -> tuple[l
     return members, replies
 
 
-def with_own_report(found: Json, sid: int, replies: Replies, *, has_leader: bool) -> Json:
+def with_own_report(facts: Json, sid: int, replies: Replies, *, has_leader: bool) -> Json:
     """Add what another member says about itself to what its client port has shown. The admin
     process has a low priority, so a late answer counts as an outage only without a leader."""
     if (answer := replies.answers.get(sid)) is not None:
         known = {name: answer.get(name) for name in ("role", "serving", "version", *LOAD)}
         if answer.get("zxid") is not None:
             known["zxid"] = hexadecimal(answer["zxid"])
-        found = known | found
+        facts = known | facts
         url = answer.get("console_url")
-        found["console_url"] = url if str(url).startswith(("http://", "https://")) else None
-        found["clock_ahead_ms"] = replies.clocks_ahead_ms().get(sid)
+        facts["console_url"] = url if str(url).startswith(("http://", "https://")) else None
+        facts["clock_ahead_ms"] = replies.clocks_ahead_ms().get(sid)
         if answer.get("disk_total_bytes"):
-            found |= {name: answer[name] for name in ("disk_free_bytes", "disk_total_bytes")}
-    elif "role" not in found and sid in replies.silent:
+            facts |= {name: answer[name] for name in ("disk_free_bytes", "disk_total_bytes")}
+    elif "role" not in facts and sid in replies.silent:
         reason = replies.silent[sid].reason
         if reason == "unreachable" or (reason == "timeout" and not has_leader):
-            found = found | {"role": "down", "serving": False}
-    return found
+            facts = facts | {"role": "down", "serving": False}
+    return facts
 
 
 def _own_facts(config: Config, state: Gathered, metrics: Mapping[str, Any]) -> Json:
     frontends: list[Any] = state.answered
-    found: Json = {
+    facts: Json = {
         "version": full_version().partition(",")[0],
-        "connections": sum(one["connections"] for one in frontends) if frontends else None,
+        "connections": sum(frontend["connections"] for frontend in frontends)
+        if frontends
+        else None,
     }
     if (peer := state.peer) is not None:
-        found |= {"role": peer["mode"], "serving": peer["serving"], "uptime_ms": peer["uptime_ms"]}
-        found["zxid"] = hexadecimal(peer["zxid"])
-        found |= {name: value for name, value in peer.items() if name in FEED}
+        facts |= {"role": peer["mode"], "serving": peer["serving"], "uptime_ms": peer["uptime_ms"]}
+        facts["zxid"] = hexadecimal(peer["zxid"])
+        facts |= {name: value for name, value in peer.items() if name in FEED}
     if latency := metrics.get("latency"):
-        found["latency_ms"] = round(latency[1] / latency[0], 4)
+        facts["latency_ms"] = round(latency[1] / latency[0], 4)
     with suppress(OSError):
         disks = map(shutil.disk_usage, (config.data_dir, config.data_log_dir))
-        disk = min(disks, key=lambda one: one.free)
-        found |= {"disk_free_bytes": disk.free, "disk_total_bytes": disk.total}
-    return found
+        disk = min(disks, key=lambda disk: disk.free)
+        facts |= {"disk_free_bytes": disk.free, "disk_total_bytes": disk.total}
+    return facts
 
 
 def _address(config: Config, line: ServerLine | None, *, is_own: bool) -> str:
@@ -163,36 +167,36 @@ def _address(config: Config, line: ServerLine | None, *, is_own: bool) -> str:
 
 def _add_what_the_leader_knows(members: list[Json], lags: Mapping[str, int]) -> None:
     """Add the lag of each learner, and the role of those whose client ports gave none."""
-    for one in members:
-        if one["self"]:
-            one["lag"] = 0
-        elif str(one["id"]) in lags:
-            one["lag"] = lags[str(one["id"])] if one["voter"] else None
-            if one["role"] in (None, "down"):
-                one |= {"role": "follower" if one["voter"] else "observer", "serving": None}
-        elif one["role"] is None and one["voter"]:
-            one |= {"role": "down", "serving": False}
+    for member in members:
+        if member["self"]:
+            member["lag"] = 0
+        elif str(member["id"]) in lags:
+            member["lag"] = lags[str(member["id"])] if member["voter"] else None
+            if member["role"] in (None, "down"):
+                member |= {"role": "follower" if member["voter"] else "observer", "serving": None}
+        elif member["role"] is None and member["voter"]:
+            member |= {"role": "down", "serving": False}
 
 
 def _add_what_a_learner_knows(members: list[Json], leader_id: int) -> None:
     """Add who leads, and the lag of each member by the difference of the zxids."""
-    leader = next((one for one in members if one["id"] == leader_id), None)
+    leader = next((member for member in members if member["id"] == leader_id), None)
     if leader is None:
         return
     leader |= {"role": "leader", "serving": True, "lag": 0}
-    for one in members:
-        if one["zxid"] and leader["zxid"]:
-            one["lag"] = lag(int(one["zxid"], 16), int(leader["zxid"], 16))
+    for other in members:
+        if other["zxid"] and leader["zxid"]:
+            other["lag"] = lag(int(other["zxid"], 16), int(leader["zxid"], 16))
 
 
 def _add_beginnings(absent: list[Json], reports: Mapping[int, Contacts]) -> None:
     """Add since when each of these members has been without a leader. A member that runs knows
     that itself."""
-    for one in absent:
-        if one["role"] != "down" and one["id"] in reports:
-            one["absent_since_ms"] = reports[one["id"]].leaderless_since_ms
+    for member in absent:
+        if member["role"] != "down" and member["id"] in reports:
+            member["absent_since_ms"] = reports[member["id"]].leaderless_since_ms
         else:
-            one["absent_since_ms"] = absent_since_ms(one["id"], reports)
+            member["absent_since_ms"] = absent_since_ms(member["id"], reports)
 
 
 def recent_events(call: Call) -> Json:
@@ -200,51 +204,51 @@ def recent_events(call: Call) -> Json:
     since_ms = call.number("since_ms", int(time.time() * 1000) - DAY_MS, 0, TIME_MAX)
     until_ms = call.number("until_ms", TIME_MAX, 0, TIME_MAX)
     limit = call.number("limit", 500, 1, 10_000)
-    found = views.timeline(chosen_members(call), since_ms, until_ms, limit)
+    timeline = views.timeline(chosen_members(call), since_ms, until_ms, limit)
     with_paths = call.caller.may_read_everything()
     return {
         "events": [
             {
                 "server": sid,
-                "time_ms": one.time_ms,
-                "until_ms": one.until_ms,
-                "misdated": one.misdated,
-                "count": one.count,
-                "kind": one.kind,
-                "event": one.event,
-                "severity": one.severity,
-                "text": one.text if with_paths else text_without_paths(one),
+                "time_ms": event.time_ms,
+                "until_ms": event.until_ms,
+                "misdated": event.misdated,
+                "count": event.count,
+                "kind": event.kind,
+                "event": event.event,
+                "severity": event.severity,
+                "text": event.text if with_paths else text_without_paths(event),
             }
-            for sid, one in found.events
+            for sid, event in timeline.events
         ],
-        "truncated": found.more,
-        **member_fields(call, found.replies),
+        "truncated": timeline.more,
+        **member_fields(call, timeline.replies),
     }
 
 
 def runbook_list(call: Call) -> Json:
     """The names and the titles of all runbooks."""
-    pages = [one for one in runbooks().values() if one["name"] != "README"]
-    return {"runbooks": [{"name": one["name"], "title": one["title"]} for one in pages]}
+    pages = [runbook for runbook in runbooks().values() if runbook["name"] != "README"]
+    return {"runbooks": [{"name": page["name"], "title": page["title"]} for page in pages]}
 
 
 def runbook(call: Call) -> Json:
     """One runbook."""
-    found = runbooks().get(call.text("name"))
-    if found is None:
+    page = runbooks().get(call.text("name"))
+    if page is None:
         raise ApiError("not_found", "There is no such runbook.")
-    return found
+    return page
 
 
 @cache
 def runbooks() -> dict[str, dict[str, str]]:
     """The name, the title and the Markdown of each runbook, by its name."""
-    found = {}
+    by_name = {}
     for path in sorted(manual().glob("runbooks/*.md")):
         text = path.read_text("utf-8")
         title = text.partition("\n")[0].lstrip("# ")
-        found[path.stem] = {"name": path.stem, "title": title, "markdown": text}
-    return found
+        by_name[path.stem] = {"name": path.stem, "title": title, "markdown": text}
+    return by_name
 
 
 # -- backups, snapshots and history ----------------------------------------------------------------
@@ -266,15 +270,15 @@ def backups(call: Call) -> Json:
 def shown_backups(answer: Json, *, shows_errors: bool) -> Json:
     """Return a member's answer for one caller. An error can name znodes and quote the output of a
     command, so it is only for callers who may download the whole tree."""
-    found = dict(answer)
-    if backup := found["backup"]:
+    shown = dict(answer)
+    if backup := shown["backup"]:
         good_ms = backup["good_ms"]
         is_old = good_ms is not None and answer["time_ms"] - good_ms > BACKUP_OLD_S * 1000
-        found["backup"] = backup | {"old": is_old}
+        shown["backup"] = backup | {"old": is_old}
     for name in ("backup", "verification"):
-        if found[name] and not shows_errors:
-            found[name] = found[name] | {"error": None}
-    return found
+        if shown[name] and not shows_errors:
+            shown[name] = shown[name] | {"error": None}
+    return shown
 
 
 # -- tenants ---------------------------------------------------------------------------------------
@@ -296,17 +300,17 @@ def joined_tenants(answers: Mapping[int, Any]) -> list[Json]:
     for sid, answer in sorted(answers.items()):
         for row in answer["tenants"]:
             by_name.setdefault(row["tenant"], {})[sid] = row
-    found = []
+    tenants = []
     for name, rows in sorted(by_name.items()):
         first = rows[min(rows, key=lambda sid: not answers[sid]["leads"])]
         limits = {tuple(row[limit] for limit in LIMITS) for row in rows.values()}
-        found.append(
+        tenants.append(
             {"tenant": name}
             | {field: first[field] for field in OF_TREE}
             | {"consistent": len(limits) == 1 and len(rows) == len(answers)}
             | {"members": [_of_member(sid, row) for sid, row in rows.items()]}
         )
-    return found
+    return tenants
 
 
 def _of_member(sid: int, row: Json) -> Json:

@@ -37,10 +37,12 @@ class FrontEnds:
     def ask(self, names: Sequence[str], query: ConsoleQuery) -> list[Any]:
         """The answers of the given front-ends that answer in time, at least one."""
         answers = self._questions.wait(query, only=names)
-        found = [answers.by_name[name] for name in names if name in answers.by_name]
-        values = [one["value"] for one in found if "value" in one]
+        replies = [answers.by_name[name] for name in names if name in answers.by_name]
+        values = [reply["value"] for reply in replies if "value" in reply]
         if not values:
-            reason = found[0]["error"] if found else f"{names[0]} did not respond within a second"
+            reason = (
+                replies[0]["error"] if replies else f"{names[0]} did not respond within a second"
+            )
             raise ApiError("unavailable", f"The request cannot be answered now: {reason}.")
         return values
 
@@ -59,17 +61,17 @@ class FrontEnds:
 
     def znodes(self, paths: Iterable[str], data_bytes: int = 0) -> dict[str, Znode]:
         """The znodes that exist at these paths, each with at most `data_bytes` of its data."""
-        wanted, found = list(paths), {}
+        wanted, rows = list(paths), {}
         for at in range(0, len(wanted), LOOKUPS_MAX):
-            found.update(self.ask_one(Znodes(wanted[at : at + LOOKUPS_MAX], data_bytes)))
-        return {path: Znode(*row) for path, row in found.items()}
+            rows.update(self.ask_one(Znodes(wanted[at : at + LOOKUPS_MAX], data_bytes)))
+        return {path: Znode(*row) for path, row in rows.items()}
 
     def znode(self, path: str, data_bytes: int = 0) -> Znode:
         """The znode at a path, which must exist."""
-        found = self.znodes([path], data_bytes).get(path)
-        if found is None:
+        node = self.znodes([path], data_bytes).get(path)
+        if node is None:
             raise ApiError("no_node", f"The znode {path} does not exist.")
-        return found
+        return node
 
     def root_acl(self) -> bytes | None:
         """The ACL of the root. While no front-end can answer, it is read from the tree's file: the
@@ -102,14 +104,14 @@ class FrontEnds:
 
     def children(self, path: str, after: str, limit: int) -> tuple[dict[str, Znode], bool]:
         """At most `limit` children with names above `after`, by name, and whether more follow."""
-        found, more = self.ask_one(Children(path, after, limit))
-        return {child.rpartition("/")[2]: Znode(*row) for child, row in found.items()}, more
+        rows, more = self.ask_one(Children(path, after, limit))
+        return {child.rpartition("/")[2]: Znode(*row) for child, row in rows.items()}, more
 
     def sessions(self, sessions: Iterable[int]) -> dict[int, dict[str, Any]]:
         """The connections of the given sessions that are connected to this server."""
         wanted = list(sessions)
-        found: dict[int, dict[str, Any]] = {}
+        by_session: dict[int, dict[str, Any]] = {}
         for at in range(0, len(wanted), SESSIONS_MAX):
             for rows in self.ask_all(Sessions(wanted[at : at + SESSIONS_MAX])):
-                found |= {row["session"]: row for row in rows}
-        return found
+                by_session |= {row["session"]: row for row in rows}
+        return by_session

@@ -86,10 +86,10 @@ class FileHandler(ConsoleHandler):
     """Serves one file. Browsers keep it, and ask by its ETag whether it has changed."""
 
     async def get(self, file: str) -> None:
-        found = await asyncio.to_thread(read_file, file or "index.html")
-        if found is None:
+        served = await asyncio.to_thread(read_file, file or "index.html")
+        if served is None:
             raise HTTPError(404)
-        content, content_type = found
+        content, content_type = served
         self.set_header("Content-Type", content_type)
         self.set_header("Cache-Control", "no-cache")
         self.set_header("Etag", f'"{hashlib.sha256(content).hexdigest()[:32]}"')

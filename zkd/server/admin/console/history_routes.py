@@ -49,28 +49,30 @@ def changes(call: Call) -> Json:
     upto = call.hexadecimal("cursor") if call.text("cursor") else MAX_ZXID
     node, after = allowed(call, path)
     deadline = time.monotonic() + LIST_WITHIN_S
-    found: list[HistoryEntry] = []
+    entries: list[HistoryEntry] = []
     cursor = None
     with past.opened(call.config, committed(call)) as timeline:
         for step, low in past.backwards(timeline, path, after, upto):
-            found += step
-            if len(found) > limit:  # a page does not end within a multi
-                last = found[limit - 1].zxid
-                found, cursor = [one for one in found if one.zxid >= last], last - 1
+            entries += step
+            if len(entries) > limit:  # a page does not end within a multi
+                last = entries[limit - 1].zxid
+                entries, cursor = [change for change in entries if change.zxid >= last], last - 1
                 break
             if low > after and time.monotonic() > deadline:
                 cursor = low
                 break
-        shown = _readable(call, timeline, found, node, is_newest=upto == MAX_ZXID)
+        shown = _readable(call, timeline, entries, node, is_newest=upto == MAX_ZXID)
         earlier = past.earlier_changes(timeline)
     is_refusable = node is None and (upto == MAX_ZXID or not call.may_on_root(Perm.ADMIN))
-    if found and not shown and is_refusable:
+    if entries and not shown and is_refusable:
         raise closed(path)
     return {
         "path": path,
         "next": None if cursor is None else hexadecimal(cursor),
         "earlier_changes": earlier,
-        "changes": [_change(one) | by for one, by in zip(shown, authors(call, shown), strict=True)],
+        "changes": [
+            _change(change) | by for change, by in zip(shown, authors(call, shown), strict=True)
+        ],
     }
 
 
@@ -109,12 +111,12 @@ def _acls_of(
     only if neither the changes nor the present znode have them."""
     first = life[0]
     if first.op == "create" and life[-1].op == "delete":
-        every = [past_acls.set_by(one) for one in life if one.op in SETS_ACL]
+        every = [past_acls.set_by(change) for change in life if change.op in SETS_ACL]
         return every[0], every[-1]
     if node is not None and is_newest and life[-1].op != "delete":
         if first.op in SETS_ACL:
             return past_acls.set_by(first), node.acl
-        if all(one.op != "setAcl" for one in life):
+        if all(change.op != "setAcl" for change in life):
             return node.acl, node.acl
     return past_acls.then_and_last(timeline, first.path, first.zxid - (first.op == "delete"), node)
 
@@ -148,7 +150,10 @@ def authors(call: Call, changes: list[HistoryEntry]) -> list[Json]:
     if shows_callers:
         changes = list(with_authors(changes, call.config))
     right = "a role" if call.config.roles_required else "the r permission on /"
-    return [_author(one, None if shows_callers else AUTHOR_HIDDEN.format(right)) for one in changes]
+    return [
+        _author(change, None if shows_callers else AUTHOR_HIDDEN.format(right))
+        for change in changes
+    ]
 
 
 def _author(change: HistoryEntry, why_hidden: str | None) -> Json:
@@ -183,15 +188,17 @@ def znode_at(call: Call) -> Json:
     searched = zxid
     with past.opened(call.config, last) as timeline:
         for step, searched in past.backwards(timeline, path, after, zxid):
-            if one := next((one for one in step if one.op != "setAcl"), None):
-                is_deleted = one.op == "delete"
+            if change := next((change for change in step if change.op != "setAcl"), None):
+                is_deleted = change.op == "delete"
                 is_open = is_deleted and call.may_on_root(Perm.ADMIN)
                 if not is_open and not call.caller.may_read_everything():
-                    then = one.zxid - 1 if is_deleted else zxid
+                    then = change.zxid - 1 if is_deleted else zxid
                     both = past_acls.then_and_last(timeline, path, then, node)
                     if not call.caller.may_read(*both, path=path):
                         raise closed(path, is_known=UNKNOWN not in both)
-                return head | _state(not is_deleted, one.version, one.time_ms, one.data, limit)
+                return head | _state(
+                    not is_deleted, change.version, change.time_ms, change.data, limit
+                )
             if searched and time.monotonic() > deadline:
                 text = (
                     "The search for the last change before this zxid timed out. Specify the exact "
@@ -271,9 +278,9 @@ def _deleted_since(call: Call, path: str) -> int | None:
         return 0
     beginning = "/".join(path.split("/", DEPTH_MAX + 1)[: DEPTH_MAX + 1])
     places = [*above(beginning), parent_and_name(path)[0]]
-    found = call.console.frontends.znodes(places)
-    nodes = [found[place] for place in places if place in found]
-    granting = [one for one in nodes if call.caller.may(one.acl, Perm.DELETE, path)]
+    present = call.console.frontends.znodes(places)
+    nodes = [present[place] for place in places if place in present]
+    granting = [node for node in nodes if call.caller.may(node.acl, Perm.DELETE, path)]
     if not granting or granting[-1] is not nodes[-1]:
         return None
     return max(0, Stat.from_bytes(granting[0].stat).czxid - 1)
@@ -326,7 +333,7 @@ def subtree_changes(call: Call) -> Json:
         "shows_deleted": shows_deleted,
         "unknown_acls": has_gaps,
         "earlier_changes": earlier,
-        "changes": [_fields(*one) | author for one, author in zip(shown, senders, strict=True)],
+        "changes": [_fields(*pair) | author for pair, author in zip(shown, senders, strict=True)],
     }
 
 
@@ -368,7 +375,9 @@ def _names(
             return all(may_read(place, zxid) for place in _up_to(top, path))
 
         pairs = zip(entries, tops, strict=True)
-        return [[path for path in own if may_see(one, path)] for one, own in pairs], acls.has_gaps
+        return [
+            [path for path in own if may_see(entry, path)] for entry, own in pairs
+        ], acls.has_gaps
 
 
 def _up_to(top: str, path: str) -> Iterator[str]:

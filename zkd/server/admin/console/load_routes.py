@@ -46,7 +46,9 @@ def top(call: Call) -> Json:
         for path, node in console.frontends.znodes(call.visible(sizes, readable=True)).items()
         if long_at(node.stat, CZXID) == sizes[path][0]
     ]
-    subtrees.sort(key=lambda one: (one["znodes"], one["bytes"], one["path"]), reverse=True)
+    subtrees.sort(
+        key=lambda subtree: (subtree["znodes"], subtree["bytes"], subtree["path"]), reverse=True
+    )
     return {
         **{
             name: [
@@ -80,23 +82,26 @@ def _counted(row: Row) -> Json:
 
 def slow(call: Call) -> Json:
     """The recent slow requests, the newest first."""
-    found, replies = views.slow_requests(chosen_members(call), SLOW_MAX)
-    since_ms = min((int(one["time_ms"] - one["ms"]) for one in found), default=0)
-    visible = call.visible((one["path"] for one in found), since_ms=since_ms)
+    requests, replies = views.slow_requests(chosen_members(call), SLOW_MAX)
+    since_ms = min((int(request["time_ms"] - request["ms"]) for request in requests), default=0)
+    visible = call.visible((request["path"] for request in requests), since_ms=since_ms)
     threshold = call.config.slow_request
     return {
         "threshold_ms": threshold if threshold >= 0 else None,
         "requests": [
             {
-                **{name: one[name] for name in ("time_ms", "ms", "client", "session", "server")},
-                "op": str(one["op"]),
-                "operation": op_name(str(one["op"])),
-                "path": one["path"] if one["path"] in visible else None,
+                **{
+                    name: request[name] for name in ("time_ms", "ms", "client", "session", "server")
+                },
+                "op": str(request["op"]),
+                "operation": op_name(str(request["op"])),
+                "path": request["path"] if request["path"] in visible else None,
                 "hops": [
-                    {"name": name.removesuffix("_ms"), "ms": ms} for name, ms in one["hops"].items()
+                    {"name": name.removesuffix("_ms"), "ms": ms}
+                    for name, ms in request["hops"].items()
                 ],
             }
-            for one in found
+            for request in requests
         ],
         **member_fields(call, replies),
     }

@@ -48,19 +48,24 @@ def locks(call: Call) -> Json:
     with scans.tree_file(call.config) as reader:
         finder = _Finder(call, reader)
         if path is None:
-            found = finder.all()
+            all_locks = finder.all()
         else:
-            found = [lock] if (lock := finder.leader(path) or finder.lock(path)) else []
+            all_locks = [lock] if (lock := finder.leader(path) or finder.lock(path)) else []
     shown = [
-        one for lock in found for part in (lock.holders, lock.waiters) for one in part[:SHOWN_MAX]
+        contender
+        for lock in all_locks
+        for part in (lock.holders, lock.waiters)
+        for contender in part[:SHOWN_MAX]
     ]
-    nodes = call.console.frontends.znodes((one.path for one in shown), IDENTITY_MAX)
-    readable = {at: one.data for at, one in nodes.items() if call.caller.may_read(one.acl, path=at)}
-    sessions = {one.session for one in shown if one.path in readable} - {0}
+    nodes = call.console.frontends.znodes((contender.path for contender in shown), IDENTITY_MAX)
+    readable = {
+        at: node.data for at, node in nodes.items() if call.caller.may_read(node.acl, path=at)
+    }
+    sessions = {contender.session for contender in shown if contender.path in readable} - {0}
     clients = _clients(call, sessions if sessions and call.caller.sees_clients() else set())
     return {
         "truncated": finder.is_cut,
-        "locks": [_lock(lock, clients.by_session, readable) for lock in found],
+        "locks": [_lock(lock, clients.by_session, readable) for lock in all_locks],
         **member_fields(call, clients.replies),
     }
 
@@ -78,17 +83,17 @@ def _lock(lock: Lock, clients: Mapping[int, Json], readable: Mapping[str, bytes 
     """The fields of a lock. `readable` has the data of the contenders that the caller may read. Of
     the other contenders, only the name is known."""
 
-    def contender(one: Contender) -> Json:
-        session = one.session if one.path in readable else 0
+    def described(contender: Contender) -> Json:
+        session = contender.session if contender.path in readable else 0
         client = clients.get(session, {})
         return {
-            "name": one.path.rpartition("/")[2],
-            "kind": one.mode,
-            "member": one.member or None,
-            "identity": identity_in(readable.get(one.path)),
+            "name": contender.path.rpartition("/")[2],
+            "kind": contender.mode,
+            "member": contender.member or None,
+            "identity": identity_in(readable.get(contender.path)),
             "session": hexadecimal(session) if session else None,
             **{name: client.get(name) for name in (*CLIENT_FIELDS, "server")},
-            "since_ms": one.since_ms if one.path in readable else None,
+            "since_ms": contender.since_ms if contender.path in readable else None,
         }
 
     return {
@@ -98,8 +103,8 @@ def _lock(lock: Lock, clients: Mapping[int, Json], readable: Mapping[str, bytes 
         "ordered": lock.ordered,
         "part_of": lock.part_of or None,
         "waiting": len(lock.waiters),
-        "holders": [contender(one) for one in lock.holders[:SHOWN_MAX]],
-        "waiters": [contender(one) for one in lock.waiters[:SHOWN_MAX]],
+        "holders": [described(holder) for holder in lock.holders[:SHOWN_MAX]],
+        "waiters": [described(waiter) for waiter in lock.waiters[:SHOWN_MAX]],
     }
 
 
@@ -134,23 +139,25 @@ class _Finder:
 
         contenders = map(_CONTENDER.fullmatch, filter(may_contend, paths))
         parents = {match[1] or ROOT for match in contenders if match}
-        found = self._search(sorted({self._semaphore_of(one) or one for one in parents}), queue)
-        named = (one for one in paths if is_named_as_lock(one) and one not in leaders)
+        locks = self._search(
+            sorted({self._semaphore_of(parent) or parent for parent in parents}), queue
+        )
+        named = (path for path in paths if is_named_as_lock(path) and path not in leaders)
         singles = self._search(sorted(filter(is_alone, named), key=_shallow_first), single)
-        found |= {path: singles[path] for path in self._call.visible(singles, readable=True)}
-        return sorted((leaders | found).values(), key=lambda lock: lock.path)
+        locks |= {path: singles[path] for path in self._call.visible(singles, readable=True)}
+        return sorted((leaders | locks).values(), key=lambda lock: lock.path)
 
     def _search(self, paths: Iterable[str], find: Callable[[str], Lock | None]) -> dict[str, Lock]:
         """The visible locks that `find` returns within the limits of number and time."""
         deadline = time.monotonic() + WITHIN_S
-        found: dict[str, Lock] = {}
+        locks: dict[str, Lock] = {}
         for path in paths:
-            if len(found) == LOCKS_MAX or time.monotonic() > deadline:
+            if len(locks) == LOCKS_MAX or time.monotonic() > deadline:
                 self.is_cut = True
                 break
             if lock := find(path):
-                found[path] = lock
-        return {path: found[path] for path in self._call.visible(found)}
+                locks[path] = lock
+        return {path: locks[path] for path in self._call.visible(locks)}
 
     def _semaphore_of(self, path: str) -> str | None:
         """The path of the semaphore of which a znode is a part, if there is one."""

@@ -20,7 +20,8 @@ def me(call: Call) -> Json:
     config, caller = call.config, call.caller
     unusable = {"ensemble"} if call.origin.certificate else {"ensemble", "x509"}
     providers = {
-        one.item.scheme: one.item for one in call.console.site.schemes.registry().providers()
+        provider.item.scheme: provider.item
+        for provider in call.console.site.schemes.registry().providers()
     }
     schemes = providers.keys() - unusable
     offered = schemes - _useless(call) or schemes  # if none is of use, the form explains why
@@ -48,7 +49,9 @@ def me(call: Call) -> Json:
                 "token": bool(providers[name].bearer),
                 "sign_in_label": str(providers[name].sign_in_label or "") or None,
             }
-            for name in sorted(schemes, key=lambda one: (one in BY_CONNECTION, one != "sasl", one))
+            for name in sorted(
+                schemes, key=lambda name: (name in BY_CONNECTION, name != "sasl", name)
+            )
         ],
         "write_enabled": config.console_write,
         "may_write": may_write,
@@ -63,9 +66,9 @@ def _other_identities(call: Call) -> Json:
     """The groups among the identities of the login, and the identities that need no login."""
     caller = call.caller
     own = set(call.console.site.schemes.without_groups(caller.signed))
-    groups = (one for one in caller.signed if one not in own)
+    groups = (identity for identity in caller.signed if identity not in own)
     signed = set(caller.signed)
-    unsigned = (one for one in caller.identities if one not in signed)
+    unsigned = (identity for identity in caller.identities if identity not in signed)
     return {
         "groups": call.described(groups)["identities"],
         "connection_identities": call.described(unsigned)["identities"],
@@ -85,12 +88,12 @@ def _useless(call: Call) -> frozenset[str]:
 
 def _readable(call: Call) -> Json:
     """Which pages the caller may open. While that cannot be decided, all pages are offered."""
-    found = dict.fromkeys(("may_read_root", "may_read_status", "may_read_sessions"), True)
+    allowed = dict.fromkeys(("may_read_root", "may_read_status", "may_read_sessions"), True)
     with suppress(ApiError, Denied):
-        found["may_read_status"] = meets(call.config, Need.STATUS, call.caller)
-        found["may_read_sessions"] = meets(call.config, Need.ROOT, call.caller)
-        found["may_read_root"] = call.caller.may_read(call.caller.root_acl(), path=ROOT)
-    return found
+        allowed["may_read_status"] = meets(call.config, Need.STATUS, call.caller)
+        allowed["may_read_sessions"] = meets(call.config, Need.ROOT, call.caller)
+        allowed["may_read_root"] = call.caller.may_read(call.caller.root_acl(), path=ROOT)
+    return allowed
 
 
 def _is_verified(call: Call) -> bool | None:
@@ -100,7 +103,7 @@ def _is_verified(call: Call) -> bool | None:
     if any(scheme != ALWAYS_ACCEPTS for scheme, _ in signed):
         return True
     roles = (*config.role_monitor, *config.role_backup, *config.role_admin)
-    if any((one.scheme, one.id) in signed for one in roles):
+    if any((role.scheme, role.id) in signed for role in roles):
         return True
     try:
         return any((scheme, id_) in signed for _, scheme, id_ in acls.parse(call.caller.root_acl()))

@@ -50,12 +50,12 @@ def srvr_facts(text: str) -> dict[str, Any]:
 def mntr_facts(text: str) -> dict[str, Any]:
     """The fields of a member in an answer to `mntr`; none if the word was refused."""
     values = values_in(text)
-    found: dict[str, Any] = {}
+    facts: dict[str, Any] = {}
     with contextlib.suppress(KeyError, ValueError):
-        found["uptime_ms"] = int(values["zk_uptime"])
+        facts["uptime_ms"] = int(values["zk_uptime"])
         free = (int(text) for key, text in values.items() if key.endswith("zkd_disk_free_bytes"))
-        found["disk_free_bytes"] = min(free)
-    return found
+        facts["disk_free_bytes"] = min(free)
+    return facts
 
 
 def _finite(text: str) -> float | None:
@@ -75,8 +75,10 @@ class Members:
         """The fields that each of these members has given, by its id. `feeds`: also ask who feeds
         each member, and how old its data are."""
         with ThreadPoolExecutor(max(1, len(lines)), thread_name_prefix="member") as threads:
-            found = threads.map(partial(self._facts, feeds), map(ServerLine.client_endpoint, lines))
-            return {line.id: facts for line, facts in zip(lines, found, strict=True)}
+            results = threads.map(
+                partial(self._facts, feeds), map(ServerLine.client_endpoint, lines)
+            )
+            return {line.id: facts for line, facts in zip(lines, results, strict=True)}
 
     def _facts(self, feeds: bool, endpoint: Endpoint | None) -> dict[str, Any]:
         if endpoint is None:
@@ -84,18 +86,18 @@ class Members:
         _, srvr = self._answer(endpoint, "srvr", SRVR_EVERY_S)
         if srvr is None:
             return {"role": "down", "serving": False}
-        found = srvr_facts(srvr) | parse_feed(srvr)
-        if feeds and found.get("serving") and knows_info(srvr):
+        facts = srvr_facts(srvr) | parse_feed(srvr)
+        if feeds and facts.get("serving") and knows_info(srvr):
             _, text = self._answer(endpoint, "info", SRVR_EVERY_S)
             if text is not None and REFUSED in text:
                 _, text = self._answer(endpoint, "mntr", SRVR_EVERY_S)
-            found |= parse_feed(text or "")
-        if found.get("serving"):
+            facts |= parse_feed(text or "")
+        if facts.get("serving"):
             asked, mntr = self._answer(endpoint, "mntr", MNTR_EVERY_S)
-            found |= mntr_facts(mntr or "")
-            if "uptime_ms" in found:
-                found["uptime_ms"] += int((time.monotonic() - asked) * 1000)
-        return found
+            facts |= mntr_facts(mntr or "")
+            if "uptime_ms" in facts:
+                facts["uptime_ms"] += int((time.monotonic() - asked) * 1000)
+        return facts
 
     def _answer(self, endpoint: Endpoint, word: str, age_s: float) -> tuple[float, str | None]:
         with self._lock:
@@ -149,8 +151,8 @@ class Reports:
             replies = self.get("contacts")
             ahead_ms = replies.clocks_ahead_ms()
             self._contacts = self._contacts | {
-                sid: Contacts.of_object(one).earlier_by(ahead_ms.get(sid, 0))
-                for sid, one in replies.answers.items()
+                sid: Contacts.of_object(answer).earlier_by(ahead_ms.get(sid, 0))
+                for sid, answer in replies.answers.items()
             }
         return self._contacts
 

@@ -49,8 +49,8 @@ class Monitor:
         """The samples of the last minutes that are later than `since_ms`, the oldest first."""
         self._series.get(WATCHED_EVERY_S)
         with self._store_lock:
-            found = self._store.last(minutes, int(time.time() * 1000))
-        return [one.as_object() for one in found if one.time_ms > since_ms]
+            recent = self._store.last(minutes, int(time.time() * 1000))
+        return [sample.as_object() for sample in recent if sample.time_ms > since_ms]
 
     def metrics(self) -> Dump:
         """The metrics of the whole server, a few seconds old."""
@@ -87,7 +87,9 @@ class Monitor:
             self._store = SampleStore(self._file.read())
         else:
             sample = samples.sample_values(self._before[1], answers, now - self._before[0])
-            memory = _resident_bytes([os.getppid(), *(one["pid"] for one in answers.values())])
+            memory = _resident_bytes(
+                [os.getppid(), *(answer["pid"] for answer in answers.values())]
+            )
             with self._store_lock:
                 self._unsaved.append(self._store.record(time_ms, sample | {"memory_bytes": memory}))
         self._before = now, answers

@@ -37,7 +37,9 @@ class _WatchedTimeline(ServerTimeline):
         self.uses_snapshots = not self.omission
 
     def unpack_snapshot(self, zxid: int, path: Path) -> bool:
-        name = next((one.name for one in reversed(self.snapshots) if one.zxid == zxid), None)
+        name = next(
+            (snapshot.name for snapshot in reversed(self.snapshots) if snapshot.zxid == zxid), None
+        )
         if name is None:  # a copy that is about as large as the present tree
             self._watch(tree_path(self.data_dir, self.meta.generation).stat().st_size)
             return super().unpack_snapshot(zxid, path)
@@ -64,7 +66,9 @@ def opened(
 
 def earlier_changes(timeline: ServerTimeline) -> str | None:
     """A note if other timelines have changes, which the console does not read; otherwise None."""
-    others = [one for one in timelines(timeline.store) if one.name != timeline.name and one.files]
+    others = [
+        other for other in timelines(timeline.store) if other.name != timeline.name and other.files
+    ]
     if not others:
         return None
     before, now = others[-1].ensemble, timeline.ensemble
@@ -87,7 +91,7 @@ def parts(timeline: ServerTimeline, after: int, upto: int) -> Iterator[Segment]:
     """The transactions above the zxid `after` up to `upto`, in short segments, the newest segment
     first. They end early where the history begins, or has a gap."""
     upto = min(upto, timeline.committed)
-    span = next((one for one in timeline.spans() if one.first < upto <= one.last), None)
+    span = next((span for span in timeline.spans() if span.first < upto <= span.last), None)
     after = upto if span is None else max(after, span.first)
     while upto > after:
         begin = max(after, _window_begin(timeline, upto))

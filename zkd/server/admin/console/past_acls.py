@@ -43,7 +43,7 @@ def set_by(change: HistoryEntry) -> bytes:
     """The ACL of a create or a setAcl."""
     if change.acl is None:
         return UNKNOWN
-    return acls.encode((one.perms, one.id.scheme, one.id.id) for one in change.acl)
+    return acls.encode((entry.perms, entry.id.scheme, entry.id.id) for entry in change.acl)
 
 
 def then_and_last(
@@ -161,7 +161,10 @@ class SubtreeAcls:
         is_same = now is not None and Stat.from_bytes(now.stat).czxid <= zxid
         if now is not None and is_same and (not events or events[0].zxid <= zxid):
             return acls.expand(now.acl)
-        base = next((one for one in reversed(self._timeline.snapshots) if one.zxid <= zxid), None)
+        base = next(
+            (snapshot for snapshot in reversed(self._timeline.snapshots) if snapshot.zxid <= zxid),
+            None,
+        )
         while not events or events[-1].zxid > zxid:
             tree = self._tree(base) if base is not None and self._searched <= base.zxid else None
             if tree is not None:
@@ -200,9 +203,13 @@ class SubtreeAcls:
         if part is None:
             return False
         bodies = part.containing(self._needles)
-        if wanted := [one for one in bodies if one[HEADER_BYTES - 4 : HEADER_BYTES] != _SET_DATA]:
-            found = ChangeFinder(self._top, recursive=True).changes(Segment.of(part.after, wanted))
-            for change in reversed(list(found)):
+        if wanted := [
+            body for body in bodies if body[HEADER_BYTES - 4 : HEADER_BYTES] != _SET_DATA
+        ]:
+            changes = ChangeFinder(self._top, recursive=True).changes(
+                Segment.of(part.after, wanted)
+            )
+            for change in reversed(list(changes)):
                 if change.path in self._events and change.op in ("create", "setAcl", "delete"):
                     event = _Event(change.zxid, change.op, set_by(change))
                     self._events[change.path].append(event)

@@ -190,18 +190,18 @@ def _compare(
         now = _Limited(tree, limits)
         for _ in limits.rows(now):
             pass
-        missing = [one for one in above(path) if now.node(one) is None]
-        found = past_acls.opened_acls(config, tree.zxid, [*missing, *kinds], limits.deadline)
-        user = _user(call, stack.enter_context(found), zxid, shows_deleted)
-        for one in (*missing, path):
-            if not user.may_read(one, now.node(one), then.node(one)):
+        missing = [ancestor for ancestor in above(path) if now.node(ancestor) is None]
+        old_acls = past_acls.opened_acls(config, tree.zxid, [*missing, *kinds], limits.deadline)
+        user = _user(call, stack.enter_context(old_acls), zxid, shows_deleted)
+        for absent in (*missing, path):
+            if not user.may_read(absent, now.node(absent), then.node(absent)):
                 limits.check_time()
-                raise history_routes.closed(one)
+                raise history_routes.closed(absent)
         if kinds[path] == ephemeral.NORMAL:
             raise ApiError(
                 "refused", "This znode was ephemeral, so only its client can restore it."
             )
-        if any(is_omitted(node[0]) for one in missing if (node := then.node(one))):
+        if any(is_omitted(node[0]) for place in missing if (node := then.node(place))):
             text = "A parent is missing, and history.omit has left out its value. Create it first."
             raise ApiError("refused", text)
         reducer = Reducer(
@@ -215,7 +215,7 @@ def _compare(
         limits.check_time()
         if plan.file.stat().st_size > PLAN_BYTES_MAX:
             raise limits.wish.beyond(f"the console's limit of {size(PLAN_BYTES_MAX)} of data")
-        own = reducer.reduce(plan, (one for one in kinds if kinds[one] == ephemeral.NORMAL))
+        own = reducer.reduce(plan, (kind for kind in kinds if kinds[kind] == ephemeral.NORMAL))
         return own, _warnings(call, own, tree, then)
 
 
@@ -248,7 +248,7 @@ def _warnings(call: Call, plan: UserPlan, present: CurrentTree, past: RowSource)
     """The warnings of a plan."""
 
     def changes(prefix: str) -> Iterator[Change]:
-        return (one for one in plan.changes if one.path.startswith(prefix))
+        return (change for change in plan.changes if change.path.startswith(prefix))
 
     try:
         exceeded = consequences.exceeded_limits(changes, present, call.config.tenants, at_peak=True)
@@ -256,11 +256,11 @@ def _warnings(call: Call, plan: UserPlan, present: CurrentTree, past: RowSource)
         exceeded = []
     enforced = {TENANT, HARD_QUOTA} if call.console.settings.enforce_quota else {TENANT}
     refusals = []
-    if any(one.kind in enforced for one in exceeded):
+    if any(limit.kind in enforced for limit in exceeded):
         refusals.append("The restore would stop at the first write that exceeds a limit.")
     if outside := _outside_tenant(call, plan, present):
         refusals.append(f"Your tenant may not add znodes or data at {outside}.")
-    limits = [_shown(call, present, one) for one in exceeded]
+    limits = [_shown(call, present, limit) for limit in exceeded]
     return Warnings(list(_widened(call, plan, past)), _admitted(call, plan), limits, refusals)
 
 
@@ -297,10 +297,10 @@ def _outside_tenant(call: Call, plan: UserPlan, present: CurrentTree) -> str | N
     settings = call.console.settings
     book = TreeState(present.reader, cache_bytes=CACHE_BYTES, settings=settings).tenants
     book.configure(call.config.tenants)
-    for one in plan.changes:
-        refusal = book.refusal(one.path, *one.growth, one.metadata, call.caller.identities)
+    for change in plan.changes:
+        refusal = book.refusal(change.path, *change.growth, change.metadata, call.caller.identities)
         if refusal is not None and refusal.setting == "paths":
-            return one.path
+            return change.path
     return None
 
 

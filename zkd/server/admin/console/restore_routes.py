@@ -63,7 +63,7 @@ def _described(wish: Wish, planned: Planned) -> Json:
     steps = planned.plan.steps
     counts = Counter(step.verb for step in steps)
     some = [[step for step in steps if step.verb == verb][:STEPS_MAX] for verb in COUNTS]
-    gains = (gain for one in planned.warnings.widened for gain in one.gains)
+    gains = (gain for widened in planned.warnings.widened for gain in widened.gains)
     return {
         "path": wish.path,
         "zxid": hexadecimal(wish.zxid),
@@ -75,7 +75,7 @@ def _described(wish: Wish, planned: Planned) -> Json:
         "shows_deleted": planned.shows_deleted,
         **{name: counts[verb] for verb, name in COUNTS.items()},
         "widened": len(planned.warnings.widened),
-        "widened_acls": [asdict(one) for one in planned.warnings.widened[:STEPS_MAX]],
+        "widened_acls": [asdict(widened) for widened in planned.warnings.widened[:STEPS_MAX]],
         "gains": [asdict(gain) for gain in dict.fromkeys(gains)],
         "admitted": len(planned.warnings.admitted),
         "admitted_to_created": [asdict(gain) for gain in planned.warnings.admitted[:STEPS_MAX]],
@@ -93,18 +93,18 @@ def _differences(planned: Planned) -> list[Json]:
     then and now. The znodes share the limit that one read has for its data."""
     pairs = ((path, old, new) for path, old, new in planned.plan.changes if old and new)
     some = list(islice(pairs, DIFFERENCES_MAX))
-    found = []
+    differences = []
     for path, old, new in some:
         data = [values.data_fields(node[0], DATA_BYTES // len(some)) for node in (old, new)]
         acls = [acl_edits.shown(node[2], may_administer=False) for node in (old, new)]
-        found.append(
+        differences.append(
             {
                 "path": path,
                 "data": None if old[0] == new[0] else data,
                 "acl": None if old[2] == new[2] else acls,
             }
         )
-    return found
+    return differences
 
 
 def _carry_out(call: Call, wish: Wish, plan: UserPlan) -> None:

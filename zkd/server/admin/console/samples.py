@@ -68,7 +68,9 @@ class SampleStore:
     def last(self, minutes: int, now_ms: int) -> list[Sample]:
         """Return the samples of the last minutes; beyond RECENT_MINUTES, only the peaks."""
         samples = self._recent if minutes <= RECENT_MINUTES else self._peaks
-        return [one for one in samples if now_ms - minutes * MINUTE_MS <= one.time_ms <= now_ms]
+        return [
+            sample for sample in samples if now_ms - minutes * MINUTE_MS <= sample.time_ms <= now_ms
+        ]
 
     def peaks(self) -> list[Sample]:
         """Return the highest values of each minute, with the time of the minute's last sample."""
@@ -87,8 +89,8 @@ class SampleStore:
         self._peaks.append(sample)
 
 
-def _higher(one: float | None, other: float | None) -> float | None:
-    return other if one is None else one if other is None else max(one, other)
+def _higher(value: float | None, other: float | None) -> float | None:
+    return other if value is None else value if other is None else max(value, other)
 
 
 # -- a sample, from two successive answers of the processes ----------------------------------------
@@ -139,7 +141,7 @@ def sample_values(before: ByProcess, now: ByProcess, seconds: float) -> dict[str
 
 def typical(samples: Sequence[Mapping[str, Any]], name: str) -> float | None:
     """Return the median of one field of the samples, or None if too few samples have it."""
-    values: list[float] = [one[name] for one in samples if one[name] is not None]
+    values: list[float] = [sample[name] for sample in samples if sample[name] is not None]
     return statistics.median(values) if len(values) >= SAMPLES_MIN else None
 
 
@@ -210,7 +212,7 @@ class SampleFile:
 
 def _lines(samples: Iterable[Sample]) -> bytes:
     """Encode samples. Each line begins with a line feed, which ends a torn line before it."""
-    rows = ([one.time_ms, int(one.after_gap), *one.values] for one in samples)
+    rows = ([sample.time_ms, int(sample.after_gap), *sample.values] for sample in samples)
     return "".join(f"\n{json.dumps(row, separators=(',', ':'))}" for row in rows).encode()
 
 

@@ -112,7 +112,7 @@ def size_of(
 def ephemeral_counts(reader: TreeReader, sessions: Iterable[int]) -> dict[int, int]:
     """The number of ephemeral znodes of each of these sessions."""
     sql = "SELECT count(*) FROM ephemeral WHERE owner = ?"
-    return {one: reader.db.execute(sql, (one,)).get for one in sessions}
+    return {session: reader.db.execute(sql, (session,)).get for session in sessions}
 
 
 def ephemeral_paths(reader: TreeReader, limit: int) -> list[str]:

@@ -85,12 +85,12 @@ def session(call: Call) -> Json:
     connections = views.connections(chosen_members(call), [wanted], watch_paths=PATHS_MAX)
     row = connections.by_session.get(wanted, {})
     count, owned = call.console.frontends.ask_one(Ephemerals(wanted, PATHS_MAX))
-    found = _session(wanted, row)
+    described = _session(wanted, row)
     if not row:
-        found["timeout_ms"] = _stored_timeout(call, wanted, must_exist=not count)
+        described["timeout_ms"] = _stored_timeout(call, wanted, must_exist=not count)
     watched = row.get("watch_paths", [])
     readable, visible = call.visible(owned, readable=True), call.visible(watched)
-    return found | {
+    return described | {
         "ephemerals": count,
         "ephemeral_paths": [path for path in owned if path in readable],
         "watch_paths": [path for path in watched if path in visible],
@@ -110,7 +110,7 @@ def _stored_timeout(call: Call, session: int, *, must_exist: bool) -> int | None
 def close(call: Call) -> Json:
     """End a session that is connected to any member, and wait until it has ended."""
     frontends, wanted = call.console.frontends, call.hexadecimal("id")
-    reasons = [one for one in frontends.ask_all(CloseSession(wanted)) if one is not None]
+    reasons = [closed for closed in frontends.ask_all(CloseSession(wanted)) if closed is not None]
     if not reasons:
         _close_from_here(call, wanted, _connection_elsewhere(call, wanted))
     elif all(reasons):
@@ -125,12 +125,12 @@ def close(call: Call) -> Json:
 
 def _connection_elsewhere(call: Call, session: int) -> Connection:
     """The connection of a session at another member. Raises ApiError if no member reports one."""
-    found = views.connections(all_members(call), [session], ["timeout_ms"])
-    if session in found.by_session:
-        return found.by_session[session]
+    connections = views.connections(all_members(call), [session], ["timeout_ms"])
+    if session in connections.by_session:
+        return connections.by_session[session]
     has_ephemerals = call.console.frontends.ask_one(Ephemerals(session, 0))[0]
     _stored_timeout(call, session, must_exist=not has_ephemerals)
-    where = " to a server that has answered" if found.replies.silent else ""
+    where = " to a server that has answered" if connections.replies.silent else ""
     text = f"This session is not connected{where}. It expires unless its client is heard from."
     raise ApiError("refused", text)
 

@@ -65,15 +65,15 @@ class Console:
 
     def _measure_subtrees(self) -> dict[str, tuple[int, scans.Size]]:
         """The czxids and the sizes of the subtrees below the root, by their paths."""
-        found = {}
+        sizes = {}
         with scans.tree_file(self.site.config) as reader:
             children = scans.child_stats(reader, ROOT, SUBTREES_MAX)
             end = time.monotonic() + SUBTREES_WITHIN_S
             for name, stat in children:
                 path, now = join("", name), time.monotonic()
                 size = scans.size_of(reader, path, stat, (now + end) / 2)
-                found[path] = long_at(stat, CZXID), size
-        return found
+                sizes[path] = long_at(stat, CZXID), size
+        return sizes
 
 
 KEPT_MAX: Final = 1000

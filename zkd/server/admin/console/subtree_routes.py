@@ -74,19 +74,21 @@ class Subtree:
 def export(call: Call) -> Json:
     """A subtree in the format of `zkd subtree export`, and what the file lacks."""
     top, file = call.path(), io.BytesIO()
-    found = _read(call, top, ZNODES_MAX, "zkd subtree export", with_data=True)
-    masked = set(_masked(call, found.nodes))
+    subtree = _read(call, top, ZNODES_MAX, "zkd subtree export", with_data=True)
+    masked = set(_masked(call, subtree.nodes))
     znodes = (
         exporting.znode_of(
-            replace(one, acl=acls.redact(one.acl)) if one.path in masked else one, top
+            replace(node, acl=acls.redact(node.acl)) if node.path in masked else node, top
         )
-        for one in found.nodes
+        for node in subtree.nodes
     )
-    count = exporting.export(znodes, top, found.zxid, file, lambda *_: None, refused=found.hidden)
+    count = exporting.export(
+        znodes, top, subtree.zxid, file, lambda *_: None, refused=subtree.hidden
+    )
     return {
         "path": top,
         "znodes": count,
-        "left_out": _some(found.hidden),
+        "left_out": _some(subtree.hidden),
         "masked": _some(sorted(masked)),
         "file": file.getvalue().decode(),
     }
@@ -95,29 +97,29 @@ def export(call: Call) -> Json:
 def deletion(call: Call) -> Json:
     """The plan for the deletion of a subtree."""
     top = call.path()
-    found, forbidden = _doomed(call, top)
+    subtree, forbidden = _doomed(call, top)
     settings = call.console.settings
-    ephemerals = [one for one in found.nodes if values.owner_of(one.stat, settings)]
+    ephemerals = [node for node in subtree.nodes if values.owner_of(node.stat, settings)]
     return {
         "path": top,
-        "zxid": hexadecimal(found.zxid),
-        "znodes": len(found.nodes),
-        "bytes": sum(stats.data_length(one.stat) for one in found.nodes),
-        "ephemerals": _some([one.path for one in ephemerals]),
-        "sessions": len({stats.owner(one.stat) for one in ephemerals}),
+        "zxid": hexadecimal(subtree.zxid),
+        "znodes": len(subtree.nodes),
+        "bytes": sum(stats.data_length(node.stat) for node in subtree.nodes),
+        "ephemerals": _some([node.path for node in ephemerals]),
+        "sessions": len({stats.owner(node.stat) for node in ephemerals}),
         "forbidden": _some(forbidden),
-        "undo_obstacles": [] if forbidden else _undo_obstacles(call, found.nodes),
+        "undo_obstacles": [] if forbidden else _undo_obstacles(call, subtree.nodes),
     }
 
 
 def delete(call: Call) -> Json:
     """Delete a subtree in which no znode and no value is newer than its plan."""
     top, planned = call.path(), call.hexadecimal("zxid")
-    found, forbidden = _doomed(call, top)
+    subtree, forbidden = _doomed(call, top)
     if forbidden:
         text = f"The ACLs do not let you read and delete {forbidden[0]}. Nothing was deleted."
         raise ApiError("no_auth", text)
-    seen = {one.path: one.stat for one in found.nodes}
+    seen = {node.path: node.stat for node in subtree.nodes}
     for field_at, verb in ((stats.CZXID, "created"), (stats.MZXID, "changed")):
         for path, stat in seen.items():
             if long_at(stat, field_at) > planned:
@@ -143,14 +145,14 @@ def copy(call: Call) -> Json:
     call.parent(top, Perm.CREATE)
     if call.console.frontends.znodes([top]):
         raise ApiError("node_exists", f"{top} already exists. Choose another path.")
-    found = _read(call, source, COPIED_MAX, "zkd cp", with_data=True)
-    if lacking := found.hidden or _masked(call, found.nodes):
+    subtree = _read(call, source, COPIED_MAX, "zkd cp", with_data=True)
+    if lacking := subtree.hidden or _masked(call, subtree.nodes):
         text = f"The ACL of {lacking[0]} hides its data or its digest hashes from you."
         raise ApiError("no_auth", f"{text} Nothing was copied.")
     acl_of: dict[str, bytes | None] = {}
     creations: dict[str, rq.Request] = {}
     omission, tally = Omission(call.config.history_omit), Tally()
-    for node in found.nodes:
+    for node in subtree.nodes:
         znode = tally.note(exporting.znode_of(node, source))
         if znode.kind != lines.EPHEMERAL:
             path = znode.below(top)
@@ -168,7 +170,7 @@ def copy(call: Call) -> Json:
     with batches.writer(call, "copy", list(creations.items()), {}, counters) as writer:
         for batch in writer.batches(writing.BATCH):
             writer.send(batch)
-    skipped = len(found.nodes) - len(creations)
+    skipped = len(subtree.nodes) - len(creations)
     return {"path": top, "created": len(creations), "ephemerals_skipped": skipped}
 
 
@@ -196,7 +198,7 @@ def _read(call: Call, top: str, most: int, command: str, *, with_data: bool) -> 
     call.znode(top)
     with scans.tree_file(call.config) as reader:
         _catch_up(call, reader)
-        found, size = Subtree(reader.zxid), 0
+        subtree, size = Subtree(reader.zxid), 0
         readable: set[str] = set()
         for path in _paths(reader, top, most, too_large(f"{most:,} znodes")):
             if path != top and parent_and_name(path)[0] not in readable:
@@ -207,15 +209,15 @@ def _read(call: Call, top: str, most: int, command: str, *, with_data: bool) -> 
             if path == top:
                 call.caller.demand(acl, Perm.READ, top)
             elif not call.caller.may_read(acl, path=path):
-                found.hidden.append(path)
+                subtree.hidden.append(path)
                 continue
             readable.add(path)
             data = data if with_data else None
             size += len(path) + len(acl or b"") + len(data or b"")
             if size > BYTES_MAX:
                 raise too_large(f"{BYTES_MAX // 10**6} MB")
-            found.nodes.append(SnapshotNode(path, data, stat, acl))
-    return found
+            subtree.nodes.append(SnapshotNode(path, data, stat, acl))
+    return subtree
 
 
 def _paths(reader: TreeReader, top: str, most: int, too_many: ApiError) -> Iterator[str]:
@@ -245,11 +247,11 @@ def _catch_up(call: Call, reader: TreeReader) -> None:
 def _masked(call: Call, nodes: Iterable[SnapshotNode]) -> list[str]:
     """The znodes whose ACLs have hashes that the caller may not see."""
     return [
-        one.path
-        for one in nodes
-        if one.acl is not None
-        and not call.caller.may(one.acl, Perm.ADMIN, one.path)
-        and acls.redact(one.acl) != one.acl
+        node.path
+        for node in nodes
+        if node.acl is not None
+        and not call.caller.may(node.acl, Perm.ADMIN, node.path)
+        and acls.redact(node.acl) != node.acl
     ]
 
 
@@ -262,18 +264,18 @@ def _doomed(call: Call, top: str) -> tuple[Subtree, list[str]]:
     if top == ROOT or is_below(top, SYSTEM):
         raise ApiError("refused", f"The console deletes no subtree at / or in {SYSTEM}.")
     applied, node = max(call.console.frontends.ask_all(Applied())), call.znode(top)
-    found = Subtree(applied, [SnapshotNode(top, None, node.stat, node.acl)])
+    subtree = Subtree(applied, [SnapshotNode(top, None, node.stat, node.acl)])
     if stats.num_children(node.stat):  # the plan for one znode does not wait for the tree file
-        found = _read(call, top, ZNODES_MAX, "zkd shell deleteall", with_data=False)
+        subtree = _read(call, top, ZNODES_MAX, "zkd shell deleteall", with_data=False)
     above = parent_and_name(top)[0]
-    acl_of = {one.path: one.acl for one in found.nodes}
+    acl_of = {znode.path: znode.acl for znode in subtree.nodes}
     acl_of[above] = call.console.frontends.znode(above).acl
     kept = [
-        one.path
-        for one in found.nodes
-        if not call.caller.may(acl_of[parent_and_name(one.path)[0]], Perm.DELETE, one.path)
+        znode.path
+        for znode in subtree.nodes
+        if not call.caller.may(acl_of[parent_and_name(znode.path)[0]], Perm.DELETE, znode.path)
     ]
-    return found, kept + found.hidden
+    return subtree, kept + subtree.hidden
 
 
 # -- why the caller could not undo a deletion ------------------------------------------------------
@@ -284,13 +286,13 @@ def _doomed(call: Call, top: str) -> tuple[Subtree, list[str]]:
 def _undo_obstacles(call: Call, nodes: Sequence[SnapshotNode]) -> list[str]:
     """One sentence for each obstacle. `nodes`: a subtree, parents first. Its ephemeral znodes are
     never restored, and are no obstacle."""
-    lasting = [one for one in nodes if not values.owner_of(one.stat, call.console.settings)]
+    lasting = [node for node in nodes if not values.owner_of(node.stat, call.console.settings)]
     if not lasting:
         return ["An ephemeral znode is never restored."]
-    found = [*_of_history(call), *_of_znodes(call, lasting), *_of_limits(call, nodes[0].path)]
+    obstacles = [*_of_history(call), *_of_znodes(call, lasting), *_of_limits(call, nodes[0].path)]
     if len(nodes) > (most := call.config.console_restore_znodes):
-        found.append(f"The console restores at most {most:,} znodes (console.restore.znodes).")
-    return found
+        obstacles.append(f"The console restores at most {most:,} znodes (console.restore.znodes).")
+    return obstacles
 
 
 def _of_history(call: Call) -> Iterator[str]:
@@ -313,24 +315,24 @@ def _of_history(call: Call) -> Iterator[str]:
 def _of_znodes(call: Call, nodes: Sequence[SnapshotNode]) -> Iterator[str]:
     above = parent_and_name(nodes[0].path)[0]
     holder = call.console.frontends.znode(above)
-    acl_of = {one.path: one.acl for one in nodes} | {above: holder.acl}
+    acl_of = {node.path: node.acl for node in nodes} | {above: holder.acl}
     kind = ephemeral.kind(owner(holder.stat), call.console.settings)
     if kind in (ephemeral.CONTAINER, ephemeral.TTL) and num_children(holder.stat) == 1:
         higher = call.console.frontends.znode(parent_and_name(above)[0]).acl
         if not all(call.caller.may(higher, bit, above) for bit in (Perm.CREATE, Perm.DELETE)):
             yield f"The server will remove {above} when it is empty, and you may not restore it."
-    for one in nodes:
-        parent = parent_and_name(one.path)[0]
-        if not call.caller.may(acl_of[parent], Perm.CREATE, one.path):
+    for znode in nodes:
+        parent = parent_and_name(znode.path)[0]
+        if not call.caller.may(acl_of[parent], Perm.CREATE, znode.path):
             yield f"You lack the create permission on {parent}."
             break
     omission = Omission(call.config.history_omit)
-    omitted = (one.path for one in nodes if data_length(one.stat) and omission.covers(one.path))
+    omitted = (node.path for node in nodes if data_length(node.stat) and omission.covers(node.path))
     if first := next(omitted, None):
         yield f"The history does not have the value of {first} (history.omit)."
-    if sum(data_length(one.stat) for one in nodes) > restore_plans.PLAN_BYTES_MAX:
+    if sum(data_length(node.stat) for node in nodes) > restore_plans.PLAN_BYTES_MAX:
         yield f"The console restores at most {size(restore_plans.PLAN_BYTES_MAX)} of data."
-    if any(int_at(one.stat, CVERSION) != num_children(one.stat) for one in nodes):
+    if any(int_at(node.stat, CVERSION) != num_children(node.stat) for node in nodes):
         try:
             rewriting.Session(call.console.site.runtime_dir()).close()
         except OperatorError as error:
@@ -346,7 +348,9 @@ def _of_limits(call: Call, top: str) -> Iterator[str]:
     pairs = []
     if call.console.settings.enforce_quota and (quota := tree_routes.nearest_quota(call, top)[0]):
         pairs += [(quota[f"used_{unit}"], quota[f"hard_{unit}"]) for unit in ("count", "bytes")]
-    if names := {one.name for one in tenants if any(is_below(top, path) for path in one.paths)}:
+    if names := {
+        tenant.name for tenant in tenants if any(is_below(top, path) for path in tenant.paths)
+    }:
         rows = ensemble_routes.joined_tenants(call.console.reports.get("tenants").answers)
         pairs += [
             (row[unit], row[f"{unit}_limit"] or None)

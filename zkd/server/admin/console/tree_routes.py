@@ -44,10 +44,10 @@ LAST_CHARACTER: Final = "\U0010ffff"
 
 def homes(call: Call) -> Json:
     """The subtrees that are meant for the caller, and that it cannot reach by listing from /."""
-    found, is_complete = _homes(call)
+    nodes, is_complete = _homes(call)
     settings = call.console.settings
     return {
-        "homes": [{"path": at} | values.summary(one.stat, settings) for at, one in found.items()],
+        "homes": [{"path": at} | values.summary(node.stat, settings) for at, node in nodes.items()],
         "complete": is_complete,
     }
 
@@ -61,9 +61,13 @@ def _homes(call: Call) -> tuple[dict[str, Znode], bool]:
     candidates = Homes(call.config, caller).candidates(borders)
     asked = list(islice((at for at in candidates if at.count("/") <= DEPTH_MAX), CANDIDATES_MAX))
     seen = frontends.visibility(caller, asked)
-    found = sorted(at for at in {*asked} - {ROOT} if seen.is_home(at) and not seen.is_listed(at))
-    is_complete = borders.is_complete and len(asked) < CANDIDATES_MAX and len(found) <= HOMES_MAX
-    return {path: seen.znodes[path] for path in found[:HOMES_MAX]}, is_complete
+    home_paths = sorted(
+        at for at in {*asked} - {ROOT} if seen.is_home(at) and not seen.is_listed(at)
+    )
+    is_complete = (
+        borders.is_complete and len(asked) < CANDIDATES_MAX and len(home_paths) <= HOMES_MAX
+    )
+    return {path: seen.znodes[path] for path in home_paths[:HOMES_MAX]}, is_complete
 
 
 def children(call: Call) -> Json:
@@ -73,17 +77,17 @@ def children(call: Call) -> Json:
     total = stats.num_children(call.znode(path).stat)
     below = path.rstrip("/") + "/"
     with closing(_candidates(call, path, order, total, limit)) as rows:
-        found = (
+        listed = (
             Child(name, stat if call.caller.may_read(acl, path=below + name) else None)
             for name, stat, acl in rows
         )
-        page, cursor = order.page(found, call.text("cursor"), limit)
+        page, cursor = order.page(listed, call.text("cursor"), limit)
     settings = call.console.settings
     return {
         "path": path,
         "total": total,
         "next": cursor,
-        "children": [{"name": one.name} | values.summary(one.stat, settings) for one in page],
+        "children": [{"name": child.name} | values.summary(child.stat, settings) for child in page],
     }
 
 
@@ -98,7 +102,7 @@ def _candidates(
     if order == Order() or total <= PAGE_MAX:
         after, most = (max(after, cursor), limit + 1) if order == Order() else (after, PAGE_MAX)
         page = call.console.frontends.children(path, after, most)[0]
-        yield from ((name, one.stat, one.acl) for name, one in page.items() if name < before)
+        yield from ((name, node.stat, node.acl) for name, node in page.items() if name < before)
         return
     with scans.tree_file(call.config) as reader:
         most = SORTED_MAX
@@ -146,8 +150,10 @@ def search_values(call: Call) -> Json:
     def fields(path: str, node: Node) -> Json | None:
         data, stat, acl = node
         # The ACL comes first, so that not even the duration depends on whether hidden data match.
-        if call.caller.may_read(acl, path=path) and (found := values.excerpt(data or b"", wanted)):
-            return values.summary(stat, call.console.settings) | {"excerpt": found}
+        if call.caller.may_read(acl, path=path) and (
+            excerpt := values.excerpt(data or b"", wanted)
+        ):
+            return values.summary(stat, call.console.settings) | {"excerpt": excerpt}
         return None
 
     return _matches(call, ", length(data)", lambda parent, name, size: bool(size), fields)
@@ -172,7 +178,7 @@ def _matches(
     deadline = time.monotonic() + SEARCH_WITHIN_S
     matches: list[Json] = []
     with scans.tree_file(call.config) as reader:
-        for top in (one for one in tops if one >= begun):
+        for top in (top for top in tops if top >= begun):
             after = place if top == begun else None
             listable = dict.fromkeys((top.rstrip("/"), top.rpartition("/")[0]), True)
             first = scans.own_row(reader, top, columns) if top in own_tops and not after else []
@@ -182,8 +188,8 @@ def _matches(
                         continue
                     path = join(row[0], row[1])
                     node = _may_list(call.caller, reader, row[0], listable) and reader.node(path)
-                    if node and (found := fields(path, node)):
-                        matches.append({"path": path} | found)
+                    if node and (details := fields(path, node)):
+                        matches.append({"path": path} | details)
                     if len(matches) == limit or time.monotonic() > deadline:
                         return {"matches": matches, "next": cursors.add((top, row[:2]))}
                 if rows and time.monotonic() > deadline:
@@ -232,15 +238,15 @@ def nearest_quota(call: Call, path: str) -> tuple[Json | None, bool]:
     """The nearest quota at or above a path, and whether the caller may read its znodes."""
     names = path.rstrip("/").split("/")[:QUOTA_DEPTH_MAX]
     subtrees = ["/".join(names[:depth]) for depth in range(len(names), 0, -1)]
-    wanted = [make(one) for one in subtrees for make in (quota.limits_path, quota.stats_path)]
+    wanted = [make(size) for size in subtrees for make in (quota.limits_path, quota.stats_path)]
     nodes = call.console.frontends.znodes(wanted, QUOTA_BYTES)
-    found = {place: node.data for place, node in nodes.items()}
-    nearest = next((one for one in subtrees if quota.limits_path(one) in found), None)
+    data_at = {place: node.data for place, node in nodes.items()}
+    nearest = next((size for size in subtrees if quota.limits_path(size) in data_at), None)
     if nearest is None:
         return None, True
     own = nodes.keys() & {quota.limits_path(nearest), quota.stats_path(nearest)}
-    limits = quota.QuotaLimits.parse(found[quota.limits_path(nearest)])
-    used = quota.parse(found.get(quota.stats_path(nearest)))
+    limits = quota.QuotaLimits.parse(data_at[quota.limits_path(nearest)])
+    used = quota.parse(data_at.get(quota.stats_path(nearest)))
     numbers = {
         "count": limits.count,
         "bytes": limits.size,
@@ -288,8 +294,8 @@ class Child(NamedTuple):
 def natural(name: str) -> str:
     """A text that sorts as the name does if each run of digits counts as one number."""
 
-    def number(found: re.Match[str]) -> str:
-        digits = found[0].lstrip("0")
+    def number(match: re.Match[str]) -> str:
+        digits = match[0].lstrip("0")
         return f"{len(digits):08}{digits}"
 
     return _DIGITS.sub(number, name)
@@ -314,13 +320,17 @@ class Order(NamedTuple):
         self, children: Iterable[Child], cursor: str, limit: int
     ) -> tuple[list[Child], str | None]:
         """The children that follow a cursor, and the next cursor. Raises ApiError."""
-        keyed = ((self._key(self._rank(one), one.name), one) for one in children)
+        keyed = ((self._key(self._rank(child), child.name), child) for child in children)
         if cursor:
             last = self._key(*self._place(cursor))
-            keyed = (one for one in keyed if (one[0] < last if self.descending else one[0] > last))
+            keyed = (
+                pair for pair in keyed if (pair[0] < last if self.descending else pair[0] > last)
+            )
         first = heapq.nlargest if self.descending else heapq.nsmallest
-        found = [child for _, child in first(limit + 1, keyed)]
-        return found[:limit], self._cursor(found[limit - 1]) if len(found) > limit else None
+        selected = [child for _, child in first(limit + 1, keyed)]
+        return selected[:limit], self._cursor(selected[limit - 1]) if len(
+            selected
+        ) > limit else None
 
     def _rank(self, child: Child) -> int | None:
         rank = RANKS.get(self.field)
@@ -339,6 +349,6 @@ class Order(NamedTuple):
     def _place(self, cursor: str) -> tuple[int | None, str]:
         if self.field not in RANKS:
             return None, cursor
-        if (found := _CURSOR.fullmatch(cursor)) is None:
+        if (match := _CURSOR.fullmatch(cursor)) is None:
             raise ApiError("bad_request", "`cursor` must be the `next` of a page in this order.")
-        return int(found[1]) if found[1] else None, found[2]
+        return int(match[1]) if match[1] else None, match[2]

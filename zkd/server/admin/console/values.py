@@ -84,7 +84,7 @@ def excerpt(data: bytes, wanted: str) -> Json | None:
         return None
     end = start + len(wanted)
     if len(folded) != len(text):  # a character such as "ß" is folded into several
-        ends = list(accumulate(len(one.casefold()) for one in text[:end]))
+        ends = list(accumulate(len(char.casefold()) for char in text[:end]))
         start, end = bisect_right(ends, start), bisect_left(ends, end) + 1
     first = max(0, start - BEFORE_CHARS)
     return {"text": text[first : end + AFTER_CHARS], "start": start - first, "end": end - first}

@@ -149,7 +149,7 @@ class Homes:
         """The paths at which a topmost home may be. The configuration's paths come first, because
         a search of a large tree may have ended before them."""
         yield from self._of_tenant
-        yield from (one.path for one in self._defaults if self._names(one.acl))
+        yield from (default.path for default in self._defaults if self._names(default.acl))
         for (acl, above), paths in borders.paths.items():
             if self._names(acl) and not self._names(above):
                 yield from paths

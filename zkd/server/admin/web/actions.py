@@ -109,12 +109,12 @@ def _percentage(body: bytes) -> int:
     if not body:
         raise ValueError("Request body is required")
     try:
-        found = json_of(body)
+        parsed = json_of(body)
     except ValueError as error:
         raise ValueError(f"Invalid JSON or failed to read request body: {error}") from None
-    if not isinstance(found, dict) or PERCENTAGE not in found:
+    if not isinstance(parsed, dict) or PERCENTAGE not in parsed:
         raise ValueError(f"Missing required field: {PERCENTAGE}")
-    percent = found[PERCENTAGE]
+    percent = parsed[PERCENTAGE]
     if not isinstance(percent, int | float) or not 0 <= percent <= 100:
         raise ValueError("Percentage must be between 0 and 100")
     return int(percent)

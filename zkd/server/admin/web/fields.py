@@ -109,11 +109,11 @@ def _connection(c: Connection, *, brief: bool) -> Fields:
 
 
 def connections(seen: CommandInput, *, brief: bool = False) -> Fields:
-    found: Fields = {"connections": [], "secure_connections": []}
-    for one in seen.gathered.connections:
-        kind = "secure_connections" if one.get("secure") else "connections"
-        found[kind].append(_connection(one, brief=brief))
-    return found
+    fields: Fields = {"connections": [], "secure_connections": []}
+    for connection in seen.gathered.connections:
+        kind = "secure_connections" if connection.get("secure") else "connections"
+        fields[kind].append(_connection(connection, brief=brief))
+    return fields
 
 
 def dirs(seen: CommandInput) -> Fields:
@@ -187,13 +187,13 @@ def is_read_only(seen: CommandInput) -> Fields:
 def last_snapshot(seen: CommandInput) -> Fields:
     """The newest file of `zkd snapshot` and its like; without one the tree on the disk, which is a
     whole snapshot at every moment. `timestamp`: Unix time in seconds."""
-    found = [
+    snapshots = [
         (int(path.name.split(".")[1], 16), int(path.stat().st_mtime))
         for path in (seen.config.data_dir / "snapshots").glob("snapshot.[0-9a-f]*")
         if not path.name.endswith((".tmp", ".part")) and _is_hex(path.name.split(".")[1])
     ]
-    if found:
-        zxid, taken_s = max(found)
+    if snapshots:
+        zxid, taken_s = max(snapshots)
         return {"zxid": f"{zxid:x}", "timestamp": taken_s}
     trees = [path.stat().st_mtime for path in seen.config.data_dir.glob("tree-*.db*")]
     zxid = (seen.gathered.storage or {}).get("tree_zxid", -1)
@@ -265,15 +265,15 @@ def stats(seen: CommandInput) -> Fields:
 def system_properties(seen: CommandInput) -> Fields:
     """What Apache ZooKeeper sets by -Dzookeeper.*: the keys that are set, secrets left out."""
     system = os.uname()
-    found = {f"zookeeper.{name}": shown(name, text) for name, text in seen.config.raw.items()}
-    found |= {
+    properties = {f"zookeeper.{name}": shown(name, text) for name, text in seen.config.raw.items()}
+    properties |= {
         "java.io.tmpdir": or_unknown(tempfile.gettempdir),
         "os.arch": system.machine,
         "os.name": system.sysname,
         "os.version": system.release,
         "user.dir": or_unknown(os.getcwd),
     }
-    return dict(sorted(found.items()))
+    return dict(sorted(properties.items()))
 
 
 def watches(seen: CommandInput) -> Fields:
@@ -323,8 +323,8 @@ def leader(seen: CommandInput) -> Fields:
 
 
 def observers(seen: CommandInput) -> Fields:
-    found = seen.peer.get("observers", [])
-    return {"synced_observers": len(found), "observers": found}
+    connected = seen.peer.get("observers", [])
+    return {"synced_observers": len(connected), "observers": connected}
 
 
 def _client(seen: CommandInput, line: ServerLine) -> str:

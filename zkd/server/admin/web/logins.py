@@ -204,7 +204,7 @@ class Logins:
         token, kept = secrets.token_urlsafe(32), self._signed_in
         login.began_ms, login.lasts_ms = int(time.time() * 1000), self._config.console_login_timeout
         login.sealed = _masked(shown.data, token) if shown is not None else None
-        same = [key for key, one in kept.items() if one.origin.address == login.origin.address]
+        same = [key for key, other in kept.items() if other.origin.address == login.origin.address]
         if len(same) >= TOKENS_OF_ADDRESS_MAX:  # so that one address cannot sign out all others
             del kept[same[0]]
         remember(kept, _hashed(token), login)

@@ -139,9 +139,9 @@ class PageHandler(Handler):
         await self._in_thread(partial(_close, body))
 
 
-def _alike(one: Requester, other: Requester) -> bool:
+def _alike(caller: Requester, other: Requester) -> bool:
     """Whether `world:anyone` counts for both callers or for neither."""
-    return one.may_read(None, path=NO_PATH) == other.may_read(None, path=NO_PATH)
+    return caller.may_read(None, path=NO_PATH) == other.may_read(None, path=NO_PATH)
 
 
 def _close(body: Iterator[bytes]) -> None:

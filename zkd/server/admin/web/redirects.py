@@ -42,11 +42,11 @@ class ConsolePage:
     @classmethod
     def of(cls, url: str) -> ConsolePage | None:
         """The parts of a URL; None if it is not an address of the console."""
-        found = _PAGE.fullmatch(url)
-        if found is None:
+        match = _PAGE.fullmatch(url)
+        if match is None:
             return None
-        fragment = quote(found[3] or "", safe="/?&=%+*:@,", errors="replace")
-        return cls(found[1], found[2], fragment if len(fragment) <= FRAGMENT_MAX else "")
+        fragment = quote(match[3] or "", safe="/?&=%+*:@,", errors="replace")
+        return cls(match[1], match[2], fragment if len(fragment) <= FRAGMENT_MAX else "")
 
     @property
     def is_https(self) -> bool:
@@ -85,7 +85,7 @@ class Redirects:
         kept = self._begun
         while kept and begun.at - next(iter(kept.values())).at >= WITHIN_S:
             kept.popitem(last=False)
-        same = [key for key, one in kept.items() if one.address == begun.address]
+        same = [key for key, other in kept.items() if other.address == begun.address]
         if len(same) >= BEGUN_OF_ADDRESS_MAX:
             del kept[same[0]]
         elif len(kept) >= BEGUN_MAX:

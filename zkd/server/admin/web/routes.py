@@ -37,7 +37,9 @@ from zkd.server.admin.web.pages import PAGES_MAX, PageHandler, page_route
 if TYPE_CHECKING:
     from zkd.config import Config
 
-ACTIONS: Final = {one.command: one for one in (actions.Shed, actions.Snapshot, actions.Restore)}
+ACTIONS: Final = {
+    action.command: action for action in (actions.Shed, actions.Snapshot, actions.Restore)
+}
 
 
 def routes(config: Config, pages: Iterable[str] = ()) -> list[Route]:
@@ -76,10 +78,18 @@ def _console_routes() -> Iterator[Route]:
     for path in ("/", "/console"):
         yield Route("GET", path, Need.NOTHING, "console", EntranceHandler)
     yield Route("GET", "/console/{file}", Need.NOTHING, "console", FileHandler)
-    for one in ROUTES:
-        name, changes = f"console_{one.name}", one.method != "GET"
-        handler = ReturnHandler if one is RETURN else ApiHandler
-        yield Route(one.method, PREFIX + one.path, one.need, name, handler, one, changes=changes)
+    for api_route in ROUTES:
+        name, changes = f"console_{api_route.name}", api_route.method != "GET"
+        handler = ReturnHandler if api_route is RETURN else ApiHandler
+        yield Route(
+            api_route.method,
+            PREFIX + api_route.path,
+            api_route.need,
+            name,
+            handler,
+            api_route,
+            changes=changes,
+        )
 
 
 class Paths:
@@ -157,19 +167,19 @@ class AdminApplication(Application):
         """The route of a request. A path outside the table may be the page of a plugin that is
         still being loaded, so `PageHandler` answers it."""
         site, path, method = self._site, request.path, request.method or ""
-        found, named = self._own.find(path)
+        routes, named = self._own.find(path)
         is_api = False
-        if not found and site.config.console_enabled and path not in (site.pages or ()):
+        if not routes and site.config.console_enabled and path not in (site.pages or ()):
             is_api = path.startswith(f"{PREFIX}/")
             if path != "/" or "text/html" in request.headers.get("Accept", ""):
-                found, named = self._console.find(path)
-        for route in found:
+                routes, named = self._console.find(path)
+        for route in routes:
             if route.method == method or (route.method, method, is_api) == ("GET", "HEAD", False):
                 return route, named
-        if not found and not is_api:
+        if not routes and not is_api:
             return page_route(path), {}
         handler = NoApiRouteHandler if is_api else NoRouteHandler
-        return Route(method, path, Need.NOTHING, "", handler, found), {}
+        return Route(method, path, Need.NOTHING, "", handler, routes), {}
 
 
 def _log_request(handler: RequestHandler) -> None:

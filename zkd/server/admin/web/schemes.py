@@ -151,13 +151,13 @@ class Schemes:
         """The schemes that take `Authorization: Bearer`; none until the plugins are imported. This
         method does not block."""
         providers = self._registry.providers() if self._registry is not None else ()
-        return [one.item.scheme for one in providers if one.item.bearer]
+        return [provider.item.scheme for provider in providers if provider.item.bearer]
 
     def has_redirect(self) -> bool:
         """Whether a scheme has a sign-in by redirect; False until the plugins are imported. This
         method does not block."""
         providers = self._registry.providers() if self._registry is not None else ()
-        return any(one.item.sign_in_label for one in providers)
+        return any(provider.item.sign_in_label for provider in providers)
 
     async def loaded(self) -> AuthRegistry:
         """The registry, which is made outside the event loop."""
@@ -223,7 +223,12 @@ class Schemes:
         """Ask a provider where the browser must go. `fresh`: whether the user must authenticate
         there again. Raises AuthFailed or Disconnect."""
         loaded = next(
-            (one for one in self.registry().providers() if one.item.scheme == scheme), None
+            (
+                provider
+                for provider in self.registry().providers()
+                if provider.item.scheme == scheme
+            ),
+            None,
         )
         if loaded is None or not loaded.item.sign_in_label:
             raise AuthFailed("this scheme has no sign-in by redirect")
