@@ -1,4 +1,4 @@
-"""docs/sql.md: its queries are typed, and its tables are those of the views."""
+"""docs/sql.md: its queries are typed."""
 
 from __future__ import annotations
 
@@ -6,13 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.project.systemd.machine import ROOT
 from tests.project.systemd.pages import follow_here, no_room
-from zkd.ops.sql.document import markdown
-
-
-def test_the_page_has_every_column() -> None:
-    assert markdown() in (ROOT / "docs" / "sql.md").read_text()
 
 
 @pytest.mark.skipif(no_room() is not None, reason=f"{no_room()}")

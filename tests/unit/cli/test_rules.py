@@ -444,7 +444,7 @@ def test_every_file_parses_arguments_or_prints() -> None:
 
 
 def test_no_file_does_the_work_of_the_library() -> None:
-    own_files = {"document.py": {"write_text"}, "shell_prompt.py": {"mkdir"}}  # a page; typed lines
+    own_files = {"shell_prompt.py": {"mkdir"}}  # the history of typed lines
     found = {path.name: work for path, tree in SOURCES.items() if (work := library_work(tree))}
     assert found == own_files
 

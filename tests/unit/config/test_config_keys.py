@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 from zkd.cli.config import config as command
 from zkd.config import Config, Level, keys, load, pending
-from zkd.config.document import markdown, sample
+from zkd.config.document import sample
 from zkd.config.key import Action
 from zkd.config.pending import is_pending
 from zkd.config.resolve import BUILT_IN_PROVIDERS
@@ -85,13 +85,6 @@ def test_differences_from_the_reference_stand_in_one_place() -> None:
         "admin.serverAddress",
         "fips-mode",
     }
-
-
-def test_the_document_holds_the_table() -> None:
-    """Mend it by: zkd config keys, between the two marks of docs/configuration.md."""
-    text = DOCUMENT.read_text()
-    begin, end = "<!-- keys: begin -->\n", "<!-- keys: end -->"
-    assert text[text.index(begin) + len(begin) : text.index(end)] == markdown()
 
 
 def test_the_file_in_conf_starts_a_standalone_server() -> None:

@@ -13,7 +13,6 @@ from zkd.base.http_guard import GuardedRequest, refusal
 from zkd.config import load
 from zkd.server.admin.web import fields
 from zkd.server.admin.web.commands import COMMANDS
-from zkd.server.admin.web.document import BEGIN, END, markdown
 from zkd.server.admin.web.handlers import client_address
 from zkd.server.admin.web.openapi import description
 from zkd.telemetry.status import health
@@ -26,12 +25,6 @@ def test_the_description_is_sound_and_names_every_command() -> None:
     document = description("/commands")
     validate(document)
     assert {f"/commands/{command.names[0]}" for command in COMMANDS} <= document["paths"].keys()
-
-
-def test_the_page_holds_the_table() -> None:
-    """Mend it by: python -m zkd.server.admin.web.document, between the two marks."""
-    text = (Path(__file__).parents[4] / "docs" / "admin.md").read_text()
-    assert text[text.index(BEGIN) + len(BEGIN) : text.index(END)] == markdown()
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zkd.plugins.api import HistogramValue, MetricFamily, SummaryValue
-from zkd.telemetry.metrics.document import BEGIN, END, markdown
 from zkd.telemetry.metrics.instruments import KEYS_MAX, SAMPLE_MAX, Summary
 from zkd.telemetry.metrics.namespace_writes import OTHER
 from zkd.telemetry.metrics.registry import Metrics, merge
@@ -356,9 +355,3 @@ def test_histograms_only_carry_zkds_names_and_end_in_their_unit() -> None:
             assert re.fullmatch(r"zkd_\w+_seconds", spec.name)
         if spec.own and spec.kind in (Kind.COUNTER, Kind.COUNTER_SET):
             assert spec.name.endswith("_total")
-
-
-def test_the_document_holds_the_table() -> None:
-    """Mend it by: python -m zkd.telemetry.metrics.document, between the two marks."""
-    text = (Path(__file__).parents[4] / "docs" / "metrics.md").read_text()
-    assert text[text.index(BEGIN) + len(BEGIN) : text.index(END)] == markdown()

@@ -1,20 +1,25 @@
-"""docs/commands.md has every command with the text of its `--help`, and the shell's commands."""
+"""The generated parts of the manual are up to date, and docs/commands.md has every command."""
 
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
-from zkd.cli.document import filled, marks, names
+import pytest
+
+from tests.project.generate import DOCS, PAGES, generated, marks, names
 from zkd.cli.shell_commands import COMMANDS
 from zkd.cli.shell_session import names as shell_names
 
-PAGE = (Path(__file__).parents[3] / "docs" / "commands.md").read_text()
+PAGE = (DOCS / "commands.md").read_text()
+
+
+@pytest.mark.parametrize("name", PAGES)
+def test_the_page_is_up_to_date(name: str) -> None:
+    """To fix: python -m tests.project.generate."""
+    assert generated(name) == (DOCS / name).read_text()
 
 
 def test_the_page_agrees_with_the_help() -> None:
-    """To fix: python -m zkd.cli.document docs/commands.md."""
-    assert filled(PAGE) == PAGE
     assert marks(PAGE) == names()
 
 

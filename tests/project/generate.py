@@ -1,14 +1,13 @@
-"""Generates the command reference in docs/commands.md from `--help`.
+"""Rewrites the generated parts of the manual in place: python -m tests.project.generate
 
-`python -m zkd.cli.document docs/commands.md` rewrites the text between the page's markers. The
-marker `<!-- zkd status -->` introduces the usage of `zkd status`; `_TABLES` lists the other
-markers. Each part ends at `<!-- end -->`.
+In docs/commands.md, `<!-- zkd status -->` introduces the usage of `zkd status`, `_TABLES` lists the
+other markers, and each part ends at `<!-- end -->`. Each page in `_PAGES` has one part, between
+`<!-- NAME: begin -->` and `<!-- NAME: end -->`.
 """
 
 from __future__ import annotations
 
 import re
-import sys
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
@@ -17,16 +16,30 @@ import click
 from zkd.cli import options, shell_session
 from zkd.cli.commands import zkd
 from zkd.cli.serve import USAGE as SERVE_USAGE
+from zkd.config import document
+from zkd.ops.sql.execution import all_views
+from zkd.server.admin.web.commands import COMMANDS
+from zkd.telemetry.metrics.table import TABLE, Kind
+from zkd.telemetry.status.four_letter_words import WORDS
 
+DOCS = Path(__file__).parents[2] / "docs"
 _END = "<!-- end -->"
 _MARKED = re.compile(rf"(<!-- ((?!end )[a-z -]+) -->\n).*?(?={_END})", re.DOTALL)
 _WIDE = 10_000
 
 
-def filled(page: str) -> str:
-    """The page with all that lies between its marks made again."""
+def generated(name: str) -> str:
+    """Return the text of a page in docs/ with its generated parts brought up to date."""
+    page = (DOCS / name).read_text()
+    if name in _PAGES:
+        part = re.search(r"<!-- (\w+): begin -->\n(.*?)<!-- \1: end -->", page, re.DOTALL)
+        assert part is not None, f"{name} has no markers"
+        return page[: part.start(2)] + _PAGES[name]() + page[part.end(2) :]
     commands = dict(_commands(zkd, click.Context(zkd, info_name="zkd")))
     return _MARKED.sub(lambda mark: mark[1] + _between(mark[2], commands), page)
+
+
+# -- docs/commands.md ------------------------------------------------------------------------------
 
 
 def marks(page: str) -> set[str]:
@@ -67,9 +80,9 @@ def _table(commands: Mapping[str, click.Context]) -> str:
 def _older_spellings(commands: Mapping[str, click.Context]) -> str:
     users: dict[tuple[str, str], list[str]] = {}
     for name, context in commands.items():
-        for one in context.command.params:
-            if isinstance(one, options.Option) and one.old:
-                key = "`, `".join(one.old), one.visible[-1]
+        for option in context.command.params:
+            if isinstance(option, options.Option) and option.old:
+                key = "`, `".join(option.old), option.visible[-1]
                 users.setdefault(key, []).append(name.removeprefix("zkd "))
     rows = (f"| `{'`, `'.join(by)}` | `{old}` | `{now}` |" for (old, now), by in users.items())
     return (
@@ -90,8 +103,9 @@ def _shell_commands(_: Mapping[str, click.Context]) -> str:
 def _common(connects: float | None) -> dict[str, str]:
     """The options of `options.server`, but for --timeout, whose default depends on the command."""
     command = click.command("any")(options.server(connects)(lambda target: None))
-    found = _options(click.Context(command))
-    return {names: text for names, text in found if "--timeout" not in names}
+    return {
+        names: text for names, text in _options(click.Context(command)) if "--timeout" not in names
+    }
 
 
 def _usage(context: click.Context) -> str:
@@ -123,8 +137,8 @@ def _help(context: click.Context) -> str:
 def _paragraphs(context: click.Context) -> list[str]:
     """What the help says between the usage and the options; indented lines are commands to type."""
     text = _help(context).partition("\n\n")[2].partition("\nOptions:\n")[0]
-    found = [" ".join(part.split()) for part in text.strip().split("\n\n")]
-    return [f"`{part}`" if part.startswith("zkd ") else part for part in found]
+    parts = [" ".join(part.split()) for part in text.strip().split("\n\n")]
+    return [f"`{part}`" if part.startswith("zkd ") else part for part in parts]
 
 
 def _options(context: click.Context) -> Iterator[tuple[str, str]]:
@@ -152,6 +166,63 @@ _TABLES: Mapping[str, Callable[[Mapping[str, click.Context]], str]] = {
     "connection options": lambda _: _option_table(_CONNECTION) + "\n",
 }
 
+
+# -- the other pages -------------------------------------------------------------------------------
+
+_WORDS_ALONE = {
+    "info": "Server and ensemble ID, totals and digest mismatches, for `zkd status`.",
+    "uptm": "The time since the server started, in seconds.",
+}
+_KINDS = {Kind.TALLY: "gauge", Kind.DERIVED: "gauge", Kind.BASIC: "summary",
+          Kind.ADVANCED: "summary with quantiles", Kind.BASIC_SET: "summary",
+          Kind.ADVANCED_SET: "summary with quantiles", Kind.GAUGE_SET: "gauge",
+          Kind.COUNTER_SET: "counter", Kind.HISTOGRAM_SET: "histogram"}  # fmt: skip
+
+
+def _admin_commands() -> str:
+    """A row for each admin command, then for each four-letter command that has none."""
+    rows = ["", "| Four-letter command | `/commands/...` | Description |", "|---|---|---|"]
+    for command in COMMANDS:
+        name, *aliases = command.names
+        words = ", ".join(f"`{word}`" for word in command.names if word in WORDS) or "none"
+        route = f"`{name}`" + "".join(f", `{alias}`" for alias in aliases if alias not in WORDS)
+        rows.append(f"| {words} | {route}{' (POST)' if command.post else ''} | {command.about} |")
+    rows += [f"| `{word}` | none | {about} |" for word, about in _WORDS_ALONE.items()]
+    return "\n".join(rows) + "\n\n"
+
+
+def _metrics() -> str:
+    """A row for each metric, then one sentence with the metrics that no process feeds."""
+    rows, zero = ["", "| Metric | Type | Description |", "|---|---|---|"], []
+    for spec in sorted((spec for spec in TABLE if not spec.hidden), key=lambda spec: spec.name):
+        if spec.kind is Kind.DERIVED or set(spec.feeds) & set("fpsa"):
+            kind = _KINDS.get(spec.kind, spec.kind.value)
+            label = spec.label and f", label `{spec.label}`"
+            rows.append(f"| `{spec.name}` | {kind}{label} | {spec.help} |")
+        else:
+            zero.append(f"`{spec.name}`")
+    why = "These metrics are always 0, because zkd has no corresponding component"
+    return "\n".join([*rows, "", f"{why}: {', '.join(zero)}.", "\n"])
+
+
+def _sql_views() -> str:
+    """A heading and a table of columns for each view."""
+    lines = []
+    for view in all_views():
+        lines += [f"### {view.name}", "", view.meaning, "", "| Column | Type | Meaning |"]
+        rows = (f"| `{c.name}` | {c.type.lower()} | {c.meaning} |" for c in view.columns)
+        lines += ["|---|---|---|", *rows, ""]
+    return "\n".join(lines)
+
+
+_PAGES = {
+    "admin.md": _admin_commands,
+    "configuration.md": document.markdown,
+    "metrics.md": _metrics,
+    "sql.md": _sql_views,
+}
+PAGES = ("commands.md", *_PAGES)
+
 if __name__ == "__main__":
-    _page = Path(sys.argv[1])
-    _page.write_text(filled(_page.read_text()))
+    for _name in PAGES:
+        (DOCS / _name).write_text(generated(_name))
