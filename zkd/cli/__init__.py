@@ -4,6 +4,10 @@
 processes share everything that it loads. The exit status is 0 on success, 1 if the command ran and
 found a problem or a difference, 2 if it could not run, 130 after Ctrl-C, and 141 if the reader of
 its output has gone. No command chooses the last two by itself.
+
+This package has only arguments and printing; the logic is in zkd/ops. A new command needs a click
+command with the options of `options.py`, a row in `commands.py`, and the state that Ctrl-C leaves
+in `interruption.py`. `python -m tests.project.generate` then updates docs/commands.md.
 """
 
 from __future__ import annotations

@@ -181,7 +181,7 @@ def _print_below(console: Console, text: Text) -> None:
 
 
 def _meaning(row: KeyRow) -> str:
-    """What the key means, and what zkd does with it if that is not simply to apply it."""
+    """Return the help of a key, with a note if zkd does not simply apply the key."""
     own = row.zkd.removeprefix("applied").removeprefix(". ")
     return f"{row.meaning} {own[:1].upper()}{own[1:]}".rstrip()
 

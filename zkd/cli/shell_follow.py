@@ -26,7 +26,7 @@ _MISSING: Final = (-1, -1)
 
 
 class Follower(Protocol):
-    """What --follow needs of the shell."""
+    """The parts of the shell that --follow uses."""
 
     as_json: bool
 

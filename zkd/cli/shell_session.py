@@ -276,7 +276,7 @@ def names() -> list[str]:
 
 
 def _unknown(name: str) -> ShellError:
-    """The error for a command that does not exist, with the one that is written most like it."""
+    """Return the error for an unknown command, with the most similar name as a suggestion."""
     lower = {known.lower(): known for known in names()}
     near = difflib.get_close_matches(name.lower(), lower, 1)
     hint = f"Did you mean {lower[near[0]]}? " if near else ""

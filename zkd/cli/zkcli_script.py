@@ -1,4 +1,8 @@
-"""zkCli.sh: the shell with zkCli's arguments, defaults, first lines and exit statuses."""
+"""zkCli.sh: the shell with zkCli's arguments, defaults, first lines and exit statuses.
+
+This command is not public. Its arguments, output and exit status follow Apache ZooKeeper's script,
+and not the rules of zkd's commands.
+"""
 
 from __future__ import annotations
 

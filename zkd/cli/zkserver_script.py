@@ -1,5 +1,9 @@
 """zkServer.sh. The server runs in this process or in a fork of it, so -D options never appear on a
-command line, and this module imports little more than the supervisor does."""
+command line, and this module imports little more than the supervisor does.
+
+This command is not public. Its arguments, output and exit status follow Apache ZooKeeper's script,
+and not the rules of zkd's commands.
+"""
 
 from __future__ import annotations
 

@@ -23,7 +23,9 @@ from zkd.ops.ensemble.reconfigure import (
     carry_out,
     plain_change,
     plan_of,
+    source_for,
     wait_for_all,
+    write_first_configuration,
 )
 from zkd.ops.ensemble.strength import strength_of
 from zkd.ops.ensemble.survey import members_of
@@ -144,11 +146,11 @@ def _join(
     if file is None:
         _run(make, target, plan, as_json, allow_plain)
         return
-    source = changes.source_for(file, target.server)
+    source = source_for(file, target.server)
     change = plain_change(make, members_of(target.server, target), target, allow_plain=allow_plain)
     if change.successor is None:
         line = change.joining[0]
-        changes.write_first_configuration(file, source, change.before, line)
+        write_first_configuration(file, source, change.before, line)
         click.echo(printable(f"wrote {file}: start server {line.id} with it, then add it"))
         stores = sets_of(target.config) if target.config is not None else []
         for path in dict.fromkeys(store.settings.key_store_location for store in stores):
@@ -158,7 +160,7 @@ def _join(
     if plan:
         return
     line, place = change.successor
-    changes.write_first_configuration(file, source, change.after, line)
+    write_first_configuration(file, source, change.after, line)
     words = ["zkd", "ensemble", "add", f"{line.id}={line}", *target.options()]
     words += [ALLOW_PLAIN] if allow_plain else []
     for name, value in (("--group", place.group), ("--weight", place.weight)):

@@ -78,7 +78,7 @@ class Explanation:
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """What is known about a request and about the server."""
+    """The known facts about a request and about the server."""
 
     identities: Sequence[Identity]
     is_own: bool

@@ -33,7 +33,7 @@ from typing import Any, cast
 import uvloop
 
 from zkd.base.errors import OperatorError
-from zkd.base.jute.codec import string, vector
+from zkd.base.jute.codec import buffer, int_, string, vector
 from zkd.base.jute.protocol import Err, Op
 from zkd.base.jute.records import WORLD_ALL
 from zkd.base.sasl.mechanism import SaslFailed
@@ -55,6 +55,7 @@ _STAT_BYTES = 68
 _HEAD = struct.Struct(">iiqi")
 """Length of the frame, then the reply's header."""
 _STAT = struct.Struct(">qqqqiiiqiiq")
+_PERSISTENT, _ANY_VERSION = int_(0), int_(-1)
 _OPEN_ACL = vector(entry.encode() for entry in WORLD_ALL)
 
 
@@ -157,18 +158,16 @@ class Bench:
     # -- requests ------------------------------------------------------------------------------
 
     def _create(self, path: str, key: int) -> _Request:
-        value = self.values[key]
-        body = string(path) + struct.pack(">i", len(value)) + value + _OPEN_ACL + b"\0\0\0\0"
+        body = string(path) + buffer(self.values[key]) + _OPEN_ACL + _PERSISTENT
         return _Request(Op.CREATE, path, key, body)
 
     def _set(self, key: int) -> _Request:
-        value = self.values[key]
         path = self.paths[key]
-        body = string(path) + struct.pack(">i", len(value)) + value + b"\xff\xff\xff\xff"
+        body = string(path) + buffer(self.values[key]) + _ANY_VERSION
         return _Request(Op.SET_DATA, path, key, body)
 
     def _delete(self, path: str) -> _Request:
-        return _Request(Op.DELETE, path, -1, string(path) + b"\xff\xff\xff\xff")
+        return _Request(Op.DELETE, path, -1, string(path) + _ANY_VERSION)
 
     def _read(self, op: int) -> _Request:
         key = int(self.random.random() * self.plan.keys)

@@ -68,7 +68,7 @@ class ServerStatus:
     final: bool = False
     """Whether waiting cannot help, because the client's own settings do not fit this port."""
     symptoms: Symptoms = field(default_factory=Symptoms)
-    """What `facts["problems"]` was made from."""
+    """The readings from which `facts["problems"]` was derived."""
     waits: bool = False
     """Whether the server has answered that it does not serve."""
     hindrance: str = ""
@@ -141,8 +141,8 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
 
 
 def reason(hosts: str, timeout_s: float, tls: Tls | None = None) -> str:
-    """What keeps the servers of a connect string from serving every client, as they say it
-    themselves; empty if they say nothing."""
+    """Return why the servers of a connect string serve no client, in their own words; empty if they
+    give no reason."""
     return _reasons(_inquire_all(hosts, timeout_s, tls))
 
 

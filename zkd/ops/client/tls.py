@@ -120,7 +120,7 @@ class Tls:
 
 
 def _load(load: Callable[[str], None], file: str, mend: str) -> None:
-    """Have OpenSSL read a PEM file, whichever editor saved it. Raises OperatorError."""
+    """Load a PEM file into OpenSSL, whichever editor saved it. Raises OperatorError."""
     from zkd.config.tls.contexts import in_memory
 
     try:

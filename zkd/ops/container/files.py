@@ -1,4 +1,4 @@
-"""The files of a container's server: zoo.cfg, mounted or generated, and myid."""
+"""The files of a container's server (zoo.cfg and myid), and the variables that it refuses."""
 
 from __future__ import annotations
 

@@ -298,14 +298,13 @@ def locks_below(client: Client, top: str) -> Search:
     counters = _counters(client, list(children.keys() | parts))
     related = {part: children.get(part, []) for part in parts if part in counters}
     for sibling in related_paths(top, children.get(top, ())):
-        if sibling in related and not sibling.startswith(
-            f"{top}/"
-        ):  # kazoo's waiters are beside `top`
+        # kazoo's waiters are beside `top`.
+        if sibling in related and not sibling.startswith(f"{top}/"):
             related[sibling] = _children(client, sibling, search)
     for path, below in children.items():
         if path not in parts:
-            znode = Znode("", 0, 0, counters.get(path, NUMBERS))
-            for held in _locks_in(path, znode, below, related):
+            parent_znode = Znode("", 0, 0, counters.get(path, NUMBERS))
+            for held in _locks_in(path, parent_znode, below, related):
                 if held.path not in leaders and (lock := beside(held, leaders)):
                     search.locks.append(
                         lock if lock.part_of else tree.leader(lock.path, search) or lock

@@ -32,7 +32,7 @@ ANSWER_S: Final = 1.0
 
 @dataclass(slots=True)
 class Reading:
-    """What a server said at one moment. `at` is in seconds of the monotonic clock."""
+    """A server's answers at one moment. `at` is in seconds of the monotonic clock."""
 
     at: float
     role: str = ""
@@ -54,8 +54,8 @@ class Reading:
 
 
 def sockets_at(target: Target, address: str) -> Path:
-    """Find anew the sockets of the server at one of the target's addresses, or of another member.
-    Raises OperatorError."""
+    """Find the current sockets of the server at one of the target's addresses, or of another
+    member. Raises OperatorError."""
     is_own = target.config is not None and address == target.hosts
     return replace(target, given=target.server if is_own else address, data=None).sockets
 

@@ -1,4 +1,4 @@
-"""Reads the transactions of a log for `zkd log` and `zkd requests`.
+"""Opens, reads and counts the transactions of a log for `zkd log` and `zkd requests`.
 
 The log has every write of the last `log.retain` transactions, from the clients of all servers, also
 from sessions that have ended. The transaction that closes a session names the znodes it deletes.

@@ -6,21 +6,16 @@ change.
 
 from __future__ import annotations
 
-import os
 import re
-import shutil
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, replace
-from pathlib import Path
 
 from zkd.base.addresses import WILDCARDS
-from zkd.base.errors import OperatorError
-from zkd.base.system.files import make_durable
 from zkd.config import dynamic_files, properties
 from zkd.config.reconfiguration import next_configuration
 from zkd.config.servers import OBSERVER, PARTICIPANT, Endpoint, Membership, ServerLine, parse_server
-from zkd.ops.client.addresses import ANY_HOST, config_in
+from zkd.ops.client.addresses import ANY_HOST
 from zkd.ops.ensemble.strength import strength_of
 from zkd.zab.quorum import verifier_of
 
@@ -48,7 +43,8 @@ class MembershipChange:
     successor: tuple[ServerLine, Place] | None = None
 
     def request(self) -> tuple[str | None, str | None, str | None]:
-        """What `reconfig` takes: servers that join, that leave, or all lines."""
+        """The arguments of `reconfig`: the servers that join, the servers that leave, or all
+        lines."""
         if _needs_all_lines(self.before, self.joining):
             return None, None, _lines(self.after)
         joining = ",".join(
@@ -162,7 +158,7 @@ def vacate(before: Membership, sid: int, line: ServerLine, place: Place) -> Memb
 
 
 def _place_of(before: Membership, sid: int, place: Place) -> Place:
-    """The place of a member for the one that replaces it, unless another one is given."""
+    """Return the position of a member for its replacement, unless another position is given."""
     if place.group is not None:
         return place
     group = next((gid for gid, ids in before.groups.items() if sid in ids), None)
@@ -300,30 +296,6 @@ def remarks(change: MembershipChange) -> Iterator[str]:
 # -- the configuration with which a new server starts before it is a member ------------------------
 
 _CLIENT_KEYS = ("clientport", "clientportaddress", "secureclientport", "secureclientportaddress")
-
-
-def source_for(file: Path, server: str) -> Path:
-    """Return the CONFIG from which `file` is made. Raises OperatorError if it cannot be made."""
-    if (source := config_in(server)) is None:
-        raise OperatorError("--write requires a member's CONFIG in -s")
-    if file.exists():
-        raise OperatorError("the file already exists", str(file), "choose another name")
-    if not os.access(where := file.absolute().parent, os.W_OK):
-        raise OperatorError(
-            "this directory is not writable", str(where), "choose another directory"
-        )
-    return source
-
-
-def write_first_configuration(
-    file: Path, source: Path, membership: Membership, line: ServerLine
-) -> None:
-    """Write the new server's configuration with the mode of the member's configuration."""
-    text = properties.decode(source.read_bytes())
-    file.touch(0o600)  # there may be secrets in it
-    shutil.copymode(source, file)
-    file.write_text(for_new_server(text, membership, line))
-    make_durable(file)
 
 
 def for_new_server(text: str, membership: Membership, line: ServerLine) -> str:

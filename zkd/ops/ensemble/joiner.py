@@ -24,7 +24,8 @@ TAKES_OVER, NO_LEADER = "it takes over the leader's data", "no leader"
 
 @dataclass(frozen=True, slots=True)
 class Reached:
-    """What this machine sees of one address of a server. `unknown`: why the name has no address."""
+    """One address of a server, as this machine sees it. `unknown`: why the name does not
+    resolve."""
 
     address: PeerAddress
     election: str = SILENT

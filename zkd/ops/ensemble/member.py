@@ -55,7 +55,7 @@ class Member:
 
     @property
     def waits(self) -> bool:
-        """Whether it runs and has no leader yet, so that it serves no client."""
+        """Whether the member runs but has no leader yet, and therefore serves no client."""
         return self.status.waits
 
     @property
@@ -71,7 +71,7 @@ class Member:
 
     @property
     def disk_bytes(self) -> int | None:
-        """What its log and its tree or snapshots take."""
+        """The size of the member's log and of its tree or snapshots."""
         facts = self.status.facts
         if "tree_bytes" not in facts or "log_bytes" not in facts:
             return None
@@ -82,7 +82,7 @@ class Member:
         return tree + log
 
     def as_object(self) -> dict[str, Any]:
-        """For --json: all that `zkd status --json` tells, and what an ensemble adds."""
+        """Return the fields of `zkd status --json`, and the member's fields in the ensemble."""
         return {
             "id": self.id,
             "line": None if self.line is None else str(self.line),
@@ -103,11 +103,9 @@ def short_version(text: str) -> str:
 
 @dataclass(slots=True)
 class Ensemble:
-    """The members, in the order of their numbers, and the configuration that names them.
-
-    `current`: whether the configuration is a running server's; that of a file may be old.
-    `given`: the addresses by which they were found.
-    """
+    """The members, ordered by ID, and the configuration that names them. `current`: whether a
+    running server reported the configuration; a file's may be old. `given`: the addresses through
+    which the members were found."""
 
     membership: Membership
     members: list[Member]

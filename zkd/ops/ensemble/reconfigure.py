@@ -3,18 +3,23 @@ request, and waits until all members are serving in their new roles."""
 
 from __future__ import annotations
 
+import os
+import shutil
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 from zkd.base.errors import OperatorError
-from zkd.config.servers import Membership
+from zkd.base.system.files import make_durable
+from zkd.config import properties
+from zkd.config.servers import Membership, ServerLine
 from zkd.ops.client.access import Access, session
-from zkd.ops.client.addresses import address_of, joined
+from zkd.ops.client.addresses import address_of, config_in, joined
 from zkd.ops.client.server_status import inquire
 from zkd.ops.ensemble import changes
-from zkd.ops.ensemble.changes import MembershipChange
+from zkd.ops.ensemble.changes import MembershipChange, for_new_server
 from zkd.ops.ensemble.joiner import Joiner, faults, look_at, still_there, taken
 from zkd.ops.ensemble.member import Ensemble, Member
 from zkd.ops.ensemble.order import hindrances
@@ -101,7 +106,8 @@ def _opens(sid: int, port: int) -> str:
 
 
 def plan_of(make: Make, ensemble: Ensemble, access: Access, *, allow_plain: bool) -> Plan:
-    """What the change needs, and what speaks against it. OperatorError as `plain_change`."""
+    """Return the steps of a change and the reasons against it. Raises OperatorError as
+    `plain_change` does."""
     change = plain_change(make, ensemble, access, allow_plain=allow_plain)
     plan = Plan(ensemble, change)
     for line in change.joining:
@@ -207,3 +213,30 @@ def is_tls_only(ensemble: Ensemble, access: Access, port: int) -> bool:
     return not any(
         inquire(joined(member.host, port), access.timeout_s).serving for member in silent
     )
+
+
+# -- the configuration file of a new server --------------------------------------------------------
+
+
+def source_for(file: Path, server: str) -> Path:
+    """Return the CONFIG from which `file` is made. Raises OperatorError if it cannot be made."""
+    if (source := config_in(server)) is None:
+        raise OperatorError("--write requires a member's CONFIG in -s")
+    if file.exists():
+        raise OperatorError("the file already exists", str(file), "choose another name")
+    if not os.access(where := file.absolute().parent, os.W_OK):
+        raise OperatorError(
+            "this directory is not writable", str(where), "choose another directory"
+        )
+    return source
+
+
+def write_first_configuration(
+    file: Path, source: Path, membership: Membership, line: ServerLine
+) -> None:
+    """Write the new server's configuration with the mode of the member's configuration."""
+    text = properties.decode(source.read_bytes())
+    file.touch(0o600)  # there may be secrets in it
+    shutil.copymode(source, file)
+    file.write_text(for_new_server(text, membership, line))
+    make_durable(file)

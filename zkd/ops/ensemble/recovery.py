@@ -29,6 +29,7 @@ from zkd.storage.snapshots.separation import recovered
 from zkd.storage.treefile.stored_settings import log_dir_of
 from zkd.storage.txnlog.log import LogReader
 from zkd.zab.quorum import verifier_of
+from zkd.zab.zxid import epoch_of
 
 # -- the rules: whether the ensemble may be recovered from one server ------------------------------
 
@@ -175,7 +176,7 @@ def _at_address(server: str, access: Access) -> Held:
     status = inquire(server, access.timeout_s, access.context())
     if status.serving:
         zxid = int(str(status.facts.get("zxid", "0x0")), 16)
-        return Held(server, zxid >> 32, zxid)
+        return Held(server, epoch_of(zxid), zxid)
     if "logged_zxid" not in status.facts:
         mend = "specify its dataDir, or omit it if its data is lost"
         raise OperatorError(f"it does not report its last zxid: {status.error}", server, mend)

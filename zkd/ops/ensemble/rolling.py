@@ -26,7 +26,7 @@ from zkd.ops.local.listeners import local_addresses
 
 HERE = "systemctl restart zkd"
 SSH = "ssh -o BatchMode=yes -o ConnectTimeout=10 -o ServerAliveInterval=10"
-"""It fails instead of asking for a password, and if the host is silent for 30 seconds."""
+"""ssh fails instead of asking for a password, and if the host is silent for 30 seconds."""
 BY_SSH = f"{SSH} {{host}} {HERE}"
 COMMAND_TIMEOUT_S = 900.0
 WAIT_S = 300.0

@@ -23,6 +23,7 @@ from zkd.ops.ensemble.member import Ensemble, Member
 from zkd.ops.local import listeners
 from zkd.ops.local.members import ask as ask_members
 from zkd.telemetry.status.health import lag
+from zkd.zab.zxid import epoch_of
 
 CONFIG_NODE = "/zookeeper/config"
 CATCH_UP_S = 1.0
@@ -123,7 +124,7 @@ class _Asking:
         self._asked: dict[str, ServerStatus] = {}
 
     def all(self, addresses: Sequence[str]) -> list[ServerStatus]:
-        """What the servers at these addresses answer, asked at the same time."""
+        """Ask the servers at these addresses concurrently, and return their statuses."""
         new = [address for address in dict.fromkeys(addresses) if address not in self._asked]
         if new:
             with ThreadPoolExecutor(len(new)) as threads:
@@ -210,7 +211,7 @@ def _checked(line: ServerLine, status: ServerStatus) -> ServerStatus:
 
 
 def membership_at(server: str, access: Access) -> Membership | None:
-    """What a server that serves says of the members; None if it says nothing."""
+    """Return the membership that a serving server reports; None if it reports none."""
     try:
         conf = ask(*address_of(server), "conf", access.timeout_s, access.context())
     except OSError:
@@ -253,7 +254,7 @@ def _compare_with_leader(ensemble: Ensemble, access: Access) -> None:
     end = time.monotonic() + CATCH_UP_S
     for member in ensemble.members:
         if member.mode and member.zxid is not None:
-            member.epoch = leader.zxid >> 32
+            member.epoch = epoch_of(leader.zxid)
             member.lag = lag(member.zxid, leader.zxid)
             while member.lag:
                 member.lag = lag(_zxid_at(member.status.server, access) or member.zxid, leader.zxid)

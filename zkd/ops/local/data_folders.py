@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from zkd.telemetry.logs import Log
 
 WRITTEN = (LOCK_NAME, MARK_NAME, LOG_NAME, f"{LOG_NAME}-wal", f"{LOG_NAME}-shm", "tree-*.db")
-"""What a server opens to write: patterns of names in dataDir and dataLogDir."""
+"""The patterns of the names in dataDir and dataLogDir that a server opens for writing."""
 
 
 def prepare(config: Config, make: Callable[[Path], object] = make_folder) -> None:

@@ -35,7 +35,7 @@ from zkd.zab.quorum import verifier_of
 MYID = "myid"
 _DATA = (LOG_NAME, OLD_LOG_NAME, TREES, APACHE)
 _KNOWN = (IDENTITY_NAME, MEMBERS_NAME, "diverged.json")
-"""What a member remembers of its ensemble."""
+"""The files in which a member remembers its ensemble."""
 _HAS_DATA = "this directory already contains server data"
 _GROWING = 'docs/ensembles.md, "From one server to three, and back"'
 

@@ -1,4 +1,4 @@
-"""Finds the local zkd server that listens on a port, and its runtime directory.
+"""Finds the local zkd server that listens on a port, and checks that it is the intended one.
 
 Read from Linux's /proc: the process that has the listening socket also has the Unix sockets by
 which the server's processes talk to each other, and their directory is what `zkd sessions` needs.

@@ -5,6 +5,9 @@
 
 zkd/server/admin/member_answers.py has the topics, and member_shapes.py the shapes of their answers.
 A standalone server is its only member.
+
+The peers pass the bodies on without reading them. docs/development/quorum-protocol.md, "Questions
+between members", has the bytes, the limits and the kinds of silence.
 """
 
 from __future__ import annotations

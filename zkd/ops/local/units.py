@@ -34,7 +34,7 @@ _OTHERS = {
     "zkd.tmpfiles": Path("/etc/tmpfiles.d/zkd.conf"),
 }
 HIDDEN = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))
-"""What a hardened unit does not see (ProtectHome=, PrivateTmp=)."""
+"""The directories that a hardened unit cannot see (ProtectHome=, PrivateTmp=)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,11 @@
 
 zkd/server/admin/own_views.py makes the answers. Each result has `replies`, which names the members
 that have answered and the silent ones. Nothing here applies an ACL.
+
+`--json`, `--csv` and the API cover one member unless all are requested, because programs add up the
+members. Each member filters and sorts its own connections, and sends one page. The top lists add up
+the busiest entries of each member, but take writes from one member, because every member applies
+all writes.
 """
 
 from __future__ import annotations

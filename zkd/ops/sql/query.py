@@ -169,10 +169,12 @@ class Doubts:
 # -- the time and memory limits of a query ---------------------------------------------------------
 
 MEMORY_BYTES: Final = 256 << 20
-"""For SQLite. Beyond its cache it sorts in files, which have no name and go with the process."""
+"""The memory limit of SQLite. Beyond its cache, SQLite sorts in files that have no name and end
+with the process."""
 VALUE_BYTES: Final = 64 << 20
 PROCESS_BYTES: Final = 1 << 30
-"""For SQLite and the output together: escapes make a value up to six times as long."""
+"""The memory limit of SQLite and the output together: escapes make a value up to six times as
+long."""
 AGAIN_S: Final = 0.5
 GRACE_S: Final = 2.0
 """How long the main thread has to react to the time limit or to Ctrl-C."""

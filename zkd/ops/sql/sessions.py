@@ -27,7 +27,7 @@ class Session(NamedTuple):
 
 
 FIELDS: Final = ("address", "timeout_ms", "user", "watches", "received")
-"""What the view needs of each connection (zkd/ops/local/views.py)."""
+"""The fields of each connection that the view needs (zkd/ops/local/views.py)."""
 VIEW: Final = View(
     "sessions",
     "One row for each session of the ensemble.",

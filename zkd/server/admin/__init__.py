@@ -1,6 +1,16 @@
 """The admin process, which does all work that no client request waits for.
 
-`observers.py` runs commit observers with their durable cursors, and `commits.py` converts log
-entries for them. `exporters.py` runs metrics exporters, `snapshots.py` takes the server's own
-snapshots, and `web/` is the admin server.
+Its main loop waits for no plugin: whatever can block has a thread.
+
+| thread | work | modules |
+|---|---|---|
+| main | queries to the other processes; own metrics | `process`, `questions`, `metrics` |
+| web | the admin server, an asyncio loop with tornado | `web/` |
+| console | samples for the charts; the API's routes run in pools | `console/` |
+| one per plugin | commit observers, exporters, traces | `observers`, `exporters`, `traces` |
+| answers (4) | the topics that members ask about | `member_answers`, `own_views` |
+| snapshots | the schedule; a child process takes each one | `snapshots`, `snapshot_child` |
+| events | writes the events of all processes to timeline.jsonl | `process` |
+| history | copies the log and the tree into the history | `history`, `callers` |
+| authors | copies the other members' callers into the history | `author_collector` |
 """

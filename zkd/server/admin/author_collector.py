@@ -152,7 +152,7 @@ Ranges = list[tuple[int, int]]
 
 class Progress:
     """The part of the progress that is not stored. `reached` stays before a gap that a silent
-    member may fill, and `ahead` goes on behind the gap."""
+    member may fill, and `ahead` continues after the gap."""
 
     def __init__(self) -> None:
         self.ahead: dict[int, int] = {}

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 LOOK_EVERY_S = 10.0
 DAY_S = 86400
 WARN_DAYS = 30
-"""From then on the log warns once a day."""
+"""The log warns once a day if a certificate expires within this number of days."""
 
 
 class Certificates:

@@ -82,7 +82,8 @@ class ExporterRunner:
             self._threads.append(thread)
 
     def stop(self, timeout_s: float = 2.0) -> None:
-        """Stop all; one that does not return in time is left behind and logged."""
+        """Stop all exporters. An exporter that does not return in time is logged and left
+        behind."""
         self._stopping.set()
         deadline = time.monotonic() + timeout_s
         for loaded, thread in zip(self._exporters, self._threads, strict=False):

@@ -73,7 +73,7 @@ class Recorder:
         self._files = threading.Lock()
         """Held while segments are written or removed."""
         self.committed = -1
-        """What storage has said last; -1 before that."""
+        """The last zxid that storage has reported as committed; -1 before its first report."""
         self.launches: Iterable[int] = ()
         """The present launches of the server's processes."""
         self.needed_above: int | None = None

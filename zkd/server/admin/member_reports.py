@@ -17,11 +17,11 @@ from zkd.config.derived import reachable
 from zkd.config.servers import Endpoint
 from zkd.ops.backup.status import summary
 from zkd.ops.local.tenants import tenants_in
+from zkd.server.admin.own_views import OwnViews, readable_events
 from zkd.telemetry.metrics.registry import merge
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.contacts import contacts_in
 from zkd.telemetry.status.environment import full_version
-from zkd.telemetry.status.events import Event, read_events
 from zkd.telemetry.status.four_letter_words import latencies
 from zkd.telemetry.status.problems import Symptoms, problems
 
@@ -30,14 +30,13 @@ if TYPE_CHECKING:
     from zkd.server.admin.author_collector import AuthorCollector
     from zkd.server.admin.console.frontends import FrontEnds
     from zkd.server.admin.history import Recorder
-    from zkd.server.admin.own_views import OwnViews
     from zkd.server.admin.questions import ThreadQuestions
 
 
 @dataclass(frozen=True, slots=True)
 class MemberState:
-    """The first argument of each function in `member_answers.py`. It also exists without the admin
-    server."""
+    """The parts of the admin process from which each topic is answered. They also exist without
+    the admin server."""
 
     config: Config
     admin_port: int
@@ -56,7 +55,7 @@ class MemberState:
 
 def contacts(state: MemberState, _: Any) -> dict[str, Any]:
     """When this server has lost its leader and the other members."""
-    return contacts_in(_events(state), int(time.time() * 1000)).as_object()
+    return contacts_in(readable_events(state.config), int(time.time() * 1000)).as_object()
 
 
 def tenants(state: MemberState, _: Any) -> dict[str, Any]:
@@ -72,17 +71,13 @@ def tenants(state: MemberState, _: Any) -> dict[str, Any]:
 def backups(state: MemberState, _: Any) -> dict[str, Any]:
     """The backups, the snapshots and the history of this server."""
     report, now_ms = summary(state.config), int(time.time() * 1000)
-    failures = [event.time_ms for event in _events(state) if event.event == "snapshot.failed"]
+    failures = [
+        event.time_ms for event in readable_events(state.config) if event.event == "snapshot.failed"
+    ]
     newest_ms = report["snapshots"]["newest_ms"] or 0
     report["snapshots"]["failed_ms"] = max((ms for ms in failures if ms > newest_ms), default=None)
     report["history"] = state.recorder.extent() if state.config.history_retain else None
     return {"time_ms": now_ms, **report}
-
-
-def _events(state: MemberState) -> list[Event]:
-    with suppress(OSError):
-        return read_events(state.config.data_dir)
-    return []
 
 
 # -- the topic "facts": for the cards of the console and for `zkd doctor` --------------------------
@@ -161,12 +156,9 @@ def _is_loopback(host: str) -> bool:
 
 def _symptoms(state: MemberState) -> Symptoms:
     answers = state.questions.wait(Statistics(["metrics"])).by_name
-    events: list[Event] = []
-    with suppress(OSError):
-        events = read_events(state.config.data_dir)
     return Symptoms.of(
         Gathered.of(answers, state.config.frontends),
         metrics=merge(answer["metrics"] for answer in answers.values() if "metrics" in answer),
-        events=events,
+        events=readable_events(state.config),
         time_ms=int(time.time() * 1000),
     )

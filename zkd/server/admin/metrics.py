@@ -65,7 +65,7 @@ class AdminMetrics:
         self.memory = MemoryWatch(log, os.getppid())
 
     def count_starts(self, launches: dict[str, int]) -> None:
-        """Count the processes that have started anew. The supervisor's pid stands for its
+        """Count the processes that have started again. The supervisor's pid stands for its
         launch."""
         self._starts.count({**launches, "supervisor": os.getppid()})
 
@@ -127,8 +127,8 @@ def supervisor_dump(pid: int) -> Dump:
 def as_families(
     dumps: Sequence[dict[str, Any]], missing: int, others: Sequence[MetricFamily]
 ) -> list[MetricFamily]:
-    """The server's metrics, how many processes are `missing` in them, and the plugins' own; a
-    name of zkd's, or one that occurs twice, is not a plugin's to use."""
+    """Return the server's metrics, the number of processes `missing` in them, and the plugins'
+    metrics. A plugin's metric is left out if its name is already taken."""
     merged = merge(dumps)
     result = families(merged)
     result.append(
@@ -183,7 +183,8 @@ class CounterTotals:
 
 
 def _sums(dump: Dump) -> Dump:
-    """What grows, without the samples of summaries: quantiles come from live processes."""
+    """Return the metrics that only grow. Summaries lose their samples, because quantiles come from
+    running processes."""
     sums = {}
     for name, value in dump.items():
         kind = BY_NAME[name].kind if name in BY_NAME else None

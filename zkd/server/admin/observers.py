@@ -56,7 +56,8 @@ class CursorFile:
         self.path = directory / f"{name}.cursor"
 
     def load(self) -> Cursor | None:
-        """None if there is none. Raises ValueError for an invalid file, OSError."""
+        """Return the cursor; None if the file does not exist. Raises OSError, and ValueError for an
+        invalid file."""
         try:
             text = self.path.read_text("utf-8")
         except FileNotFoundError:
@@ -165,8 +166,8 @@ class ObserverRunner:
             task.committed(zxid)
 
     def stop(self, timeout_s: float = 2.0, *, for_good: bool = True) -> None:
-        """End the threads; an observer that does not return in time is left behind and logged.
-        `for_good`: the observers are closed, too; otherwise another runner goes on with them."""
+        """End the threads. An observer that does not return in time is logged and left behind. With
+        `for_good` the observers are closed; otherwise another runner continues with them."""
         for task in self._tasks:
             task.ask_to_stop(for_good)
         deadline = time.monotonic() + timeout_s
@@ -412,8 +413,8 @@ class ObservedLog:
         """Which file is open."""
 
     def history(self) -> str | None:
-        """What names the history that zxids belong to: the log's id, and how often its end was
-        given up; None if it cannot be read."""
+        """Return the name of the history to which zxids belong: the log's ID, and how often the
+        log's end was discarded. None if the log cannot be read."""
         try:
             meta = self._open().meta()
             return meta.id.hex() + (f"-{meta.losses}" if meta.losses else "")
@@ -454,7 +455,7 @@ class ObservedLog:
         return self._reader
 
     def close(self) -> None:
-        """Until the next use."""
+        """Close the file. The next read opens it again."""
         if self._reader is not None:
             self._reader.close()
             self._reader = None

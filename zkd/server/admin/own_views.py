@@ -30,7 +30,7 @@ Json = dict[str, Any]
 
 SLICE_ROWS: Final = 1000
 MANY_CONNECTIONS: Final = 1000
-"""A shorter list of connections is read anew for each question."""
+"""A shorter list of connections is read again for each question."""
 PAUSE_FACTOR: Final = 30
 PAUSE_S_MAX: Final = 30.0
 """A longer list is kept for PAUSE_FACTOR times the time that it took to read, but at most this."""
@@ -50,7 +50,7 @@ class OwnViews:
         self._connections = Cached(self._read_connections)
         self._connections_last_s = 0.0
         self._metrics = Cached(self._read_metrics)
-        self._events = Cached(self._read_events)
+        self._events = Cached(lambda: readable_events(config))
 
     # -- connections ---------------------------------------------------------------------------
 
@@ -172,8 +172,10 @@ class OwnViews:
             "more": len(last) < len(events),
         }
 
-    def _read_events(self) -> list[Event]:
-        try:
-            return read_events(self._config.data_dir)
-        except OSError:
-            return []
+
+def readable_events(config: Config) -> list[Event]:
+    """Return the server's events; none if their file cannot be read."""
+    try:
+        return read_events(config.data_dir)
+    except OSError:
+        return []

@@ -39,7 +39,6 @@ from zkd.plugins.api import MetricFamily
 from zkd.server.admin.author_collector import AuthorCollector
 from zkd.server.admin.certificates import Certificates
 from zkd.server.admin.console.frontends import FrontEnds
-from zkd.server.admin.event_recorder import EventRecorder
 from zkd.server.admin.exporters import ExporterRunner, access_settings, exporter_settings
 from zkd.server.admin.history import Recorder
 from zkd.server.admin.member_answers import Answering
@@ -50,19 +49,20 @@ from zkd.server.admin.own_views import OwnViews
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.traces import TraceRunner
+from zkd.server.child import Child
 from zkd.telemetry import logs
+from zkd.telemetry.logs.event_file import Writer
 from zkd.telemetry.status.health import lag
 
 if TYPE_CHECKING:
     from zkd.base.bus.sockets import Outbox
     from zkd.server.admin.web.handlers import Site
     from zkd.server.admin.web.server import WebServer
-    from zkd.server.child import Child
 
 STOP_LIMIT_S: Final = 0.35
-"""What has not ended by then is left behind."""
+"""The time for the threads to end. A thread that takes longer is left behind."""
 LOG_S: Final = 0.1
-"""Beyond that limit: for the log to say what has not ended."""
+"""The further time in which the log names the threads that have not ended."""
 WAIT_S: Final = 0.5
 """The longest wait of the main loop."""
 COLLECT_EVERY_S: Final = 10.0
@@ -140,7 +140,7 @@ class Admin:
             child.plugins.imports,
         )
         self._kept: int | None = None
-        """What this launch of storage was last asked to keep for the history."""
+        """The zxid above which this launch of storage was last asked to keep the log."""
         self.site: Site | None = None
         self.web: WebServer | None = None
         self._loaded: SimpleQueue[loader.PluginSet | BaseException] = SimpleQueue()
@@ -250,7 +250,7 @@ class Admin:
             self.storage.send(KeepMessage(needed))
 
     def _join(self, launches: dict[str, int]) -> None:
-        """Have the present launch of storage report what is committed."""
+        """Ask the current launch of storage to report the committed zxid."""
         self.recorder.launches = tuple(launches.values())
         launch = launches.get("storage", 0)
         if not launch:
@@ -352,11 +352,9 @@ class Admin:
     # -- metrics -------------------------------------------------------------------------------
 
     def read_metrics(self) -> Sequence[MetricFamily]:
-        """The metrics of the whole server; of processes that do not answer in time what they have
-        counted before.
-
-        For any thread but the main one. Raises TimeoutError if the main loop does not go round.
-        """
+        """Return the metrics of the whole server. A process that does not answer in time counts
+        with its last values. Any thread but the main thread may call this method. Raises
+        TimeoutError if the main loop is stalled."""
         answers = self.questions.wait(Statistics(["metrics", "scrape"]))
         if answers.missing:
             self.log.warning("metrics.missing", processes=answers.missing)
@@ -386,3 +384,27 @@ def main(child: Child) -> None:
     """Run the admin process."""
     os.nice(NICENESS)
     Admin(child).run()
+
+
+class EventRecorder:
+    """Moves the entries of all processes from their queue into the file in dataDir."""
+
+    def __init__(self, child: Child) -> None:
+        self._child = child
+        self._thread = threading.Thread(target=self._run, name="events", daemon=True)
+
+    def start(self) -> None:
+        """Start the thread."""
+        self._thread.start()
+
+    def stop(self, limit_s: float) -> None:
+        """Write the entries in the queue and end the thread. Waits at most `limit_s` seconds."""
+        if self._child.events is not None:
+            self._child.events.put(b"")
+        self._thread.join(limit_s)
+
+    def _run(self) -> None:
+        child, config = self._child, self._child.config
+        if child.events is not None:
+            writer = Writer(config.data_dir, sync=config.force_sync, started=child.served)
+            writer.follow(child.events)

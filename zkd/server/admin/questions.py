@@ -65,7 +65,7 @@ class ThreadQuestions:
         return answers
 
     def wait(self, query: Query, only: Sequence[str] | None = None) -> Answers:
-        """Ask and wait. Raises TimeoutError if the main loop does not go round."""
+        """Ask and wait for the answers. Raises TimeoutError if the main loop is stalled."""
         done = threading.Event()
         answers = self.ask(query, done.set, only)
         if not done.wait(ANSWER_LIMIT_S + SLACK_S):

@@ -7,6 +7,8 @@ import os
 import pytest
 
 from zkd import cli
+from zkd.base.errors import OperatorError
+from zkd.ops.client.addresses import config_in
 from zkd.ops.client.target import Target
 
 
@@ -37,3 +39,15 @@ def test_an_address_works_in_a_directory_that_is_closed(tmp_path, monkeypatch) -
     finally:
         os.seteuid(user)
         tmp_path.chmod(0o700)
+
+
+# -- an argument that is the name of a host and of a directory -------------------------------------
+
+
+def test_a_directory_does_not_hide_the_host_of_its_name(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "localhost").mkdir()
+    assert config_in("localhost") is None
+    for path in ("./localhost", "localhost/", "."):
+        with pytest.raises(OperatorError, match="this directory"):
+            config_in(path)

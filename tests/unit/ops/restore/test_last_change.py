@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.server.admin.test_change_runs import history
+from tests.unit.server.admin.test_console_tree_logic import history
 from zkd.ops.restore.last_change import beginning_of
 
 

@@ -39,7 +39,7 @@ Tell = Callable[[str, str], None]
 
 @dataclass(slots=True)
 class Counts:
-    """What was done, or would be done."""
+    """The numbers of the changes that were made, or would be made."""
 
     created: int = 0
     changed: int = 0

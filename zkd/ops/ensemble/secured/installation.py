@@ -246,7 +246,7 @@ _FRESH: Final = {
     "/zookeeper": Perm.ALL,
     "/": Perm.ALL,
 }
-"""What world:anyone may do in a new tree."""
+"""The permissions of world:anyone in a new tree."""
 _CLOSED: Final = [ACL(Perm.ALL, Id("sasl", OPERATOR)), ACL(Perm.READ, _ANYONE)]
 
 

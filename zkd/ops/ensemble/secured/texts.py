@@ -86,7 +86,7 @@ admin.serverAddress={host}
 
 @dataclass(frozen=True, slots=True)
 class Choices:
-    """What the operator chose for all members. Texts may contain {id} and {host}."""
+    """The operator's choices for all members. Texts may contain {id} and {host}."""
 
     config_dir: str
     data_dir: str

@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import wrap_long
 from zkd.base.jute.protocol import Perm
 from zkd.config.gate import Denied, Requester
@@ -17,6 +16,7 @@ from zkd.ops.local.members import Replies
 from zkd.plugins.api import Identity, Origin
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import Znode
+from zkd.server.admin.console.members import ask_members
 from zkd.server.admin.console.state import Console
 from zkd.server.admin.console.values import Json
 from zkd.telemetry.status.connections import user_in
@@ -145,14 +145,9 @@ def this_member(call: Call) -> views.Ask:
 
 def all_members(call: Call) -> views.Ask:
     """Ask all members."""
-
-    def ask(topic: str, asked: Mapping[str, Any]) -> Replies:
-        try:
-            return views.all_members(call.console.site.runtime_dir())(topic, asked)
-        except OperatorError as error:
-            raise ApiError("unavailable", f"The members cannot be asked: {error.what}.") from None
-
-    return ask if call.config.distributed else this_member(call)
+    if not call.config.distributed:
+        return this_member(call)
+    return lambda topic, asked: ask_members(call.console.site.runtime_dir(), topic, asked)
 
 
 def chosen_members(call: Call) -> views.Ask:

@@ -1,4 +1,9 @@
-"""The routes that show the ensemble: overview, timeline, runbooks."""
+"""The routes about the ensemble: overview, timeline, runbooks, backups and tenants.
+
+The beginning of an outage comes from the members' events (zkd/telemetry/status/contacts.py), so it
+outlasts restarts. The state of a backup is what `zkd backup` recorded in dataDir; the server never
+reads the destination.
+"""
 
 from __future__ import annotations
 

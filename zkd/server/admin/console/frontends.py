@@ -86,7 +86,7 @@ class FrontEnds:
             return root[2]
 
     def visibility(self, caller: Requester, paths: Iterable[str]) -> Visibility:
-        """What the caller may know of these paths, which must be valid and not too deep."""
+        """Return the caller's visibility of these paths, which must be valid and not too deep."""
         places = {place for path in paths for place in (*above(path), path)}
         return Visibility(caller, Homes(self._config, caller), self.znodes(places))
 

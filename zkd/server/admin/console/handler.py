@@ -1,4 +1,4 @@
-"""The dispatch of HTTP requests under /api/v1/ to their routes.
+"""The console's HTTP handlers: the files of the page, and the routes under /api/v1/.
 
 The caller is identified before the body is read, so that only a signed-in user can send a large
 one. Everything that may block runs in a thread.
@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import html
-import json
 import math
 import re
 import secrets
@@ -25,7 +24,7 @@ from zkd.config.gate import CONSOLE_WRITES, Denied, Need, Requester
 from zkd.ops.client.explanation import operation_needing
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.routes import LOGIN, LOGOUT, PREFIX, REDIRECT, Route
+from zkd.server.admin.console.routes import LOGIN, LOGOUT, PREFIX, REDIRECT, ApiRoute
 from zkd.server.admin.console.state import THREADS, Console
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.web.handlers import Handler, json_of
@@ -215,7 +214,7 @@ class NoApiRouteHandler(ConsoleHandler):
         )
         if methods := ", ".join(route.method for route in self.route.target):
             error = ApiError("bad_method", f"This route accepts only {methods}.")
-        self.reply(error.status, {"error": str(error), "code": error.code})
+        self.reply_error(error)
 
 
 @stream_request_body
@@ -223,11 +222,13 @@ class ApiHandler(CookieHandler):
     """Answers every route of the API."""
 
     needs_caller = True
+    json_indent = None
+    """JSON without indentation is several times quicker to make."""
 
     def initialize(self, console: Console, **common: Any) -> None:  # type: ignore[override]
         super().initialize(**common)
         self._console = console
-        self._route: Route = self.route.target
+        self._route: ApiRoute = self.route.target
         self._arguments: dict[str, str] = {}
         self._body = bytearray()
 
@@ -270,23 +271,17 @@ class ApiHandler(CookieHandler):
 
     post = put = delete = get
 
-    def reply(self, status: int, answer: dict[str, Any]) -> None:
-        """Send a JSON object without indentation, which is several times quicker to make."""
-        self.set_status(status)
-        self.set_header("Content-Type", "application/json")
-        self.finish(json.dumps(answer) + "\n")
-
     def send_refusal(self, denied: Denied) -> None:
         """The refusal by an ACL also has the arguments with which GET /why explains it."""
-        answer: Json = {"error": str(denied), "code": denied.code}
         if denied.lacks is not None and (operation := operation_needing(denied.lacks[1])):
-            answer["why"] = {"path": denied.lacks[0], "operation": operation}
-        self.reply(denied.status, answer)
+            self.reply_error(denied, why={"path": denied.lacks[0], "operation": operation})
+        else:
+            self.reply_error(denied)
 
     def _fail(self, error: ApiError) -> None:
         if self._route.need in CONSOLE_WRITES:
             self.report(error.status, succeeded=False)
-        self.reply(error.status, {"error": str(error), "code": error.code})
+        self.reply_error(error)
 
     def done(self, status: int, *, succeeded: bool) -> Done:
         """The report with the znode or the session. A wrong header counts as a failed sign-in."""
@@ -310,7 +305,7 @@ class ApiHandler(CookieHandler):
         except UnicodeDecodeError:
             raise ApiError("bad_request", "The query string is not valid UTF-8.") from None
 
-    def _limit_body(self, route: Route) -> None:
+    def _limit_body(self, route: ApiRoute) -> None:
         most, name = BODY_BYTES, f"{BODY_BYTES} bytes"
         if route.need is Need.WRITE:
             most, name = most + self.site.config.jute_maxbuffer * 3 // 2, "jute.maxbuffer allows"
@@ -401,7 +396,7 @@ class ApiHandler(CookieHandler):
 
     # -- the route -----------------------------------------------------------------------------
 
-    async def _in_thread(self, route: Route, body: Json) -> Json:
+    async def _in_thread(self, route: ApiRoute, body: Json) -> Json:
         running, kind = self._console.running, route.threads
         if running[kind] >= THREADS[kind] * WAITING_MAX:
             raise ApiError("unavailable", "The console is handling too many requests. Try again.")
@@ -424,7 +419,7 @@ class ApiHandler(CookieHandler):
             running[kind] -= 1
 
     def _run(
-        self, route: Route, body: Json, port: int, admit_again: Callable[[], Requester]
+        self, route: ApiRoute, body: Json, port: int, admit_again: Callable[[], Requester]
     ) -> Json:
         site, login, caller = self.site, self.login, self.caller
         if caller is None or route in (LOGIN, LOGOUT):  # these two routes change who calls

@@ -1,4 +1,4 @@
-"""The routes that read the history of a znode.
+"""The routes that read the history of a znode or a subtree.
 
 Old data needs READ by the ACL of their time, and by the last ACL of their znode: a secret that was
 closed too late stays closed. No ACL of the root exempts a caller, because on a new tree every
@@ -79,17 +79,17 @@ def changes(call: Call) -> Json:
 def _readable(
     call: Call,
     timeline: ServerTimeline,
-    found: list[HistoryEntry],
+    entries: list[HistoryEntry],
     node: Znode | None,
     *,
     is_newest: bool,
 ) -> list[HistoryEntry]:
-    """`found` without the changes that the ACL of their time or the last ACL of their znode
+    """Return the entries that neither the ACL of their time nor the last ACL of their znode
     hides. `is_newest`: the znode has no later change than these."""
     if call.caller.may_read_everything():
-        return found
+        return entries
     lives: list[list[HistoryEntry]] = []
-    for change in reversed(found):
+    for change in reversed(entries):
         if not lives or change.op == "create":
             lives.append([])
         lives[-1].append(change)
@@ -298,7 +298,7 @@ def committed(call: Call) -> int:
 
 # -- the changes of a subtree ----------------------------------------------------------------------
 # An entry names only znodes that the caller could have found by listing from the requested path,
-# under the rules of history_routes.py. Its counts include all znodes, as getAllChildrenNumber does.
+# under the rules above. Its counts include all znodes, as getAllChildrenNumber does.
 
 PAGE_WITHIN_S: Final = 2.0
 PAGE_CHANGES: Final = 20_000

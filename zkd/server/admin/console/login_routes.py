@@ -1,4 +1,10 @@
-"""The route that says who the caller is. `handler.py` signs in and out before it runs."""
+"""The route that says who the caller is. `handler.py` signs in and out before it runs.
+
+The sign-in form gets four hints. `digest` and `ip` are not `offered` if the client port refuses
+them and neither a role, the ACL of / nor `superDigest` names them. A scheme is `weak` if
+`world:anyone` does not apply to it. Clients need one of the `client_schemes`. `verified` is false
+for a digest whose hash is neither in a role nor in the ACL of /.
+"""
 
 from __future__ import annotations
 

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -51,7 +50,7 @@ def mntr_facts(text: str) -> dict[str, Any]:
     """The fields of a member in an answer to `mntr`; none if the word was refused."""
     values = values_in(text)
     facts: dict[str, Any] = {}
-    with contextlib.suppress(KeyError, ValueError):
+    with suppress(KeyError, ValueError):
         facts["uptime_ms"] = int(values["zk_uptime"])
         free = (int(text) for key, text in values.items() if key.endswith("zkd_disk_free_bytes"))
         facts["disk_free_bytes"] = min(free)
@@ -113,7 +112,7 @@ def _timed_answer(places: Known[list[Place]], word: str) -> tuple[float, str | N
     """Return the time of asking and the answer, which is None if none has come in time."""
     asked = time.monotonic()
     for place in places.get(ANSWER_WITHIN_S) or ():
-        with contextlib.suppress(OSError):
+        with suppress(OSError):
             host, port = place.address[:2]
             return asked, ask(host, port, word, ANSWER_WITHIN_S, None, ANSWER_BYTES_MAX)
     return asked, None
@@ -160,7 +159,18 @@ class Reports:
         """The overview asks for facts and then for contacts, and waits only once for a member."""
         arguments = {"role": True} if topic == "facts" else None
         only = self.get("facts").answers.keys() if topic == "contacts" else None
-        try:
-            return members.ask(self._runtime_dir(), topic, arguments, timeout_s=WITHIN_S, only=only)
-        except OperatorError as error:
-            raise ApiError("unavailable", f"The members cannot be asked: {error.what}.") from None
+        return ask_members(self._runtime_dir(), topic, arguments, WITHIN_S, only)
+
+
+def ask_members(
+    sockets: Path,
+    topic: str,
+    arguments: Any,
+    timeout_s: float = members.TIMEOUT_S,
+    only: Collection[int] | None = None,
+) -> Replies:
+    """Ask the members as `members.ask` does, but raise ApiError."""
+    try:
+        return members.ask(sockets, topic, arguments, timeout_s=timeout_s, only=only)
+    except OperatorError as error:
+        raise ApiError("unavailable", f"The members cannot be asked: {error.what}.") from None

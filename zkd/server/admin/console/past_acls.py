@@ -1,4 +1,4 @@
-"""Finds the ACL that a znode had at an earlier zxid.
+"""Finds the ACLs that znodes had at an earlier zxid.
 
 Only transactions and trees count as evidence. `aversion` does not, because the restores of earlier
 releases have set it back. An ACL that cannot be found in time is UNKNOWN.
@@ -117,9 +117,7 @@ def tree_of(timeline: ServerTimeline, snapshot: SnapshotFile) -> Iterator[TreeRe
 
 
 # -- the ACLs of many znodes -----------------------------------------------------------------------
-# The rules of past_acls.py apply: only transactions and trees are evidence, and an ACL that cannot
-# be found in time is UNKNOWN. The history is read backwards, and only as far as the questions
-# require.
+# One pass reads the history backwards, and only as far as the questions require.
 
 FEW_PATHS: Final = 500
 """With at most this many paths, only the transactions that contain one of them are decoded."""

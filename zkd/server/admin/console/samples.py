@@ -1,4 +1,9 @@
-"""The samples of the charts: how they are computed, kept in memory, and saved across restarts."""
+"""The samples of the charts: how they are computed, kept in memory, and saved across restarts.
+
+The console keeps the samples of 10 minutes, and the highest values of each minute for a day. The
+first sample of a process follows a gap. If the clock is set back, the samples from its future are
+dropped.
+"""
 
 from __future__ import annotations
 

@@ -17,9 +17,9 @@ from zkd.server.admin.console.change_runs import Position
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.members import Members, Reports
 from zkd.server.admin.console.monitor import Monitor
+from zkd.server.admin.own_views import readable_events
 from zkd.server.admin.web.handlers import Site
 from zkd.storage.treefile.schema import join
-from zkd.telemetry.status.events import Event, read_events
 from zkd.tree.paths import ROOT
 from zkd.tree.stat import CZXID
 
@@ -42,7 +42,7 @@ class Console:
         self.reports = Reports(site.runtime_dir)
         self.cursors = Cursors[tuple[str, scans.Place]]()
         self.change_cursors = Cursors[Position]()
-        self.events = Cached(self._read_events)
+        self.events = Cached(lambda: readable_events(site.config))
         self.subtrees = Cached(self._measure_subtrees)
         self.borders = Cached(self._find_borders)
         self.threads = {
@@ -51,13 +51,6 @@ class Console:
         }
         self.running: Counter[str] = Counter()
         """The requests that use or wait for each kind of thread."""
-
-    def _read_events(self) -> list[Event]:
-        """The notable events; none if their file cannot be read."""
-        try:
-            return read_events(self.site.config.data_dir)
-        except OSError:
-            return []
 
     def _find_borders(self) -> visibility.Borders:
         with scans.tree_file(self.site.config) as reader:
@@ -81,7 +74,8 @@ Place = TypeVar("Place")
 
 
 class Cursors(Generic[Place]):
-    """The places of the last KEPT_MAX cursors. It is safe for threads."""
+    """The places of the last KEPT_MAX search cursors, for any thread. The caller gets only a random
+    token, because a search may stop at a znode that the caller is not allowed to see."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

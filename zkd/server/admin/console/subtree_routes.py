@@ -46,6 +46,7 @@ from zkd.tree import stat as stats
 from zkd.tree.paths import ROOT, SYSTEM, is_below, is_valid, parent_and_name
 from zkd.tree.stat import CVERSION, data_length, num_children, owner
 from zkd.tree.tenants import TenantIdentities
+from zkd.zab.zxid import counter_of
 
 ZNODES_MAX: Final = 50_000
 COPIED_MAX: Final = 20_000
@@ -56,8 +57,6 @@ FLUSHED_WITHIN_S: Final = 6.0
 FLUSHED_POLL_S: Final = 0.05
 DELETING_S: Final = 5.0
 """A request begins no further batch of deletes after this time."""
-COUNTER: Final = 0xFFFF_FFFF
-"""The part of a zxid that counts the transactions of an epoch."""
 COUNTER_STEP: Final = 1 << 30
 
 
@@ -237,7 +236,7 @@ def _catch_up(call: Call, reader: TreeReader) -> None:
     """Wait until the reader has all changes that clients of this server have seen."""
     applied = max(call.console.frontends.ask_all(Applied()))
     deadline = time.monotonic() + FLUSHED_WITHIN_S
-    while applied & COUNTER and reader.refresh() < applied:
+    while counter_of(applied) and reader.refresh() < applied:
         if time.monotonic() > deadline:
             text = "The tree file lacks the latest changes. Try again after `flush.interval`."
             raise ApiError("unavailable", text)

@@ -39,7 +39,7 @@ SIZE_WITHIN_S: Final = 1.0
 QUOTA_DEPTH_MAX: Final = 64
 QUOTA_BYTES: Final = 1024
 LAST_CHARACTER: Final = "\U0010ffff"
-"""It sorts behind every character of a name."""
+"""Sorts after every character of a name."""
 
 
 def homes(call: Call) -> Json:

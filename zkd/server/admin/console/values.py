@@ -62,7 +62,8 @@ def owner_of(stat: bytes, settings: TreeSettings) -> str | None:
 
 
 def summary(stat: bytes | None, settings: TreeSettings) -> Json:
-    """What lists show of a znode beside its name. `stat` is None if the caller may not read it."""
+    """Return the fields that lists show beside a znode's name. `stat` is None if the caller may not
+    read the znode."""
     return {
         "children": stat and stats.num_children(stat),
         "data_length": stat and stats.data_length(stat),

@@ -1,8 +1,8 @@
-"""Decides which paths a caller may know of. Pure.
+"""Decides which paths a caller may know of.
 
 The paths come from sources that no ACL guards: top lists, slow requests, watches and locks. A
-caller may know of its homes (homes.py), and of what it can list from a home. A path without a znode
-may have been a child of a closed znode, so it needs evidence that its parent was never closed.
+caller may know of its homes, and of what it can list from a home. A path without a znode may
+have been a child of a closed znode, so it needs evidence that its parent was never closed.
 """
 
 from __future__ import annotations

@@ -1,10 +1,14 @@
-"""The admin server: Apache ZooKeeper's commands over HTTP, health checks and an OpenAPI document.
+"""The admin server: Apache ZooKeeper's commands over HTTP, health checks and the console.
 
-`server.py`: the thread with the ports. `routes.py`: the table of all routes. `handlers.py`: the
-base of their handlers, which asks `logins.py` who calls and `zkd/config/gate.py` what the caller
-may do. `schemes.py`: the auth plugins. `guesses.py`: the limit on failed logins.
-`commands.py`: the table of commands; `fields.py`, `ensemble.py`: their fields.
-`zkd/base/http_guard.py`: what browsers may not send. `trail.py`: log and audit of what was done.
-`health.py`: whether to restart this server, and whether to send it clients. `openapi.py`: the
-description.
+| step of a request | modules |
+|---|---|
+| accept the connection | `server` |
+| find the route, and refuse other sites | `routes`, zkd/base/http_guard.py |
+| identify the caller | `handlers`, `logins`, `schemes`, `guesses`, `redirects` |
+| compare the caller with the route's `Need` | `handlers`, zkd/config/gate.py |
+| answer a command | `commands` (the table), `fields`, `answers`, `actions` |
+| answer another route | `openapi`, `pages`, zkd/server/admin/console |
+| log and audit the result | `trail` |
+
+A new route is a row with its `Need` in `commands`, `routes` or the console's `routes`.
 """

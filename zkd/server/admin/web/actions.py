@@ -1,5 +1,6 @@
-"""Commands that act on the whole server. They require all permissions on the root, or a role.
+"""Commands that act on the whole server: shed connections, take a snapshot, and restore one.
 
+They require all permissions on the root, or a role.
 (`Commands.java`: ShedConnectionsCommand)
 """
 
@@ -43,7 +44,8 @@ class Limiter:
         self._last: float | None = None
 
     def wait_s(self) -> float:
-        """0: this request may go on, and counts; otherwise the time until the next one may."""
+        """Admit a request and return 0, or return the seconds until the next request is
+        admitted."""
         now = time.monotonic()
         if self._last is not None:
             left = self._last + self._interval_s() - now
@@ -71,7 +73,7 @@ class Action(AnyCommandHandler):
         return True
 
     def passes(self, limiter: Limiter, counter: str) -> bool:
-        """Whether it is not too soon; if it is, that has been answered and counted."""
+        """Whether the limiter admits the request. If not, the refusal has been sent and counted."""
         wait_s = limiter.wait_s()
         if not wait_s:
             return True
@@ -194,8 +196,9 @@ class Snapshot(Action):
 
 @stream_request_body
 class Restore(Action):
-    """Put the snapshot that is sent in the place of the tree. A standalone server begins anew with
-    it; in an ensemble the tree is rewritten, and clients go on."""
+    """Replace the tree with the snapshot in the request. A standalone server restarts its
+    processes, and storage makes its files from the snapshot. An ensemble keeps serving while
+    zkd/ops/local/rewriting.py writes the differences as ordinary transactions."""
 
     command = "restore"
 
@@ -310,7 +313,7 @@ class Restore(Action):
         self.say(200, last_zxid=zxid, before=before)
 
     def _keep(self, file: BinaryIO) -> None:
-        """Look whether it is sound before anything is done for it."""
+        """Sync the received file and verify the snapshot in it."""
         file.flush()
         os.fsync(file.fileno())
         file.close()
@@ -320,8 +323,8 @@ class Restore(Action):
         return self.get_query_argument(parameter, "false").lower() == "true"
 
     async def _restored(self) -> tuple[int, str | None]:
-        """Have the server begin anew, and wait until it has the tree. The tree's zxid, and the
-        directory with the files that were there before."""
+        """Restart the server's processes and wait for the restored tree. Return its zxid, and the
+        directory with the previous files."""
         self.site.restart()
         async with asyncio.timeout(RESTORED_WITHIN_S):
             while True:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import html
-from typing import Any, Final
+from typing import Final
 
 from zkd.base.bus.queries import Statistics
 from zkd.config.gate import Denied, Need, is_open
@@ -110,13 +110,9 @@ class ReadyHandler(Handler):
 
 
 class DescriptionHandler(Handler):
-    def initialize(self, console: dict[str, Any], **common: Any) -> None:  # type: ignore[override]
-        """`console`: the description of the console's paths."""
-        super().initialize(**common)
-        self.console = console if self.site.config.console_enabled else None
-
     def get(self) -> None:
-        self.reply(200, openapi.description(self.site.config.admin_command_url, self.console))
+        url, with_console = self.site.config.admin_command_url, self.site.config.console_enabled
+        self.reply(200, openapi.description(url, with_console=with_console))
 
     head = get
 

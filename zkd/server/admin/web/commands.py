@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from zkd.base.bus.queries import Order, Part, Query, Reset, SetTraceMask, Statistics
 from zkd.config.gate import Need
@@ -22,34 +22,44 @@ SET_TRACE_MASK: Final = "set_trace_mask"
 NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests"
 
 
+class Parameter(NamedTuple):
+    """A query parameter of a command. `kind` is a type of JSON Schema."""
+
+    name: str
+    required: bool
+    kind: str
+    about: str
+
+
 @dataclass(frozen=True, slots=True)
 class Command:
-    """`names`: the first one is shown. `parts`: the statistics that the processes are asked for.
-    `serving`: only while this server serves clients. `order`: what the processes are to do instead.
-    `special`: answered by a handler of its own (actions.py).
-    All else is for the description: `about`, one sentence; `parameters`, (name, whether
-    it must be there, about, schema); `body`, (media type, schema); `errors` by status."""
+    """An admin command. The first of `names` is its name, and the others are aliases."""
 
     names: tuple[str, ...]
     about: str
     need: Need
     make: Callable[[CommandInput], Fields] = fields.nothing
     parts: tuple[Part, ...] = ()
+    """The statistics that the processes are asked for."""
     serving: bool = True
+    """Whether the command fails while this server serves no clients."""
     order: Order | None = None
+    """The order that the processes get in place of a request for statistics."""
     special: bool = False
+    """Whether the command has a handler of its own in actions.py."""
+    harmless: bool = False
+    """Whether the answer has only states and numbers, and is given for any Host header."""
     post: bool = False
-    parameters: tuple[tuple[str, bool, str, dict[str, Any]], ...] = ()
+    # The remaining fields are only for /openapi.json.
+    parameters: tuple[Parameter, ...] = ()
     body: tuple[str, dict[str, Any]] | None = None
+    """The media type and the schema of the request's body."""
     errors: Mapping[int, str] = field(default_factory=dict)
     streams: bool = False
-    harmless: bool = False
-    """The answer holds states and numbers, so it is given whatever name the request has for this
-    server (http/guard.py)."""
 
     @property
     def changes(self) -> bool:
-        """Whether it does something to the server."""
+        """Whether the command changes the server."""
         return self.special or self.order is not None or self.names[0] == SET_TRACE_MASK
 
     def query(self, arguments: Mapping[str, str]) -> Query:
@@ -176,17 +186,14 @@ COMMANDS: Final = (
         special=True,
         post=True,
         parameters=(
-            (
-                "other_ensemble",
-                False,
-                "true: accept a snapshot of another ensemble.",
-                {"type": "boolean"},
+            Parameter(
+                "other_ensemble", False, "boolean", "true: accept a snapshot of another ensemble."
             ),
-            (
+            Parameter(
                 "delete_ephemerals",
                 False,
+                "boolean",
                 "true: delete ephemeral znodes that block the restore.",
-                {"type": "boolean"},
             ),
         ),
         body=("application/octet-stream", {"type": "string", "format": "binary"}),
@@ -215,7 +222,7 @@ COMMANDS: Final = (
         Need.RESET,
         fields.trace_mask,
         serving=False,
-        parameters=(("traceMask", True, "The mask, a signed number.", {"type": "integer"}),),
+        parameters=(Parameter("traceMask", True, "integer", "The mask, a signed number."),),
     ),
     Command(
         ("shed_connections", "shed"),
@@ -241,11 +248,8 @@ COMMANDS: Final = (
         Need.SNAPSHOT,
         special=True,
         parameters=(
-            (
-                "streaming",
-                False,
-                "false: take the snapshot but do not return it.",
-                {"type": "boolean"},
+            Parameter(
+                "streaming", False, "boolean", "false: take the snapshot but do not return it."
             ),
         ),
         errors=DENIED
@@ -319,12 +323,12 @@ BY_NAME: Final = {name: command for command in COMMANDS for name in command.name
 
 
 def answer(name: str, made: Fields | None = None, error: str | None = None) -> Fields:
-    """The whole JSON object. `made`: its fields."""
+    """Return the JSON object of a command with the fields `made`."""
     return {**(made or {}), "command": name, "error": error}
 
 
 def run(command: Command, seen: CommandInput) -> Fields:
-    """The JSON object of one command, of what the processes have answered."""
+    """Return the JSON object of a command, made from the answers of the processes."""
     name, gathered = command.names[0], seen.gathered
     if command.serving and not is_serving(gathered):
         return answer(name, error=NOT_SERVING)

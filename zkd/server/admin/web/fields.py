@@ -27,6 +27,7 @@ from zkd.telemetry.status.environment import environment, full_version, or_unkno
 from zkd.telemetry.status.four_letter_words import by_path, latencies, monitor_head, socket_address
 from zkd.telemetry.status.four_letter_words import socket_address as address
 from zkd.tree.digest import DIGEST_VERSION
+from zkd.zab.zxid import counter_of, epoch_of
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -185,8 +186,8 @@ def is_read_only(seen: CommandInput) -> Fields:
 
 
 def last_snapshot(seen: CommandInput) -> Fields:
-    """The newest file of `zkd snapshot` and its like; without one the tree on the disk, which is a
-    whole snapshot at every moment. `timestamp`: Unix time in seconds."""
+    """The newest snapshot file; without such a file, the tree on disk, which is a complete snapshot
+    at every moment. `timestamp` is Unix time in seconds."""
     snapshots = [
         (int(path.name.split(".")[1], 16), int(path.stat().st_mtime))
         for path in (seen.config.data_dir / "snapshots").glob("snapshot.[0-9a-f]*")
@@ -263,7 +264,8 @@ def stats(seen: CommandInput) -> Fields:
 
 
 def system_properties(seen: CommandInput) -> Fields:
-    """What Apache ZooKeeper sets by -Dzookeeper.*: the keys that are set, secrets left out."""
+    """The keys that are set, without secrets, named as Apache ZooKeeper's -Dzookeeper.*
+    properties."""
     system = os.uname()
     properties = {f"zookeeper.{name}": shown(name, text) for name, text in seen.config.raw.items()}
     properties |= {
@@ -300,12 +302,11 @@ def watch_summary(seen: CommandInput) -> Fields:
 # (`Commands.java`: LeaderCommand, SyncedObserverConsCommand, VotingViewCommand, ZabStateCommand)
 
 EVERYWHERE: Final = {False: "0.0.0.0", True: "::"}
-COUNTER: Final = 0xFFFF_FFFF
 PHASES: Final = ("discovery", "synchronization", "broadcast")
 
 
 def _membership(seen: CommandInput) -> Membership:
-    """In force, if the peer has answered."""
+    """Return the membership that the peer reports, or else the configured membership."""
     peer = seen.gathered.peer
     text = peer.get("membership") if peer is not None else None
     return parse_membership(text) if text is not None else seen.config.membership
@@ -353,8 +354,8 @@ def voting_view(seen: CommandInput) -> Fields:
 
 
 def _addresses(pairs: Sequence[tuple[str, int]]) -> Fields:
-    """What Jackson makes of a MultipleAddresses. zkd does not look which of them can be reached:
-    `reachable` is the first."""
+    """Return the JSON of Java's MultipleAddresses. zkd does not test reachability: the first
+    address counts as reachable."""
     every = [address(host, port) for host, port in pairs]
     return {
         "empty": not pairs,
@@ -386,7 +387,7 @@ def zabstate(seen: CommandInput) -> Fields:
         "client_address": _client(seen, line),
         "voting": line in _membership(seen).voters(),
         "last_zxid": hexadecimal(peer["zxid"]),
-        "zab_epoch": peer["zxid"] >> 32,
-        "zab_counter": peer["zxid"] & COUNTER,
+        "zab_epoch": epoch_of(peer["zxid"]),
+        "zab_counter": counter_of(peer["zxid"]),
         "zabstate": next((word for word in words if word in PHASES), "election"),
     }

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from zkd.telemetry.logs import Log
 
 HSTS: Final = "max-age=86400; includeSubDomains"
-"""As Apache ZooKeeper's admin server says under TLS."""
+"""The value that Apache ZooKeeper's admin server sends under TLS."""
 GATE_THREADS: Final = 16
 
 
@@ -64,7 +64,7 @@ class Route:
 
 @dataclass
 class Site:
-    """What all handlers share."""
+    """The parts of the admin process that all handlers share."""
 
     config: Config
     log: Log
@@ -73,11 +73,11 @@ class Site:
     trail: Trail
     snapshots: Snapshots
     count: Callable[[str], None]
-    """Counts one in a metric of this name."""
+    """Increments the counter of this name."""
     took: Callable[[str, float], None]
     """Adds a duration in seconds to the summary of this name."""
     restart: Callable[[], None]
-    """Has front-ends, peer and storage begin anew."""
+    """Restarts the front-ends, the peer and storage."""
     pages: dict[str, Page] | None = None
     """The pages of plugins by path; None until the plugins have been loaded."""
     busy: int = 0
@@ -95,8 +95,8 @@ class Site:
         self.gate_threads = ThreadPoolExecutor(GATE_THREADS, thread_name_prefix="gate")
 
     async def gather(self, query: Query) -> tuple[Gathered, dict[str, Any]]:
-        """Return the answers of the server's other processes, and this process's own answer.
-        Raises TimeoutError if the main loop does not go round."""
+        """Return the answers of the server's other processes, and this process's own answer. Raises
+        TimeoutError if the main loop is stalled."""
         loop = asyncio.get_running_loop()
         done = asyncio.Event()
 
@@ -112,7 +112,7 @@ class Site:
 
 
 class Handler(RequestHandler):
-    """What all answers have in common."""
+    """The base of all handlers: the gate, the common headers, and the audit trail."""
 
     site: Site
     route: Route
@@ -123,6 +123,8 @@ class Handler(RequestHandler):
     """The admitted caller; None if the route is open and has not asked who calls."""
     needs_caller = False
     """Whether the answer depends on the caller even where the route is open."""
+
+    json_indent: int | None = 2
 
     def initialize(self, site: Site, route: Route) -> None:
         self.site = site
@@ -149,7 +151,7 @@ class Handler(RequestHandler):
             self.set_header("Strict-Transport-Security", HSTS)
 
     def address(self) -> str:
-        """Where the request comes from; see proxies.py about proxies."""
+        """Return the caller's address, also behind trusted proxies."""
         forwarded = ",".join(self.request.headers.get_list("X-Forwarded-For"))
         trusted = self.site.config.trusted_proxies
         return client_address(self.request.remote_ip or "", forwarded, trusted)
@@ -207,7 +209,7 @@ class Handler(RequestHandler):
 
     def send_refusal(self, denied: Denied) -> None:
         """Answer with a refusal, in the format of this handler's errors."""
-        self.reply(denied.status, {"error": str(denied), "code": denied.code})
+        self.reply_error(denied)
 
     def report_refusal(self, denied: Denied) -> None:
         """Log and audit a refusal. A caller without a login is only asked for one, which is not
@@ -221,23 +223,27 @@ class Handler(RequestHandler):
             self.report(denied.status, succeeded=False)
 
     def report(self, status: int, *, succeeded: bool) -> None:
-        """Say in the log and in the audit log what this request has come to."""
+        """Write the result of this request to the log and the audit log."""
         self.site.trail.write(self.done(status, succeeded=succeeded))
 
     def done(self, status: int, *, succeeded: bool) -> Done:
-        """What `report` says of this request."""
+        """Return the record that `report` writes."""
         signed = self.login.identities if self.login is not None else ()
         claimed = self.shown.user if self.shown is not None else None
         return Done(self.route.name, self.address(), signed, status, succeeded, claimed)
 
     def compute_etag(self) -> None:
-        """Nothing here is to be kept by anyone."""
+        """Send no ETag, because no answer may be cached."""
 
     def reply(self, status: int, answer: dict[str, Any]) -> None:
         """Send a JSON object."""
         self.set_status(status)
         self.set_header("Content-Type", "application/json")
-        self.finish(json.dumps(answer, indent=2, default=str) + "\n")
+        self.finish(json.dumps(answer, indent=self.json_indent, default=str) + "\n")
+
+    def reply_error(self, error: Denied | ApiError, **fields: Any) -> None:
+        """Send the text and the code of an error, and further fields."""
+        self.reply(error.status, {"error": str(error), "code": error.code, **fields})
 
     def write_error(self, status_code: int, **kwargs: Any) -> None:
         self.reply(status_code, {"error": self._reason})
@@ -276,7 +282,7 @@ class RefusalHandler(Handler):
         self.reply(status, {"error": text})
 
     def data_received(self, chunk: bytes) -> None:
-        """Nothing is done with it."""
+        """Discard the body."""
 
 
 def json_of(body: bytes | bytearray) -> Any:
@@ -288,8 +294,8 @@ def json_of(body: bytes | bytearray) -> Any:
 
 
 def client_address(remote: str, forwarded: str | None, trusted: Sequence[Network]) -> str:
-    """Whose request it is: behind trusted proxies the last address of X-Forwarded-For that is not
-    a trusted proxy itself, otherwise whoever has connected. Never what a stranger has written."""
+    """Return the last address of X-Forwarded-For that is not a trusted proxy. The header is
+    ignored unless `remote`, the address that has connected, is a trusted proxy."""
     address = remote
     chain = [part.strip() for part in forwarded.split(",")] if forwarded else []
     while chain and is_within(address, trusted):

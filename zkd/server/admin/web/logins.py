@@ -2,6 +2,11 @@
 
 A login that outlasts a request, in a cookie or in an open stream, is checked again while it is
 used. `zkd/config/gate.py` decides what the identities allow.
+
+No login has a timer. It is checked at each request, before each piece of a stream, and when an idle
+stream yields. A sign-in by redirect keeps no credentials: only `expires_at`, `recheck` and
+`console.login.timeout` end it. The credentials of other sign-ins are encrypted with a key derived
+from the cookie, of which the server keeps only a hash.
 """
 
 from __future__ import annotations

@@ -1,127 +1,35 @@
-"""The OpenAPI 3.1 document of the admin server, served at /openapi.json.
+"""The OpenAPI 3.1 document at /openapi.json.
 
-The document is generated from the table of commands, so the two cannot disagree.
+The document is generated from the tables of the commands and of the console's routes, so it cannot
+disagree with them.
 """
 
 from __future__ import annotations
 
-from typing import Any, Final
+import re
+from typing import Final
 
 from zkd import __version__
+from zkd.config.gate import CONSOLE_WRITES, Need
+from zkd.server.admin.console.routes import PREFIX, RETURN, ROUTES, ApiRoute
+from zkd.server.admin.console.values import Json
 from zkd.server.admin.web.commands import COMMANDS, Command
 from zkd.telemetry.status.health import CHECKS
 
-Part = dict[str, Any]
-
 JSON: Final = "application/json"
-SECURITY: Final[list[Part]] = [{"authorization": []}]
+TEXT: Final[Json] = {"type": "string"}
+FLAG: Final[Json] = {"type": "boolean"}
+ANSWER: Final[Json] = {"$ref": "#/components/schemas/Answer"}
+AUTHORIZED: Final[Json] = {"authorization": []}
 
 
-def _answer(about: str, schema: Part) -> Part:
-    return {"description": about, "content": {JSON: {"schema": schema}}}
-
-
-def _object(**properties: Part) -> Part:
-    return {"type": "object", "properties": properties, "required": list(properties)}
-
-
-TEXT: Final[Part] = {"type": "string"}
-FLAG: Final[Part] = {"type": "boolean"}
-NAMES: Final[Part] = {"type": "array", "items": TEXT}
-ANSWER: Final[Part] = {"$ref": "#/components/schemas/Answer"}
-
-
-def _command(command: Command) -> Part:
-    name = command.names[0]
-    aliases = ", ".join(command.names[1:])
-    operation: Part = {
-        "operationId": name,
-        "summary": command.about,
-        "tags": ["commands"],
-        "responses": {"200": _answer("The fields of the command. `error` is null on success and "
-"contains the reason on failure.", ANSWER)},
-    }  # fmt: skip
-    if aliases:
-        operation["description"] = f"Aliases: {aliases}."
-    if command.parameters:
-        operation["parameters"] = [
-            {"name": one, "in": "query", "required": needed, "description": about, "schema": schema}
-            for one, needed, about, schema in command.parameters
-        ]
-    if command.body:
-        kind, schema = command.body
-        content = {kind: {"schema": schema}}
-        operation["requestBody"] = {"required": True, "content": content}
-    if command.streams:
-        content = {"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}}
-        operation["responses"]["200"]["content"] |= content
-    for status, about in command.errors.items():
-        operation["responses"][str(status)] = _answer(about, ANSWER)
-    if command.special:
-        operation["security"] = SECURITY
-    if command.special or not command.changes:
-        return {"post" if command.post else "get": operation}
-    return {"get": operation, "post": {**operation, "operationId": f"{name}_by_post"}}
-
-
-def _health() -> dict[str, Part]:
-    alive = _object(alive=FLAG, silent=NAMES)
-    checks = _object(**{name: {**TEXT, "description": c.about} for name, c in CHECKS.items()})
-    del checks["required"]
-    ready = _object(ready=FLAG, role=TEXT, checks=checks)
-    ready["properties"] |= {
-        "region": TEXT,
-        "fed_by": {"type": "integer", "description": "The server that feeds this member."},
-        "data_age_seconds": {
-            "type": "number",
-            "description": "Time since this member last had everything that was committed.",
-        },
-    }
-    exclude = {
-        "name": "exclude",
-        "in": "query",
-        "description": "Checks to skip, separated by commas.",
-        "schema": TEXT,
-    }
-    return {
-        "/livez": {
-            "get": {
-                "operationId": "livez",
-                "summary": "Liveness check. Status 200 means that the server does not need a "
-                "restart. Alias: /healthz.",
-                "tags": ["health"],
-                "responses": {
-                    "200": _answer("The server is alive.", alive),
-                    "503": _answer("No server process responds.", alive),
-                },
-            }
-        },
-        "/readyz": {
-            "get": {
-                "operationId": "readyz",
-                "summary": "Readiness check: whether the server can accept clients.",
-                "tags": ["health"],
-                "parameters": [exclude],
-                "responses": {
-                    "200": _answer("Yes.", ready),
-                    "503": _answer(
-                        "The server is not ready. The checks contain the reason.", ready
-                    ),
-                },
-            }
-        },
-    }
-
-
-def description(command_url: str, more_paths: Part | None = None) -> Part:
-    """The whole document. `more_paths`: the console's paths."""
+def description(command_url: str, *, with_console: bool = False) -> Json:
+    """Return the whole document. `command_url` is the path below which the commands are."""
     url = "/" + command_url.strip("/")
-    answer = {
-        "type": "object",
-        "properties": {"command": TEXT, "error": {"type": ["string", "null"]}},
-        "required": ["command", "error"],
-        "additionalProperties": True,
-    }
+    paths = _health() | {f"{url}/{command.names[0]}": _command(command) for command in COMMANDS}
+    for route in ROUTES if with_console else ():
+        paths.setdefault(PREFIX + route.path, {})[route.method.lower()] = _api_route(route)
+    answer = _object({"command": TEXT, "error": {"type": ["string", "null"]}}, ["command", "error"])
     return {
         "openapi": "3.1.0",
         "info": {
@@ -130,11 +38,9 @@ def description(command_url: str, more_paths: Part | None = None) -> Part:
             "summary": "Apache ZooKeeper's AdminServer commands, the health checks and the "
             "console API.",
         },
-        "paths": _health()
-        | {f"{url}/{command.names[0]}": _command(command) for command in COMMANDS}
-        | (more_paths or {}),
+        "paths": paths,
         "components": {
-            "schemas": {"Answer": answer},
+            "schemas": {"Answer": answer | {"additionalProperties": True}},
             "securitySchemes": {
                 "authorization": {
                     "type": "apiKey",
@@ -146,3 +52,161 @@ def description(command_url: str, more_paths: Part | None = None) -> Part:
             },
         },
     }
+
+
+def _operation(name: str, summary: str, tag: str, **fields: object) -> Json:
+    return {"operationId": name, "summary": summary, "tags": [tag], **fields}
+
+
+def _parameter(name: str, place: str = "query", **fields: object) -> Json:
+    return {"name": name, "in": place, **fields}
+
+
+def _body(schema: Json, media_type: str = JSON) -> Json:
+    return {"required": True, "content": {media_type: {"schema": schema}}}
+
+
+def _response(about: str, schema: Json) -> Json:
+    return {"description": about, "content": {JSON: {"schema": schema}}}
+
+
+def _object(properties: Json, required: list[str]) -> Json:
+    return {"type": "object", "properties": properties, "required": required}
+
+
+# -- health checks and commands --------------------------------------------------------------------
+
+
+def _health() -> Json:
+    silent = {"type": "array", "items": TEXT}
+    alive = _object({"alive": FLAG, "silent": silent}, ["alive", "silent"])
+    checks = {name: TEXT | {"description": check.about} for name, check in CHECKS.items()}
+    properties = {
+        "ready": FLAG,
+        "role": TEXT,
+        "checks": {"type": "object", "properties": checks},
+        "region": TEXT,
+        "fed_by": {"type": "integer", "description": "The server that feeds this member."},
+        "data_age_seconds": {
+            "type": "number",
+            "description": "Time since this member last had everything that was committed.",
+        },
+    }
+    ready = _object(properties, ["ready", "role", "checks"])
+    liveness = _operation(
+        "livez",
+        "Liveness check. Status 200 means that the server does not need a restart. "
+        "Alias: /healthz.",
+        "health",
+        responses={
+            "200": _response("The server is alive.", alive),
+            "503": _response("No server process responds.", alive),
+        },
+    )
+    exclude = _parameter("exclude", description="Checks to skip, separated by commas.", schema=TEXT)
+    readiness = _operation(
+        "readyz",
+        "Readiness check: whether the server can accept clients.",
+        "health",
+        parameters=[exclude],
+        responses={
+            "200": _response("Yes.", ready),
+            "503": _response("The server is not ready. The checks contain the reason.", ready),
+        },
+    )
+    return {"/livez": {"get": liveness}, "/readyz": {"get": readiness}}
+
+
+def _command(command: Command) -> Json:
+    """Return the operations of a command by their methods."""
+    name, *aliases = command.names
+    ok = "The fields of the command. `error` is null on success and contains the reason on failure."
+    errors = command.errors.items()
+    responses = {str(status): _response(about, ANSWER) for status, about in [(200, ok), *errors]}
+    if command.streams:
+        binary = {"schema": {"type": "string", "format": "binary"}}
+        responses["200"]["content"]["application/octet-stream"] = binary
+    operation = _operation(name, command.about, "commands", responses=responses)
+    if aliases:
+        operation["description"] = f"Aliases: {', '.join(aliases)}."
+    if command.parameters:
+        operation["parameters"] = [
+            _parameter(key, required=required, description=about, schema={"type": kind})
+            for key, required, kind, about in command.parameters
+        ]
+    if command.body:
+        media_type, schema = command.body
+        operation["requestBody"] = _body(schema, media_type)
+    if command.special:
+        operation["security"] = [AUTHORIZED]
+    if command.special or not command.changes:
+        return {"post" if command.post else "get": operation}
+    return {"get": operation, "post": operation | {"operationId": f"{name}_by_post"}}
+
+
+# -- the console's API -----------------------------------------------------------------------------
+
+FIELDS: Final = {
+    "path": ("string", "The path of a znode."),
+    "prefix": ("string", "Return only names that start with this prefix."),
+    "sort": ("string", "The order that docs/api.md names; after `-`, the largest come first."),
+    "acl": ("array", "Entries with `scheme`, `id`, `perms` and, for digest, perhaps `password`."),
+    "mode": ("string", "What is done with the entries: add, remove or replace."),
+    "aversion": ("integer", "The expected version of the ACL."),
+    "force": ("boolean", "Set the ACL even if the caller loses READ or ADMIN."),
+    "operation": ("string", "An operation of `zkd shell why`, such as get (the default) or set."),
+    "to": ("string", "The path of the copy."),
+    "q": ("string", "The text to search for (case-insensitive)."),
+    "cursor": ("string", "The `next` field of the previous response."),
+    "limit": ("integer", "The maximum number of list entries, or of bytes of data."),
+    "members": ("string", "`all` for all members of the ensemble; the default is `this`."),
+    "since_ms": ("integer", "The start time, in ms since the Unix epoch."),
+    "until_ms": ("integer", "The end time, in ms since the Unix epoch."),
+    "minutes": ("integer", "How far the samples reach back: 1 to 1440, by default 10."),
+    "zxid": ("string", "A zxid, such as 0x1a2b."),
+    "op": ("string", "`delete` lists only deletions."),
+    "until": ("string", "The last zxid of an entry of /history/subtree, to undo only that entry."),
+    "scope": ("string", "What is restored: subtree (the default), missing or znode."),
+    "plan": ("string", "The field `plan` of the plan that was shown."),
+    "version": ("integer", "The expected version of the znode."),
+    "czxid": ("string", "The expected czxid of the znode, such as 0x1a2b."),
+    "data": (["string", "null"], "The data, base64-encoded."),
+    "id": ("string", "A session ID, such as 0x100000a."),
+    "name": ("string", "The name of a runbook."),
+    "scheme": ("string", "One of the schemes that /me lists."),
+    "user": ("string", "The user name."),
+    "password": ("string", "The user's password, or a token."),
+    "page": ("string", "The URL of the console's page to which the browser comes back."),
+    "state": ("string", "The value that the identity provider was given."),
+}
+"""The type and the meaning of each parameter and each field of a body."""
+
+
+def _api_route(route: ApiRoute) -> Json:
+    named = [(f"{name}!", "path") for name in re.findall(r"\{(\w+)\}", route.path)]
+    named += [(name, "query") for name in route.query.split()]
+    parameters = [
+        _parameter(name.rstrip("!"), place, required=name.endswith("!"), schema=_schema(name))
+        for name, place in named
+    ]
+    success = _response("See docs/api.md.", {"type": "object"})
+    failure = _response("An error.", _object({"error": TEXT, "code": TEXT}, ["error"]))
+    if route is RETURN:
+        success = {"description": "A redirect to the console."}
+        failure["content"] = {"text/html": {}}
+    summary = route.summary or route.function.__doc__ or route.name
+    operation = _operation(f"console_{route.name}", summary, "console", parameters=parameters)
+    operation["responses"] = {str(route.status): success, "default": failure}
+    if route.method in ("POST", "PUT"):
+        fields = route.body.split()
+        properties = {name.rstrip("!"): _schema(name) for name in fields}
+        required = [name[:-1] for name in fields if name.endswith("!")]
+        operation["requestBody"] = _body(_object(properties, required))
+    if route.need is not Need.NOTHING:
+        operation["security"] = [AUTHORIZED] if route.need in CONSOLE_WRITES else [AUTHORIZED, {}]
+    return operation
+
+
+def _schema(name: str) -> Json:
+    kind, meaning = FIELDS[name.rstrip("!")]
+    return {"type": kind, "description": meaning}

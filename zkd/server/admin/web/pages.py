@@ -77,8 +77,8 @@ class PageHandler(Handler):
             self.site.busy -= 1
 
     async def _pages(self) -> Mapping[str, Page]:
-        """The plugins' providers, which are still being loaded when the server has just begun: a
-        browser that comes back to a stream would take a 404 for its end."""
+        """Return the plugins' pages, and wait for them while the server starts: a browser that
+        reconnects to a stream would take a 404 for the stream's end."""
         for _ in range(LOADED_WITHIN_TURNS):
             if self.site.pages is not None:
                 return self.site.pages

@@ -25,7 +25,6 @@ from zkd.server.admin.console.handler import (
     NoApiRouteHandler,
     ReturnHandler,
 )
-from zkd.server.admin.console.openapi import described_paths
 from zkd.server.admin.console.routes import PREFIX, RETURN, ROUTES
 from zkd.server.admin.console.state import Console
 from zkd.server.admin.web import actions, answers
@@ -140,7 +139,6 @@ class AdminApplication(Application):
             return interval_s() / 1000
 
         self._arguments: dict[type[Handler], dict[str, Any]] = {
-            answers.DescriptionHandler: {"console": described_paths()},
             actions.Snapshot: {"limiter": Limiter(snapshot_interval_s)},
             actions.Restore: {"limiter": Limiter(interval_s)},
             PageHandler: {"threads": ThreadPoolExecutor(PAGES_MAX, thread_name_prefix="page")},

@@ -102,7 +102,7 @@ class Schemes:
             return self._registry
 
     def described(self, identities: Sequence[Identity]) -> Described:
-        """What the log and the audit log say of these identities."""
+        """Return the description of these identities for the log and the audit log."""
         registry = self.registry()
         with self._lock:
             return Described.of(registry, identities)

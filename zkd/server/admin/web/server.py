@@ -32,7 +32,7 @@ from zkd.telemetry.metrics.descriptors import Reserve
 
 RETRY_S: Final = 2.0
 UNLIMITED_S: Final = 10 * 365 * 86_400.0
-"""For admin.idleTimeout=0."""
+"""The idle timeout if admin.idleTimeout is 0."""
 BODY_MAX: Final = 64 << 10
 """Bytes of a request's body, but for a snapshot to be restored."""
 
@@ -140,7 +140,7 @@ CONNECTIONS_MAX: Final = 256
 OF_ONE_ADDRESS_MAX: Final = 192
 FIRST_BYTE_WITHIN_S: Final = 10.0
 HANDSHAKE: Final = 0x16
-"""What a TLS connection begins with."""
+"""The first byte of a TLS connection."""
 PLAIN_REFUSED: Final = (
     b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain\r\n"
     b"Content-Length: 31\r\n\r\nThis port accepts only HTTPS.\r\n\n"

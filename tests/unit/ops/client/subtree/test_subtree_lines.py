@@ -10,6 +10,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.records import ACL, WORLD_ALL, Id
 from zkd.ops.client.subtree import lines
 from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, TTL, Znode
+from zkd.ops.client.subtree.usage import LISTING_BYTES, Usage, Usages
 
 OPEN = tuple(WORLD_ALL)
 TOP = Znode("", b"top", OPEN)
@@ -112,3 +113,25 @@ def test_lines_that_are_no_znodes(change: dict[str, object], what: str) -> None:
         read(written().partition(b"\n")[0] + b"\n" + line)
     assert what in caught.value.what
     assert caught.value.where == "file, line 2"
+
+
+# -- the sums of `zkd du` --------------------------------------------------------------------------
+
+
+def test_znodes_count_for_all_that_are_above_them() -> None:
+    usages = Usages("/app", 1)
+    for path, size in (("/app", 1), ("/app/a", 10), ("/app/a/b/c", 100), ("/app/z", 500)):
+        usages.add(path, size)
+    usages.listed("/app/a/b", ["c"])
+    assert usages.sorted() == [
+        Usage("/app", 4, 611, LISTING_BYTES + 5),
+        Usage("/app/z", 1, 500, 0),
+        Usage("/app/a", 2, 110, LISTING_BYTES + 5),
+    ]
+
+
+def test_from_the_root_and_deeper() -> None:
+    usages = Usages("/", 2)
+    for path in ("/", "/a", "/a/b", "/a/b/c"):
+        usages.add(path, 1)
+    assert {row.path: row.znodes for row in usages.sorted()} == {"/": 4, "/a": 3, "/a/b": 2}
