@@ -135,6 +135,7 @@ zkd/tree/watches.py
 zkd/zab/learning/catch_up.py
 zkd/zab/leading/disputes.py
 zkd/zab/electing/election.py
+zkd/zab/electing/fast_leader_election.py
 zkd/zab/leading/establish.py
 zkd/zab/leading/handover.py
 zkd/zab/heartbeats.py

@@ -20,7 +20,8 @@ from zkd.config.servers import Membership
 from zkd.zab import identities, invariants
 from zkd.zab import inputs as i
 from zkd.zab.electing import election as electing
-from zkd.zab.electing.election import MUST_NOT_VOTE, Election
+from zkd.zab.electing.election import Election
+from zkd.zab.electing.fast_leader_election import MUST_NOT_VOTE, Decided
 from zkd.zab.electing.lists import Served
 from zkd.zab.electing.suspicion import Suspicion
 from zkd.zab.electing.votes import Notification, ServerState, Vote
@@ -172,7 +173,7 @@ class QuorumPeer:
             self._suspicion.tick(role)
             self._watch_disk()
             if isinstance(role, Leader) and role.retires and state.now_ms >= self._retires_at_ms:
-                role.retire(self.election.round + 1, self.election.heirs())
+                role.retire(self.election.round + 1, self.election.electorate.heirs())
             self._elect(self.election.tick(state.now_ms, event.delivered))
         elif isinstance(event, i.Notified):
             if role is None and self.disk.stalled:
@@ -284,14 +285,14 @@ class QuorumPeer:
             if role.over is None:
                 own = role.neighbors.status()
         elif role is None:
-            own = neighbors.without_role(self.state, voter=not self.election.observer)
+            own = neighbors.without_role(self.state, voter=not self.election.electorate.observes)
         self.state.out.append(AnswerNeighbor(event.tag, own))
 
     def _notified(self, sid: int, said: Notification) -> None:
         """Votes of another ensemble's servers are ignored, and so are votes for them."""
         state, election, own = self.state, self.election, self.state.identity
         if own is not None:
-            strangers = election.hear_claim(sid, said, own)
+            strangers = election.hear_identity(sid, said, own)
             if sid in strangers:
                 state.out.append(Stranger(sid, strangers[sid], own))
             if sid in strangers or said.leader in strangers:
@@ -304,7 +305,7 @@ class QuorumPeer:
         self._elect(election.received(sid, said, state.now_ms))
         if said.state is not ServerState.LOOKING:
             self._agree_among_learners()
-        elif sid not in election.voters and election.is_prompt(sid):
+        elif sid not in election.electorate.voters and election.takes_shortcuts(sid):
             self._asked_ms[sid] = state.now_ms
 
     def _own_appointment(self) -> Vote | None:
@@ -313,7 +314,7 @@ class QuorumPeer:
         return vote if vote is not None and vote.leader == self.state.sid else None
 
     def _notify(self, sid: int) -> None:
-        self._elect(self.election.answer_outsider(sid))
+        self._elect(self.election.fle.answer_non_voter(sid))
 
     def _agree_among_learners(self) -> None:
         """Under a leader that knows no identities, take the best identity of its other learners.
@@ -371,7 +372,7 @@ class QuorumPeer:
         if not self.serving or role is None:
             self.state.out.append(HandOverRefused("this server is not part of a serving ensemble"))
         elif isinstance(role, Leader):
-            heirs = self.election.heirs()
+            heirs = self.election.electorate.heirs()
             role.hand_over(event.to, self.election.round + 1, stays=event.stays, heirs=heirs)
         else:
             role.hand_over(event.to)
@@ -386,7 +387,7 @@ class QuorumPeer:
         if not self.disk.stalled or role is None or role.over is not None:
             return
         if isinstance(role, Leader):
-            role.step_back(DISK_STALLED, self.election.round + 1, self.election.heirs())
+            role.step_back(DISK_STALLED, self.election.round + 1, self.election.electorate.heirs())
         else:
             role.step_back(DISK_STALLED)
 
@@ -435,7 +436,7 @@ class QuorumPeer:
             state.doubts = None
             state.abstention.end()
             self._suspicion.begin()
-            self.election.established(self.role.epoch)
+            self.election.fle.established(self.role.epoch)
             self._agree_among_learners()
         self._established = self.serving
 
@@ -470,12 +471,12 @@ class QuorumPeer:
             self._appointed = None
             if vote.leader == state.sid:
                 role = ServerState.LEADING
-            elif self.election.observer:
+            elif self.election.electorate.observes:
                 role = ServerState.OBSERVING
             else:
                 role = ServerState.FOLLOWING
-            self.election.not_looking(vote, role)
-            self._decided(electing.Decided(vote, role, frozenset()), appointed=True)
+            self.election.fle.settle(vote, role)
+            self._decided(Decided(vote, role, frozenset()), appointed=True)
             return
         self._search()
 
@@ -486,17 +487,17 @@ class QuorumPeer:
         empty = state.identity is not None and state.current == 0
         self._elect(self.election.start(*own, candidate=state.sound, empty=empty, lost=self._lost))
 
-    def _elect(self, outputs: list[electing.Output]) -> None:
+    def _elect(self, outputs: Sequence[electing.Output]) -> None:
         out, state = self.state.out, self.state
         for output in outputs:
-            if isinstance(output, electing.SendNotification):
+            if isinstance(output, Notify):
                 identity = state.identity
                 calls = identity is not None and state.settings.heartbeat_timeout_ms > 0
                 said = dataclasses.replace(output.notification, identity=identity, roll_call=calls)
                 out.append(Notify(output.to_sid, said))
-            elif isinstance(output, electing.ConnectAll):
+            elif isinstance(output, ConnectAll):
                 out.append(ConnectAll())
-            elif isinstance(output, electing.Decided):
+            elif isinstance(output, Decided):
                 self._decided(output)
             elif isinstance(output, electing.NewerConfiguration):
                 state.take_over(output.membership, output.lists)
@@ -515,7 +516,7 @@ class QuorumPeer:
             elif isinstance(output, electing.UnusableConfiguration):
                 out.append(Warned(f"server {output.from_sid}: {output.why}"))
 
-    def _decided(self, decided: electing.Decided, *, appointed: bool = False) -> None:
+    def _decided(self, decided: Decided, *, appointed: bool = False) -> None:
         state = self.state
         leader = decided.vote.leader
         state.out.append(RoleChanged(decided.state, leader))
@@ -523,7 +524,7 @@ class QuorumPeer:
             self.role = Leader(state, appointed=appointed)
         else:
             observer = decided.state is ServerState.OBSERVING
-            line = self.election.line_of(leader)
+            line = self.election.electorate.line_of(leader)
             self.role = Learner(state, leader, observer=observer, line=line)
         asked, self._asked_ms = self._asked_ms, {}
         for sid, asked_ms in asked.items():

@@ -22,12 +22,12 @@ from zkd.config.servers import Membership
 from zkd.zab import outputs as o
 from zkd.zab import peer as peers
 from zkd.zab import state as states
-from zkd.zab.electing import electorate, empty_voters
+from zkd.zab.electing import election, electorate
 from zkd.zab.electing.lists import established
 from zkd.zab.electing.suspicion import Suspicion
 from zkd.zab.faults import PeerFault
 from zkd.zab.inputs import Txn
-from zkd.zab.leading import admission
+from zkd.zab.leading import admission, establish
 from zkd.zab.leading import leader as leading
 from zkd.zab.leading.establish import Establishing, LeaderPhase
 from zkd.zab.leading.leader import Leader
@@ -261,7 +261,10 @@ def _forget_the_old_list_when_an_epoch_begins() -> list[Patch]:
 
 
 def _count_empty_voters() -> list[Patch]:
-    return [(empty_voters, "awaited", lambda verifiers, present, empty: frozenset())]
+    return [
+        (where, "awaited_voters", lambda verifiers, present, empty: frozenset())
+        for where in (election, establish)
+    ]
 
 
 def _admit_strangers() -> list[Patch]:

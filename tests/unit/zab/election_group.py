@@ -18,8 +18,10 @@ from collections.abc import Callable, Sequence
 
 from zkd.config.servers import Membership
 from zkd.zab import zxid
-from zkd.zab.electing.election import ConnectAll, Decided, Election, Output, SendNotification
+from zkd.zab.electing.election import Election, Output
+from zkd.zab.electing.fast_leader_election import Decided
 from zkd.zab.electing.votes import Notification, ServerState
+from zkd.zab.outputs import ConnectAll, Notify
 from zkd.zab.quorum import verifier_of
 
 PATIENCE_MS = 1500  # for a quorum of followers, or for the leader to lead
@@ -42,7 +44,7 @@ class Server:
 
     @property
     def state(self) -> ServerState | None:
-        return self.election.state if self.election else None
+        return self.election.fle.state if self.election else None
 
 
 class Group:
@@ -130,7 +132,7 @@ class Group:
     def _carry_out(self, server: Server, outputs: Sequence[Output]) -> None:
         for output in outputs:
             match output:
-                case SendNotification(to_sid, notification):
+                case Notify(to_sid, notification):
                     self._send(server.sid, to_sid, notification)
                 case ConnectAll():
                     for sid in sorted(self.membership.servers):
@@ -205,7 +207,7 @@ class Group:
     def _establish(self, server: Server, epoch: int) -> None:
         assert server.election is not None
         server.accepted = server.current = server.epoch = epoch
-        server.election.established(epoch)
+        server.election.fle.established(epoch)
 
     # ---- the network
 

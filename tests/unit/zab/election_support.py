@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from zkd.config.servers import Membership, parse_server
-from zkd.zab.electing.election import Decided, Election, Output, SendNotification
+from zkd.zab.electing.election import Election, Output
+from zkd.zab.electing.fast_leader_election import Decided
 from zkd.zab.electing.votes import Notification, ServerState
+from zkd.zab.outputs import Notify
 
 LOOKING, FOLLOWING, LEADING, OBSERVING = ServerState
 
@@ -39,7 +41,7 @@ def started(
 ) -> Election:
     """A server that looks since time 0, in the given round."""
     election = Election(sid, membership)
-    election.round = round_ - 1
+    election.fle.round = round_ - 1
     election.start(zxid, epoch, 0)
     return election
 
@@ -49,7 +51,7 @@ def sent(outputs: Sequence[Output]) -> list[tuple[int, int, int]]:
     return [
         (output.to_sid, output.notification.leader, output.notification.round)
         for output in outputs
-        if isinstance(output, SendNotification)
+        if isinstance(output, Notify)
     ]
 
 

@@ -55,7 +55,7 @@ def test_who_differs_is_let_in_when_a_quorum_has_logged_the_proposal() -> None:
 
 def test_a_server_that_is_not_sound_votes_for_the_best_of_the_others() -> None:
     hand = Hand(3, Rows([5]), accepted=1, current=1, sound=False)
-    assert hand.peer.election._proposal.leader == NOBODY
+    assert hand.peer.election.fle.proposal.leader == NOBODY
     theirs = Notification(ServerState.LOOKING, 1, 5, hand.peer.election.round, 1)
     outputs = hand.feed(i.Notified(1, theirs))
     assert {note.notification.leader for note in of(outputs, o.Notify)} == {1}

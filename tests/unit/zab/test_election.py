@@ -22,15 +22,11 @@ from election_support import (
     started,
 )
 
-from zkd.zab.electing.election import (
-    ConnectAll,
-    Decided,
-    Election,
-    SeenLooking,
-    SendNotification,
-)
+from zkd.zab.electing.election import Election, SeenLooking
+from zkd.zab.electing.fast_leader_election import Decided
 from zkd.zab.electing.lists import Served
 from zkd.zab.electing.votes import NOBODY, Notification, ServerState, Vote
+from zkd.zab.outputs import ConnectAll, Notify
 from zkd.zab.settings import ElectionSettings
 from zkd.zab.zxid import LOWEST
 
@@ -42,9 +38,9 @@ def test_a_voter_proposes_itself_to_all_other_voters() -> None:
     outputs = election.start(0x100000005, 1, 1000)
     assert sent(outputs) == [(1, 2, 1), (3, 2, 1)]
     (first, _) = outputs
-    assert isinstance(first, SendNotification)
+    assert isinstance(first, Notify)
     assert first.notification == Notification(
-        LOOKING, 2, 0x100000005, 1, 1, election.committed.text()
+        LOOKING, 2, 0x100000005, 1, 1, election.electorate.committed.text()
     )
     assert election.deadline_ms == 1200
 
@@ -52,7 +48,7 @@ def test_a_voter_proposes_itself_to_all_other_voters() -> None:
 def test_an_observer_proposes_nobody() -> None:
     election = Election(4, members((1, 2, 3), (4,)))
     (first, *_) = election.start(0x100000005, 1, 0)
-    assert isinstance(first, SendNotification)
+    assert isinstance(first, Notify)
     theirs = first.notification
     assert (theirs.leader, theirs.zxid, theirs.peer_epoch) == (NOBODY, LOWEST, LOWEST)
 
@@ -60,7 +56,7 @@ def test_an_observer_proposes_nobody() -> None:
 def test_a_server_in_no_configuration_proposes_nobody_with_its_own_zxid() -> None:
     election = Election(9, THREE)
     (first, *_) = election.start(5, 0, 0)
-    assert isinstance(first, SendNotification)
+    assert isinstance(first, Notify)
     theirs = first.notification
     assert (theirs.leader, theirs.zxid, theirs.peer_epoch) == (NOBODY, 5, 0)
 
@@ -183,9 +179,7 @@ def test_a_vote_for_what_this_server_was_is_left_behind_in_its_round() -> None:
     election = started(3, zxid=5, epoch=1)
     outputs = election.received(1, looking(3, zxid=9, round_=7, epoch=1), 0)
     assert sent(outputs) == [(1, 3, 8), (2, 3, 8)]
-    assert all(
-        isinstance(output, SendNotification) and output.notification.zxid == 5 for output in outputs
-    )
+    assert all(isinstance(output, Notify) and output.notification.zxid == 5 for output in outputs)
     assert decided(election.tick(200, delivered=True)) is None
 
 
@@ -298,7 +292,7 @@ def test_a_quorum_with_its_leader_is_joined_in_its_round_and_epoch() -> None:
     assert election.received(2, settled(FOLLOWING, 3, round_=8, epoch=4), 0) == []
     outputs = election.received(3, settled(LEADING, 3, round_=8, epoch=4), 0)
     assert outputs == [Decided(Vote(3, 0, 8, 4), FOLLOWING, frozenset({2, 3}))]
-    assert election.round == 8
+    assert election.fle.round == 8
 
 
 def test_followers_alone_do_not_make_a_leader() -> None:
@@ -389,9 +383,9 @@ def test_what_observers_say_is_ignored() -> None:
 
 def test_a_follower_answers_who_looks_with_the_vote_of_its_election() -> None:
     election = elected(1)
-    election.established(7)
+    election.fle.established(7)
     (answer,) = election.received(2, looking(2, zxid=99, round_=40), 0)
-    assert answer == SendNotification(2, Notification(FOLLOWING, 3, 0, 1, 7, THREE.text()))
+    assert answer == Notify(2, Notification(FOLLOWING, 3, 0, 1, 7, THREE.text()))
 
 
 def test_a_leader_also_says_that_a_voter_looks() -> None:
@@ -411,9 +405,9 @@ def test_who_has_a_leader_does_not_answer_who_has_one(state: ServerState) -> Non
 def test_an_unknown_sender_that_looks_is_answered() -> None:
     """With the own round, not the one of the vote; nothing else happens."""
     election = elected(1)
-    election.round = 0
+    election.fle.round = 0
     (answer,) = election.received(77, looking(77), 0)
-    assert answer == SendNotification(77, Notification(FOLLOWING, 3, 0, 0, 1, THREE.text()))
+    assert answer == Notify(77, Notification(FOLLOWING, 3, 0, 0, 1, THREE.text()))
 
 
 @pytest.mark.parametrize("state", [FOLLOWING, LEADING, OBSERVING])
@@ -425,11 +419,11 @@ def test_an_unknown_sender_that_has_a_leader_is_not_answered(state: ServerState)
 def test_an_unknown_sender_hears_what_a_server_holds_that_votes_for_itself() -> None:
     """It may have become a voter meanwhile, and count this vote."""
     election = started(1)
-    election.not_looking(Vote(1, 0, 1, 0), LEADING)
-    election.established(1)
+    election.fle.settle(Vote(1, 0, 1, 0), LEADING)
+    election.fle.established(1)
     election.start(5, 1, 0)
     (answer,) = election.received(77, looking(77), 0)
-    assert answer == SendNotification(77, Notification(LOOKING, 1, 5, 2, 1, THREE.text()))
+    assert answer == Notify(77, Notification(LOOKING, 1, 5, 2, 1, THREE.text()))
 
 
 def test_an_unknown_sender_hears_the_present_vote_from_who_looks() -> None:
@@ -438,18 +432,16 @@ def test_an_unknown_sender_hears_the_present_vote_from_who_looks() -> None:
     election = elected(1)
     election.start(5, 1, 0)
     (answer,) = election.received(77, looking(77), 0)
-    assert answer == SendNotification(77, Notification(LOOKING, 1, 5, 2, 1, THREE.text()))
+    assert answer == Notify(77, Notification(LOOKING, 1, 5, 2, 1, THREE.text()))
     election.received(2, looking(2, zxid=5, round_=2, epoch=1), 0)
     assert sent(election.received(77, looking(77), 0)) == [(77, 2, 2)]
 
 
 def test_a_server_led_without_an_election_answers_with_that_vote() -> None:
     election = Election(1, THREE)
-    election.not_looking(Vote(2, 0x100000009, 0, 1), FOLLOWING)
+    election.fle.settle(Vote(2, 0x100000009, 0, 1), FOLLOWING)
     (answer,) = election.received(3, looking(3), 0)
-    assert answer == SendNotification(
-        3, Notification(FOLLOWING, 2, 0x100000009, 0, 1, THREE.text())
-    )
+    assert answer == Notify(3, Notification(FOLLOWING, 2, 0x100000009, 0, 1, THREE.text()))
 
 
 def test_nothing_happens_before_the_start() -> None:

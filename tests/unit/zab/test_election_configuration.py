@@ -28,15 +28,11 @@ from election_support import (
 )
 
 from zkd.config.servers import Membership, parse_membership
-from zkd.zab.electing.election import (
-    Decided,
-    Election,
-    NewerConfiguration,
-    SendNotification,
-    UnusableConfiguration,
-)
+from zkd.zab.electing.election import Election, NewerConfiguration, UnusableConfiguration
+from zkd.zab.electing.fast_leader_election import Decided
 from zkd.zab.electing.lists import Served, text_with
 from zkd.zab.electing.votes import NOBODY, Notification, ServerState, Vote
+from zkd.zab.outputs import Notify
 from zkd.zab.settings import ElectionSettings
 from zkd.zab.zxid import LOWEST
 
@@ -58,9 +54,9 @@ def test_a_newer_configuration_ends_the_election_at_round_zero() -> None:
     outputs = election.received(3, with_config(NEWER.text()), 10)
     assert outputs == [NewerConfiguration(NEWER.text(), NEWER, restart=True)]
     assert (election.searching, election.round, election.deadline_ms) == (False, 0, None)
-    assert election.observer
+    assert election.electorate.observes
     (first, *_) = election.start(5, 0, 20)
-    assert isinstance(first, SendNotification)
+    assert isinstance(first, Notify)
     assert first.notification == Notification(LOOKING, NOBODY, LOWEST, 1, LOWEST, NEWER.text())
 
 
@@ -71,7 +67,7 @@ def test_a_newer_version_of_the_same_content_does_not_end_the_election() -> None
     outputs = election.received(3, with_config(same.text()), 10)
     assert outputs[0] == NewerConfiguration(same.text(), same, restart=False)
     assert sent(outputs) == [(2, 3, 1), (3, 3, 1)]
-    assert outputs[1] == SendNotification(2, Notification(LOOKING, 3, 0, 1, 0, same.text()))
+    assert outputs[1] == Notify(2, Notification(LOOKING, 3, 0, 1, 0, same.text()))
 
 
 @pytest.mark.parametrize("sid", [4, 9], ids=["observer", "in no configuration"])
@@ -85,7 +81,7 @@ def test_a_newer_configuration_is_not_taken_from_a_server_that_is_no_voter(sid: 
     assert first.from_sid == sid
     assert "not a voter" in first.why
     assert sent(others) == [(sid, 1, 1)]  # the answer that any server outside gets
-    assert election.committed == own
+    assert election.electorate.committed == own
     assert election.searching
 
 
@@ -105,13 +101,13 @@ def test_who_is_elected_by_the_next_configuration_is_heard_of_from_voters(
     """Server 1 has not logged the reconfiguration that makes server 4 a voter."""
     knowing = Election(2, THREE, members((2, 3, 4), version=5), settings=RECONFIG)
     (first, *_) = knowing.start(5, 0, 0)
-    assert isinstance(first, SendNotification)
+    assert isinstance(first, Notify)
     election = Election(1, THREE, settings=RECONFIG)
     election.start(0, 0, 0)
     election.received(sid, first.notification, 10)
     outputs = election.received(4, looking(4, zxid=6), 20)
     assert ((2, 4, 1) in sent(outputs)) is accepted
-    assert (election.line_of(4) is not None) is accepted
+    assert (election.electorate.line_of(4) is not None) is accepted
 
 
 def test_a_vote_for_a_server_that_has_lost_its_weight_is_given_up() -> None:
@@ -176,14 +172,14 @@ def test_a_configuration_that_is_not_newer_is_left_alone(version: int) -> None:
     election.start(0, 0, 0)
     other = members((1, 2, 3), version=version)
     assert sent(election.received(3, with_config(other.text()), 10)) == [(2, 3, 1), (3, 3, 1)]
-    assert election.committed == NEWER
+    assert election.electorate.committed == NEWER
 
 
 def test_a_newer_configuration_is_left_alone_by_who_has_a_leader() -> None:
     election = Election(1, THREE, settings=RECONFIG)
-    election.not_looking(Vote(2, 0, 1, 1), FOLLOWING)
+    election.fle.settle(Vote(2, 0, 1, 1), FOLLOWING)
     assert sent(election.received(3, with_config(NEWER.text()), 10)) == [(3, 2, 1)]
-    assert election.committed == THREE
+    assert election.electorate.committed == THREE
 
 
 def test_a_newer_configuration_is_left_alone_where_reconfiguration_is_disabled() -> None:
@@ -221,9 +217,9 @@ def test_a_configuration_of_the_same_content_changes_its_version_only() -> None:
     election = elected(1)
     assert not election.configured(members((1, 2, 3), version=5))
     (answer,) = election.received(2, looking(2), 0)
-    assert isinstance(answer, SendNotification)
+    assert isinstance(answer, Notify)
     assert answer.notification.config.endswith("version=5")
-    assert election.round == 1
+    assert election.fle.round == 1
 
 
 # ---- a pair with an oracle
@@ -299,11 +295,11 @@ def test_the_notifications_are_apaches_byte_by_byte(vector: dict[str, Any]) -> N
     election = Election(sid, config)
     if state is LOOKING:
         epoch = 7 if zxid == LOWEST else said["peerEpoch"]
-        election.round = said["electionEpoch"] - 1
+        election.fle.round = said["electionEpoch"] - 1
         (first, *_) = election.start(zxid, epoch, 0)
     else:
-        election.not_looking(Vote(said["leader"], zxid, said["electionEpoch"], 0), state)
-        election.established(said["peerEpoch"])
+        election.fle.settle(Vote(said["leader"], zxid, said["electionEpoch"], 0), state)
+        election.fle.established(said["peerEpoch"])
         (*_, first) = election.received(2, looking(2), 0)
-    assert isinstance(first, SendNotification)
+    assert isinstance(first, Notify)
     assert encoded(first.notification) == vector["hex"]

@@ -15,10 +15,9 @@ from zkd.config.servers import parse_membership
 from zkd.zab import identities
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
-from zkd.zab.electing.election import MUST_NOT_VOTE
-from zkd.zab.electing.empty_voters import awaited
+from zkd.zab.electing.fast_leader_election import MUST_NOT_VOTE
 from zkd.zab.electing.lists import Served, lists_in, share_a_server, text_with
-from zkd.zab.electing.votes import Notification, ServerState
+from zkd.zab.electing.votes import Notification, ServerState, awaited_voters
 from zkd.zab.leading.admission import UNKNOWN, UNNAMED
 from zkd.zab.quorum import verifier_of
 
@@ -281,7 +280,7 @@ def test_a_copy_with_another_list_shares_no_server_with_its_original():
     ],
 )
 def test_for_whom_empty_voters_wait(voters, present, empty, missing):
-    assert awaited([verifier_of(membership(voters))], present, empty) == missing
+    assert awaited_voters([verifier_of(membership(voters))], present, empty) == missing
 
 
 @pytest.mark.parametrize("identity", [OURS, RESTORED, None], ids=["zkd", "restored", "apache"])

@@ -1,1 +1,8 @@
-"""Leader election: Apache ZooKeeper's FastLeaderElection, and zkd's additions."""
+"""Leader election: Apache ZooKeeper's FastLeaderElection, and zkd's additions.
+
+fast_leader_election.py  Apache ZooKeeper's algorithm; read this first
+election.py              zkd's additions around that algorithm; `QuorumPeer` calls only this
+votes.py                 the order and the equality of votes
+electorate.py            who votes and who can lead, by all member lists that count
+lists.py                 the member lists by which earlier leaders counted majorities
+"""

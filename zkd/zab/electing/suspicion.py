@@ -69,7 +69,8 @@ class Suspicion:
                 state.out.append(Suspected(role.leader, silence.silent_ms(state.now_ms)))
                 self._introduce()
             self._send(
-                self._election.voters, Doubt(QUESTION, role.leader, role.epoch, state.now_ms)
+                self._election.electorate.voters,
+                Doubt(QUESTION, role.leader, role.epoch, state.now_ms),
             )
         else:
             self._since_ms = None
@@ -84,7 +85,7 @@ class Suspicion:
         """State this server's identity to the voters. A reconfiguration adds members without an
         election, so they may not know each other's identities."""
         if not is_new_epoch(self._state.last_seen.version):
-            for sid in sorted(self._election.voters - {self._state.sid}):
+            for sid in sorted(self._election.electorate.voters - {self._state.sid}):
                 self._notify(sid)
 
     def received(self, sid: int, doubt: Doubt, role: Leader | Learner | None, serves: bool) -> None:
@@ -93,7 +94,7 @@ class Suspicion:
             return
         if doubt.kind == QUESTION:
             self._answer(sid, doubt, role, serves)
-        elif sid not in self._election.voters:
+        elif sid not in self._election.electorate.voters:
             return
         elif doubt.kind == SILENT and isinstance(role, Learner) and role.epoch == doubt.epoch:
             self._count(sid, doubt.asked_ms, role)
@@ -138,9 +139,9 @@ class Suspicion:
     def _announce(self, leader: int, epoch: int) -> None:
         """The others get OVER before this server's first vote, so they do not ignore the vote."""
         election = self._election
-        if epoch not in (0, self._announced) and self._state.sid in election.voters:
+        if epoch not in (0, self._announced) and self._state.sid in election.electorate.voters:
             self._announced = epoch
-            members = election.voters | frozenset(election.committed.servers)
+            members = election.electorate.voters | frozenset(election.electorate.committed.servers)
             self._send(members, Doubt(OVER, leader, epoch, 0))
 
     def _send(self, sids: Iterable[int], doubt: Doubt) -> None:

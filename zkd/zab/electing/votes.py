@@ -15,7 +15,7 @@ ZooKeeper; docs/development/quorum-protocol.md 12.
 from __future__ import annotations
 
 import enum
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from typing import Final
@@ -111,3 +111,20 @@ def same(one: Vote, other: Vote) -> bool:
 def tally(votes: Mapping[int, Vote], vote: Vote, verifiers: tuple[Verifier, ...]) -> Tracker:
     """The voters whose vote is the same as `vote`."""
     return Tracker(verifiers, (sid for sid, theirs in votes.items() if same(vote, theirs)))
+
+
+def awaited_voters(
+    verifiers: Iterable[Verifier], present: AbstractSet[int], empty: AbstractSet[int]
+) -> frozenset[int]:
+    """The absent voters that may hold committed transactions which no present voter has.
+
+    A write is safe because any two quorums share a server that has it. An empty voter may have lost
+    what it acknowledged, and breaks that argument if it is the shared server. So a quorum with
+    empty voters counts only if the empty and the absent voters together are no quorum, or if no
+    voter is absent. `verifiers`: the lists by which transactions may have been committed."""
+    awaited: frozenset[int] = frozenset()
+    for verifier in verifiers:
+        absent = verifier.voters - present
+        if verifier.voters & empty and verifier.contains_quorum(absent | empty):
+            awaited |= absent
+    return awaited

@@ -24,8 +24,8 @@ from collections import deque
 from zkd.base.jute.neighbors import RELAYED_VERSION
 from zkd.base.jute.quorum import PROTOCOL_VERSION, Kind, LearnerInfo, Packet, name, read_int
 from zkd.zab import identities
-from zkd.zab.electing import empty_voters
 from zkd.zab.electing.lists import moved
+from zkd.zab.electing.votes import awaited_voters
 from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.history import LoggedHistory
 from zkd.zab.inputs import Txn
@@ -197,7 +197,7 @@ class Establishing:
         lists = [one.membership for one in state.lists] or [state.committed]
         if state.last_seen.version > state.committed.version:
             lists.append(state.last_seen)
-        return empty_voters.awaited(map(verifier_of, lists), self._track.acked, self.empty)
+        return awaited_voters(map(verifier_of, lists), self._track.acked, self.empty)
 
     def _oracled(self, verifiers: tuple[Verifier, ...]) -> tuple[Verifier, ...]:
         """The same, with the oracle's word where it counts."""

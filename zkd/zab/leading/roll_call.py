@@ -148,7 +148,7 @@ class RollCall:
         awaits_all = role.phase is establish.LeaderPhase.DISCOVERY
         present = {state.sid}
         unsure: dict[int, bool] = {}  # whether each counts before its first answer
-        for sid in sorted(self._election.voters - present):
+        for sid in sorted(self._election.electorate.voters - present):
             link = links.get(sid)
             heartbeats = None if link is None else link.heartbeats
             expected = heartbeats is None and (link is not None or awaits_all)
