@@ -133,16 +133,16 @@ zkd/tree/stat.py
 zkd/tree/tenant_usage.py
 zkd/tree/watches.py
 zkd/zab/learning/catch_up.py
-zkd/zab/leading/disputes.py
 zkd/zab/electing/election.py
 zkd/zab/electing/fast_leader_election.py
-zkd/zab/leading/establish.py
+zkd/zab/leading/broadcast.py
 zkd/zab/leading/handover.py
 zkd/zab/heartbeats.py
 zkd/zab/history.py
 zkd/zab/inputs.py
 zkd/zab/invariants.py
 zkd/zab/leading/leader.py
+zkd/zab/learning/following.py
 zkd/zab/learning/learner.py
 zkd/zab/leading/learner_handler.py
 zkd/zab/sessions/leases.py
@@ -155,7 +155,7 @@ zkd/zab/reconfiguration.py
 zkd/zab/learning/reports.py
 zkd/zab/sessions/tracker.py
 zkd/zab/settings.py
-zkd/zab/leading/sides.py
+zkd/zab/leading/learners.py
 zkd/zab/state.py
 zkd/zab/leading/synchronize.py
 zkd/zab/electing/votes.py

@@ -13,3 +13,7 @@ class PeerFault(Exception):
 
 class DriverFault(AssertionError):
     """The driver handed in what its duties (docs/development/zab.md) rule out."""
+
+
+class Diverged(PeerFault):
+    """The leader's history cannot continue this server's data. The core halts (`Halt`)."""

@@ -17,8 +17,14 @@ from typing import Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.zab.electing.votes import Notification, ServerState
+from zkd.zab.faults import PeerFault
 from zkd.zab.quorum import Verifier
 from zkd.zab.zxid import LOWEST
+
+NO_SHARED_ZXID: Final = -1
+"""The zxid of IDENTITY if the leader's log does not reach back to the end of the learner's log."""
+ADOPTED_ID: Final = -2
+"""The same as NO_SHARED_ZXID, from a leader that has taken its ID from a learner."""
 
 _MARK: Final = "#ensemble "
 _ROLL_CALL: Final = "roll_call"
@@ -111,7 +117,44 @@ class StatedIdentities:
         return {sid: one for sid, one in found.items() if one is not None and not own.excludes(one)}
 
 
+class Abstention:
+    """The refusals by leaders whose epoch is below this server's current epoch."""
+
+    def __init__(self, init_ms: int, sync_ms: int) -> None:
+        self._lapse_ms = init_ms
+        self._proof_ms = 2 * init_ms + sync_ms
+        """No deposed leader stays in its role for longer."""
+        self._by: tuple[int, int] | None = None
+        self._first_ms = self._last_ms = 0
+
+    def refused(self, leader: int, epoch: int, now_ms: int) -> None:
+        """A leader's epoch is below this server's current epoch."""
+        if self._by != (leader, epoch) and not self._is_proven:
+            self._by, self._first_ms = (leader, epoch), now_ms
+        self._last_ms = now_ms
+
+    def holds(self, now_ms: int) -> bool:
+        """Whether this server must not vote now."""
+        return self._by is not None and (self._is_proven or now_ms < self._last_ms + self._lapse_ms)
+
+    def end(self) -> None:
+        """This server serves."""
+        self._by = None
+
+    @property
+    def _is_proven(self) -> bool:
+        return self._by is not None and self._last_ms - self._first_ms > self._proof_ms
+
+
 # ---- on the wire
+
+
+def read_identity(data: bytes | None) -> EnsembleIdentity:
+    """The identity in a packet. Raises PeerFault."""
+    try:
+        return EnsembleIdentity.parse(data or b"")
+    except ValueError as fault:
+        raise PeerFault(f"invalid ensemble identity: {fault}") from fault
 
 
 def before(config: str, identity: EnsembleIdentity | None, *, roll_call: bool = False) -> str:

@@ -15,7 +15,6 @@ from dataclasses import dataclass
 from zkd.base.jute.election import Doubt
 from zkd.base.jute.neighbors import Status
 from zkd.base.jute.quorum import Packet
-from zkd.config.servers import Membership
 from zkd.zab.electing.votes import Notification
 
 Txn = tuple[int, bytes]
@@ -278,14 +277,6 @@ class Oracle:
     said: str | None
 
 
-@dataclass(frozen=True, slots=True)
-class Configured:
-    """The configurations that hold from now on."""
-
-    committed: Membership
-    last_seen: Membership | None = None
-
-
 Input = (
     Tick
     | Notified
@@ -316,5 +307,4 @@ Input = (
     | NeighborAsks
     | NeighborAnswered
     | Oracle
-    | Configured
 )

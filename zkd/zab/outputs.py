@@ -385,8 +385,6 @@ class ConfigurationActivated:
     """Committed: write it down, and show it as /zookeeper/config."""
 
     membership: Membership
-    restart_election: bool = False
-    """Its content differs: the election's connections begin anew."""
 
 
 @dataclass(frozen=True, slots=True)

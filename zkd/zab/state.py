@@ -14,13 +14,12 @@ from collections.abc import Sequence
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
-from zkd.zab.electing.abstention import Abstention
 from zkd.zab.electing.lists import Served, begun, established, others, text_with
 from zkd.zab.faults import DriverFault
 from zkd.zab.history import LoggedHistory, Positions
+from zkd.zab.identities import Abstention
 from zkd.zab.inputs import Txn
 from zkd.zab.learning.freshness import Freshness
-from zkd.zab.learning.neighbor_failures import Failures
 from zkd.zab.outputs import (
     Append,
     Committed,
@@ -67,8 +66,7 @@ class PeerState:
         self.doubts = standing.doubts
         self.identity = standing.identity
         self.new_id = standing.new_id
-        self.abstention = Abstention(settings)
-        self.failures = Failures()
+        self.abstention = Abstention(settings.init_ms, settings.sync_ms)
         self.freshness = Freshness()
         self.now_ms = 0
         self.side_stalls = 0
@@ -236,9 +234,6 @@ class PeerState:
             if before is not None and before.version > self.last_seen.version:
                 self.see_next(before)
             self.see_next(membership)
-
-    def appended(self, upto: int) -> None:
-        self.positions.log(upto)
 
     def save_epochs(self, accepted: int, current: int) -> None:
         assert accepted >= self.wanted[0], "the accepted epoch never goes back"

@@ -28,6 +28,11 @@ def counter_of(zxid: int) -> int:
     return zxid & COUNTER_MAX
 
 
+def start_of(epoch: int) -> int:
+    """The zxid that stands for the beginning of `epoch`."""
+    return epoch << 32
+
+
 def is_new_epoch(zxid: int) -> bool:
     """Does it stand for the beginning of an epoch, and for no transaction?"""
     return zxid & COUNTER_MAX == 0

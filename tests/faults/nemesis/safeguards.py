@@ -87,7 +87,7 @@ SAFEGUARDS = {
             Substitution(
                 "zkd/zab/leading/observer_master.py",
                 "self._inform_upto(zxid)\n",
-                "self._inform_upto(self.state.positions.delivered)\n",
+                "self._inform_upto(self._state.positions.delivered)\n",
             ),
         ),
     ),
@@ -100,7 +100,9 @@ SAFEGUARDS = {
                 "zkd/base/ensemble_identity.py", "return self.id != other.id\n", "return False\n"
             ),
             Substitution(
-                "zkd/zab/leading/admission.py", "if own is None or theirs is None:", "if True:"
+                "zkd/zab/leading/learner_handler.py",
+                "if own is None or theirs is None:",
+                "if True:",
             ),
             Substitution(
                 "zkd/zab/learning/catch_up.py", "own.settled and own.id != theirs.id:", "False:"

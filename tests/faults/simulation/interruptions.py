@@ -25,7 +25,7 @@ from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import read_request
 from zkd.zab import inputs as i
 from zkd.zab.electing.votes import ServerState
-from zkd.zab.sessions.owners import HERE
+from zkd.zab.leading.observer_master import HERE
 
 TRIAL_TIMEOUT_MS = 8000
 TRIAL_WAIT_MS = 5000

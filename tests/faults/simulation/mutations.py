@@ -17,26 +17,26 @@ from tests.faults.zab.disk import Disk
 from tests.faults.zab.node import Node
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.jute.election import SILENT, Doubt
-from zkd.base.jute.quorum import Kind, Packet
+from zkd.base.jute.quorum import Kind
 from zkd.config.servers import Membership
 from zkd.zab import outputs as o
-from zkd.zab import peer as peers
 from zkd.zab import state as states
 from zkd.zab.electing import election, electorate
 from zkd.zab.electing.lists import established
-from zkd.zab.electing.suspicion import Suspicion
+from zkd.zab.failure_detection import Suspicion
 from zkd.zab.faults import PeerFault
 from zkd.zab.inputs import Txn
-from zkd.zab.leading import admission, establish
-from zkd.zab.leading import leader as leading
-from zkd.zab.leading.establish import Establishing, LeaderPhase
-from zkd.zab.leading.leader import Leader
+from zkd.zab.leading import broadcast, learners
+from zkd.zab.leading.broadcast import Broadcast
+from zkd.zab.leading.leader import Leader, LeaderPhase
 from zkd.zab.leading.learner_handler import HandlerPhase, LearnerHandler
-from zkd.zab.leading.sides import SideConnections
-from zkd.zab.learning.catch_up import CatchUp, LearnerPhase
-from zkd.zab.learning.learner import Learner
+from zkd.zab.leading.learners import Learners, PhaseQuorum
+from zkd.zab.learning.catch_up import CatchUp
+from zkd.zab.learning.following import Following
+from zkd.zab.learning.learner import Learner, LearnerPhase
 from zkd.zab.learning.neighbors import Neighbors
 from zkd.zab.learning.reports import SessionReports
+from zkd.zab.peer import QuorumPeer
 from zkd.zab.sessions.leases import NEVER, Leases
 from zkd.zab.state import DiskWatch, PeerState
 
@@ -44,17 +44,16 @@ Patch = tuple[Any, str, Any]
 
 
 def _acknowledge_before_sync() -> list[Patch]:
-    take = CatchUp._take
+    take = Following.take
 
-    def acknowledging(self: Learner, txns: list[Txn], told: int) -> None:
-        take(self, txns, told)
-        received = self.state.positions.received
-        if self.phase is LearnerPhase.BROADCAST and not self.observer and received > self.acked:
-            assert self.conn is not None
-            self.state.out.append(o.SendAcks(self.conn, self.acked + 1, received))
+    def acknowledging(self: Following, txns: list[Txn], committed: int) -> None:
+        take(self, txns, committed)
+        received = self._state.positions.received
+        if not self._observer and received > self.acked:
+            self._state.out.append(o.SendAcks(self.upstream.conn, self.acked + 1, received))
             self.acked = received
 
-    return [(CatchUp, "_take", acknowledging)]
+    return [(Following, "take", acknowledging)]
 
 
 def _leader_acknowledges_before_sync() -> list[Patch]:
@@ -62,21 +61,20 @@ def _leader_acknowledges_before_sync() -> list[Patch]:
 
     def proposing(self: Leader, txns: Sequence[Txn]) -> None:
         propose(self, txns)
-        self._acks[self.state.sid] = self.proposed
-        self._try_to_commit()
+        self._acknowledge(self.state.sid, self.broadcast.proposed)
 
     return [(Leader, "propose", proposing)]
 
 
 def _promise_before_sync() -> list[Patch]:
-    leader_info = CatchUp._leader_info
+    leader_info = Learner._leader_info
 
-    def promising(self: CatchUp, packet: Packet) -> None:
-        leader_info(self, packet)
+    def promising(self: Learner, epoch: int) -> None:
+        leader_info(self, epoch)
         if self.phase is LearnerPhase.PROMISING:
             self._acknowledge_epoch(self.state.current)
 
-    return [(CatchUp, "_leader_info", promising)]
+    return [(Learner, "_leader_info", promising)]
 
 
 def _forget_the_promised_epoch() -> list[Patch]:
@@ -91,27 +89,23 @@ def _forget_the_promised_epoch() -> list[Patch]:
 
 
 def _promise_twice() -> list[Patch]:
-    acknowledge = CatchUp._acknowledge_epoch
-
-    def acknowledging(self: CatchUp, current: int) -> None:
-        acknowledge(self, self.state.current)
-
-    return [(CatchUp, "_acknowledge_epoch", acknowledging)]
+    acknowledge = Learner._acknowledge_epoch
+    return [(Learner, "_acknowledge_epoch", lambda self, _: acknowledge(self, self.state.current))]
 
 
 def _count_an_observer_in_a_quorum() -> list[Patch]:
-    def count(self: Establishing, link: LearnerHandler) -> None:
-        if link.sid is not None:
-            self._track.acked |= {link.sid}
+    def count(self: PhaseQuorum, handler: LearnerHandler) -> None:
+        if handler.sid is not None:
+            self.tracker.acked |= {handler.sid}
 
-    def has_quorum(self: Establishing) -> bool:
-        return 2 * len(self._track.acked) > len(self._track.voters)
+    def is_complete(self: PhaseQuorum) -> bool:
+        return 2 * len(self.tracker.acked) > len(self.tracker.voters)
 
-    return [(Establishing, "_count", count), (Establishing, "_has_quorum", has_quorum)]
+    return [(PhaseQuorum, "count", count), (PhaseQuorum, "is_complete", is_complete)]
 
 
 def _skip_trunc() -> list[Patch]:
-    return [(CatchUp, "_truncate", lambda self, zxid: True)]
+    return [(CatchUp, "truncate", lambda self, zxid, epoch: None)]
 
 
 def _commit_out_of_order() -> list[Patch]:
@@ -133,45 +127,33 @@ def _commit_out_of_order() -> list[Patch]:
 
 def _commit_without_a_quorum() -> list[Patch]:
     """One ack is as good as any."""
-    return [(leading, "joint_point", lambda verifiers, acked: max(acked.values()))]
+    return [(broadcast, "joint_point", lambda verifiers, acked: max(acked.values()))]
 
 
 def _count_stale_acks() -> list[Patch]:
-    def forget(self: Establishing, link: LearnerHandler) -> None:
-        del self.handlers[link.conn]
-
-    return [(Establishing, "_forget", forget)]
+    return [(Learners, "_forget", lambda self, handler: self.handlers.pop(handler.conn))]
 
 
 def _commit_before_uptodate() -> list[Patch]:
-    take = CatchUp._take
+    take = Learner._take
 
-    def taking(self: CatchUp, txns: list[Txn], told: int) -> None:
-        take(self, txns, told)
-        early = self.phase is not LearnerPhase.BROADCAST and self._snapshot is None
-        if early and told > self.state.positions.committed:
-            self.state.commit(min(told, self.state.positions.received))
+    def taking(self: Learner, txns: list[Txn], committed: int) -> None:
+        take(self, txns, committed)
+        early = self.following is None and self.catch_up.snapshot is None
+        if early and committed > self.state.positions.committed:
+            self.state.commit(min(committed, self.state.positions.received))
 
-    return [(CatchUp, "_take", taking)]
+    return [(Learner, "_take", taking)]
 
 
 def _follow_a_leader_that_is_behind() -> list[Patch]:
-    acknowledged = Establishing._epoch_acknowledged
-
-    def acknowledging(self: Establishing, link: LearnerHandler, zxid: int, current: int) -> None:
-        summary, self._summary = self._summary, (1 << 62, 0)
-        try:
-            acknowledged(self, link, zxid, current)
-        finally:
-            self._summary = summary
-
     return [
-        (Establishing, "_epoch_acknowledged", acknowledging),
-        (peers.QuorumPeer, "_look", _votes_of_nothing),
+        (Leader, "_is_behind", lambda self, current, zxid: False),
+        (QuorumPeer, "_find_leader", _votes_of_nothing),
     ]
 
 
-def _votes_of_nothing(self: peers.QuorumPeer) -> None:
+def _votes_of_nothing(self: QuorumPeer) -> None:
     """As if the election compared no histories: what the check in discovery is for."""
     self._elect(self.election.start(0, 0, self.state.now_ms))
 
@@ -182,36 +164,32 @@ def _vote_for_what_is_not_durable() -> list[Patch]:
 
 def _serve_before_the_quorum() -> list[Patch]:
     """The leader takes NEWLEADER for acknowledged when it is sent."""
-    go_on = Establishing._go_on_from
+    finish = Leader._finish_sync
 
-    def going_on(self: Establishing, link: LearnerHandler, after: int) -> None:
-        go_on(self, link, after)
-        if link.phase is HandlerPhase.SYNC and self.phase is not LeaderPhase.BROADCAST:
-            self._count(link)
-            self._serve_if_quorum()
+    def finishing(self: Leader, handler: LearnerHandler, after: int) -> None:
+        finish(self, handler, after)
+        if handler.phase is HandlerPhase.SYNC and self.phase is not LeaderPhase.BROADCAST:
+            self._quorum.count(handler)
+            self.advance()
 
-    return [(Establishing, "_go_on_from", going_on)]
+    return [(Leader, "_finish_sync", finishing)]
 
 
 def _answer_a_sync_at_once() -> list[Patch]:
-    """Before what was told with it is delivered here."""
+    """A learner answers before the commits that preceded the leader's answer are delivered."""
 
-    def answer(self: Learner) -> None:
+    def answer(self: Following) -> None:
         while self._answered:
-            told, (conn, tag) = self._answered.popleft()
-            if conn is None:
-                self.state.out.append(o.Synced(tag, told))
+            sync = self._answered.popleft()
+            if sync.conn is None:
+                self._state.out.append(o.Synced(sync.tag, sync.zxid))
 
-    return [(Learner, "_answer_syncs", answer)]
+    return [(Following, "_answer_syncs", answer)]
 
 
 def _forward_out_of_order() -> list[Patch]:
-    forward = Learner.forward
-
-    def forwarding(self: Learner, requests: Sequence[Any]) -> None:
-        forward(self, list(reversed(requests)))
-
-    return [(Learner, "forward", forwarding)]
+    forward = Following.forward
+    return [(Following, "forward", lambda self, requests: forward(self, requests[::-1]))]
 
 
 def _install_without_the_rows_above() -> list[Patch]:
@@ -263,13 +241,13 @@ def _forget_the_old_list_when_an_epoch_begins() -> list[Patch]:
 def _count_empty_voters() -> list[Patch]:
     return [
         (where, "awaited_voters", lambda verifiers, present, empty: frozenset())
-        for where in (election, establish)
+        for where in (election, learners)
     ]
 
 
 def _admit_strangers() -> list[Patch]:
     """In the election, at the leader and at the learner."""
-    identified = CatchUp._identified
+    identified = CatchUp.take_identity
 
     def identifying(self: CatchUp, shared: int, data: bytes | None) -> None:
         with contextlib.suppress(PeerFault):
@@ -277,8 +255,8 @@ def _admit_strangers() -> list[Patch]:
 
     return [
         (EnsembleIdentity, "excludes", lambda self, other: False),
-        (admission, "check", lambda state, sid, theirs, named: None),
-        (CatchUp, "_identified", identifying),
+        (LearnerHandler, "check_identity", lambda self, sid, named: None),
+        (CatchUp, "take_identity", identifying),
     ]
 
 
@@ -307,13 +285,13 @@ def _serve_without_a_lease() -> list[Patch]:
 
 def _confirm_without_a_quorum() -> list[Patch]:
     """A leader that is cut off renews the leases."""
-    confirm = Leader._confirm
-    return [(Leader, "_confirm", lambda self, answered: confirm(self, NEVER))]
+    confirm = Broadcast._confirm_reports
+    return [(Broadcast, "_confirm_reports", lambda self, answered: confirm(self, NEVER))]
 
 
 def _offer_no_side_connection() -> list[Patch]:
     """Reports and confirmations wait behind the data."""
-    return [(SideConnections, "offer", lambda self, link: None)]
+    return [(LearnerHandler, "side_offer", lambda self: None)]
 
 
 def _overlook_a_stalled_disk() -> list[Patch]:
@@ -343,7 +321,7 @@ def _confirm_at_the_relay() -> list[Patch]:
 
     def asking(self: SessionReports, conn: int | None, tag: int) -> None:
         if conn is not None:
-            self.state.out.append(o.SendPackets(conn, ((Kind.SYNC, tag, None, None),)))
+            self._state.out.append(o.SendPackets(conn, ((Kind.SYNC, tag, None, None),)))
         ask(self, conn, tag)
 
     return [(SessionReports, "ask", asking)]

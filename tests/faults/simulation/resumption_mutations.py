@@ -108,7 +108,7 @@ def _spare_no_session() -> list[Patch]:
 
 def _take_any_mark_for_delivered() -> list[Patch]:
     """The age counts from the last packet of the leader."""
-    return [(Freshness, "fresh_ms", lambda self, delivered: self.latest and self.latest[1])]
+    return [(Freshness, "fresh_ms", lambda self, delivered: self.latest and self.latest.at_ms)]
 
 
 def _reply_for_the_whole_lease() -> list[Patch]:

@@ -23,8 +23,7 @@ from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.inputs import Txn
-from zkd.zab.leading.establish import LeaderPhase
-from zkd.zab.leading.leader import Leader
+from zkd.zab.leading.leader import Leader, LeaderPhase
 from zkd.zab.learning.learner import Learner
 from zkd.zab.peer import QuorumPeer
 from zkd.zab.settings import StoredState

@@ -21,8 +21,8 @@ from zkd.base.jute.quorum import read_request, request
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.inputs import Txn
+from zkd.zab.leading.observer_master import HERE
 from zkd.zab.learning.learner import Learner
-from zkd.zab.sessions import owners
 from zkd.zab.sessions.leases import GRACE_MS
 
 if TYPE_CHECKING:
@@ -112,7 +112,7 @@ class ResumingFront(LeasedFront):
         own, so the core cannot know that it is an observer's."""
         master = self.node.peer.role.master
         session = read_request(late.requests[0][0])[0]
-        return master is not None and master.owners.known.get(session) == owners.HERE
+        return master is not None and master.owners.known.get(session) == HERE
 
     def _prepare(self, owner: object, session: int, cxid: int, op: int, data: bytes) -> None:
         body, tracker = read_body(data), self._tracker

@@ -17,8 +17,7 @@ from zkd.zab import outputs as o
 from zkd.zab.electing.election import Election
 from zkd.zab.electing.lists import Served
 from zkd.zab.electing.votes import NOBODY, Notification, ServerState
-from zkd.zab.leading.establish import LeaderPhase
-from zkd.zab.leading.leader import Leader
+from zkd.zab.leading.leader import Leader, LeaderPhase
 from zkd.zab.peer import QuorumPeer
 from zkd.zab.settings import StoredState
 

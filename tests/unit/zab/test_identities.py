@@ -18,7 +18,7 @@ from zkd.zab import outputs as o
 from zkd.zab.electing.fast_leader_election import MUST_NOT_VOTE
 from zkd.zab.electing.lists import Served, lists_in, share_a_server, text_with
 from zkd.zab.electing.votes import Notification, ServerState, awaited_voters
-from zkd.zab.leading.admission import UNKNOWN, UNNAMED
+from zkd.zab.identities import ADOPTED_ID, NO_SHARED_ZXID
 from zkd.zab.quorum import verifier_of
 
 NONE = EnsembleIdentity()
@@ -353,7 +353,8 @@ def test_committed_data_are_put_aside_before_a_truncation():
 
 
 @pytest.mark.parametrize(
-    ("shared", "aside"), [(z("1:5"), True), (z("1:9"), False), (UNKNOWN, False), (UNNAMED, True)]
+    ("shared", "aside"),
+    [(z("1:5"), True), (z("1:9"), False), (NO_SHARED_ZXID, False), (ADOPTED_ID, True)],
 )
 def test_committed_data_are_put_aside_before_a_later_snapshot_without_them(shared, aside):
     hand = promised(member(), 2, 3)
@@ -364,7 +365,7 @@ def test_committed_data_are_put_aside_before_a_later_snapshot_without_them(share
     assert kinds == [o.PutAside] * aside + [o.InstallSnapshot]
 
 
-@pytest.mark.parametrize(("elected_as", "shared"), [(NONE, UNNAMED), (OURS, UNKNOWN)])
+@pytest.mark.parametrize(("elected_as", "shared"), [(NONE, ADOPTED_ID), (OURS, NO_SHARED_ZXID)])
 def test_a_leader_says_that_it_was_elected_without_the_id(elected_as, shared):
     hand = Hand(3, rows("9:1-9"), accepted=9, current=9, identity=elected_as)
     hand.lead()

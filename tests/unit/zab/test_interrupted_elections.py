@@ -15,7 +15,7 @@ from zkd.base.jute.election import OVER
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
-from zkd.zab.learning import catch_up
+from zkd.zab.learning.learner import LearnerPhase
 
 BOUND_MS = 3000
 FOR_EVER_MS = 10**9
@@ -193,7 +193,7 @@ def test_a_follower_that_is_synchronizing_helps_to_replace_a_silent_leader():
     group = started()
     group.nodes[1].crash()
     group.nodes[1].start()
-    assert group.run(1000, lambda: phase_of(group, 1) is catch_up.LearnerPhase.HEAD)
+    assert group.run(1000, lambda: phase_of(group, 1) is LearnerPhase.HEAD)
     vanish(group, 3)
     assert commits_within(group, BOUND_MS)
 
@@ -240,7 +240,7 @@ def test_a_learner_that_alone_does_not_hear_the_leader_keeps_its_snapshot():
     group.snapshot_ms = 8000
     group.nodes[1].crash()
     group.nodes[1].start(trusted=False)
-    assert group.run(1000, lambda: phase_of(group, 1) is catch_up.LearnerPhase.HEAD)
+    assert group.run(1000, lambda: phase_of(group, 1) is LearnerPhase.HEAD)
     before, tell = roles(group), group.network.tell
     group.network.tell = lambda one, to, what: None if one == 3 else tell(one, to, what)
     group.nodes[1].slow_ms = 3000
@@ -378,7 +378,7 @@ def fed_by_relay():
     group.nodes[4].start()
     assert group.run(BOUND_MS, lambda: group.all_serve(4))
     group.nodes[5].start(trusted=False)
-    assert group.run(BOUND_MS, lambda: phase_of(group, 5) is catch_up.LearnerPhase.HEAD)
+    assert group.run(BOUND_MS, lambda: phase_of(group, 5) is LearnerPhase.HEAD)
     assert group.nodes[5].peer.role.relay == 4
     return group
 

@@ -18,7 +18,7 @@ from tests.faults.zab.bodies import reconfiguration
 from tests.faults.zab.checks import is_quorum
 from tests.faults.zab.group import SETTINGS, Group, membership, membership_of
 from zkd.config.servers import Membership
-from zkd.zab.learning.catch_up import LearnerPhase
+from zkd.zab.learning.learner import LearnerPhase
 
 ENABLED = replace(
     SETTINGS, reconfig_enabled=True, election=replace(SETTINGS.election, reconfig_enabled=True)

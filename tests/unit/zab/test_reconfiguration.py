@@ -275,12 +275,6 @@ def test_a_transaction_that_says_reconfiguration_and_has_none_is_a_fault() -> No
         last_configuration([(z("2:2"), good)])
 
 
-def test_the_input_configured_is_what_an_operator_has_written() -> None:
-    hand = following()
-    hand.feed(i.Configured(replace(membership(5), version=z("3:0"))))
-    assert hand.peer.state.committed.version == z("3:0")
-
-
 def test_a_reconfiguration_counts_that_comes_again_behind_a_truncation() -> None:
     """The leader drops it from this server's log, and proposes it before the disk has answered."""
     seen = replace(membership(5), version=z("2:4"))

@@ -14,11 +14,20 @@ A pair of servers may have an oracle, whose word stands for the vote of the othe
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
+from typing import Final
 
 from zkd.config.servers import Membership, ServerLine, parse_membership
-from zkd.zab.electing.hearsay import ReportedLists
-from zkd.zab.electing.lists import Served, others, text_with, without_superseded
+from zkd.zab.electing.lists import (
+    Served,
+    lists_in,
+    others,
+    proposed_in,
+    text_with,
+    without_superseded,
+)
 from zkd.zab.electing.votes import Notification, Vote, is_better, tally
 from zkd.zab.quorum import (
     Majority,
@@ -31,6 +40,98 @@ from zkd.zab.quorum import (
     verifier_of,
     voters_of,
 )
+
+REPORTS_MAX: Final = 100
+"""This many lists of others are reported: whoever reaches the election port can send any."""
+
+
+@dataclass(frozen=True, slots=True)
+class Heard:
+    """The lists of one server: the list in its files first, then those that it keeps."""
+
+    text: str
+    memberships: tuple[Membership, ...] = ()
+    verifiers: tuple[Verifier, ...] = ()
+    kept: tuple[Served, ...] = ()
+    proposed: Membership | None = None
+    """The configuration of a reconfiguration that it has logged and does not know to be committed.
+    It needs a majority of that one, too."""
+
+
+class ReportedLists:
+    """What this server has heard, by who said it."""
+
+    def __init__(self) -> None:
+        self._heard: dict[int, Heard] = {}
+        self._warned: set[tuple[int, str]] = set()
+
+    def is_news(self, sid: int, text: str, own: str) -> bool:
+        """Does a server say something else than before? At first: than this one says (`own`)."""
+        before = self._heard.get(sid)
+        return bool(text) and text != (own if before is None else before.text)
+
+    def hear(self, sid: int, text: str, ours: Membership, known: AbstractSet[int]) -> bool:
+        """Whether the list of a server's files is another than ours, and was not reported before.
+        It is remembered if the server is among the `known`."""
+        if sid not in known and len(self._warned) >= REPORTS_MAX:
+            return False
+        heard = _read(text, ours.version)
+        if sid in known:
+            self._heard[sid] = heard
+        if not heard.verifiers or counts_alike(heard.verifiers[0], verifier_of(ours)):
+            return False
+        report = (sid, heard.memberships[0].text())
+        if report in self._warned or len(self._warned) >= REPORTS_MAX:
+            return False
+        self._warned.add(report)
+        return True
+
+    def forget(self) -> None:
+        """The configuration has another version."""
+        self._heard.clear()
+
+    def of(self, sid: int) -> tuple[Verifier, ...]:
+        """By what a server counts; nothing if it has not said."""
+        heard = self._heard.get(sid)
+        return heard.verifiers if heard is not None else ()
+
+    def kept_by(self, sid: int) -> tuple[Served, ...]:
+        """The lists that a server keeps, if it has said so."""
+        heard = self._heard.get(sid)
+        return heard.kept if heard is not None else ()
+
+    def next_of(self, sids: Iterable[int]) -> list[Verifier]:
+        """By what any of these servers counts because of a reconfiguration under way."""
+        heard = [self._heard[sid].proposed for sid in sids if sid in self._heard]
+        return [verifier_of(one) for one in heard if one is not None]
+
+    def of_all(self, sids: Iterable[int]) -> list[Verifier]:
+        """By what any of these servers counts."""
+        return [one for sid in sids for one in self.of(sid)]
+
+    def sids(self) -> AbstractSet[int]:
+        """Who has said anything."""
+        return self._heard.keys()
+
+    def memberships(self) -> Iterator[Membership]:
+        """All lists that were heard."""
+        for heard in self._heard.values():
+            yield from heard.memberships
+            if heard.proposed is not None:
+                yield heard.proposed
+
+
+def _read(text: str, version: int) -> Heard:
+    try:
+        membership = parse_membership(text)
+        if membership.version != version or not membership.voters():
+            return Heard(text)
+        kept = lists_in(text)
+        lists = (membership, *(one.membership for one in kept))
+        verifiers = tuple(verifier_of(one) for one in lists)
+        return Heard(text, lists, verifiers, kept, proposed_in(text))
+    except ValueError:
+        return Heard(text)  # it counts by no list that this server could look at
 
 
 class Electorate:
@@ -46,7 +147,7 @@ class Electorate:
     ) -> None:
         self.sid = sid
         self._oracle: str | None = None
-        self._hearsay = ReportedLists()
+        self._reported = ReportedLists()
         self._use(committed, last_seen, lists)
 
     # ---- what changes it
@@ -57,7 +158,7 @@ class Electorate:
         """Count by these from now on. True: the committed configuration has another content."""
         changed = not same_configuration(committed, self.committed)
         if committed.version != self.committed.version:
-            self._hearsay.forget()
+            self._reported.forget()
         self._use(committed, last_seen, lists)
         return changed
 
@@ -68,12 +169,12 @@ class Electorate:
 
     def is_news(self, from_sid: int, text: str) -> bool:
         """Does a server say something else of its lists than before?"""
-        return self._hearsay.is_news(from_sid, text, self.text)
+        return self._reported.is_news(from_sid, text, self.text)
 
     def hear(self, from_sid: int, text: str) -> Membership | None:
         """A server has said by which lists it counts. The list of its files, if that is another one
         than this server's and is to be reported."""
-        reported = self._hearsay.hear(from_sid, text, self.committed, self.known)
+        reported = self._reported.hear(from_sid, text, self.committed, self.known)
         self._meet()
         return parse_membership(text) if reported else None
 
@@ -114,8 +215,8 @@ class Electorate:
         """Whose votes are counted, and for whom."""
         while known != self.known:
             known = self.known
-            lists = (*own, *self._hearsay.of_all(known))
-            upcoming = (*self._next, *self._hearsay.next_of(known))
+            lists = (*own, *self._reported.of_all(known))
+            upcoming = (*self._next, *self._reported.next_of(known))
             self.known = known | voters_of(lists) | voters_of(upcoming)
         self._can_lead = _electable(lists)
         self._can_lead_next = _electable(upcoming)
@@ -127,7 +228,7 @@ class Electorate:
         """The lists kept, without those that other voters know to be superseded."""
         lists = self.lists
         for sid in self.voters:
-            lists = without_superseded(lists, self._hearsay.kept_by(sid))
+            lists = without_superseded(lists, self._reported.kept_by(sid))
         return lists
 
     # ---- members
@@ -141,13 +242,15 @@ class Electorate:
     def is_to_vote_for(self, leader: int) -> bool:
         """Does a leader count by the list of its files, or by a next configuration, in which this
         server votes? It may need this server's vote, and acknowledgements of what it proposes."""
-        lists = (*self._hearsay.of(leader)[:1], *self._hearsay.next_of([leader]))
+        lists = (*self._reported.of(leader)[:1], *self._reported.next_of([leader]))
         return self.sid in voters_of(lists)
 
     def heirs(self) -> frozenset[int]:
         """Who can lead by the files of this server and by its own ones, as far as they were heard;
         rather those who vote by the files of all."""
-        files = {sid: lists[:1] for sid in self._hearsay.sids() if (lists := self._hearsay.of(sid))}
+        files = {
+            sid: lists[:1] for sid in self._reported.sids() if (lists := self._reported.of(sid))
+        }
         own = _electable([self.verifier])
         found = frozenset(sid for sid in own if sid not in files or sid in _electable(files[sid]))
         return found.intersection(*(one.voters for (one,) in files.values())) or found
@@ -166,7 +269,7 @@ class Electorate:
         if sid in self.committed.servers:
             return None
         kept = (one.membership for one in self.lists)
-        for membership in (*kept, *self._hearsay.memberships()):
+        for membership in (*kept, *self._reported.memberships()):
             line = membership.servers.get(sid)
             if line is not None:
                 return line
@@ -191,7 +294,7 @@ class Electorate:
         others follow this very server, it needs a majority of all its lists."""
         if vote.leader == self.sid:
             return _sufficient(tally(votes, vote, (self.verifier, *self.kept)))
-        for one in (self.verifier, *self.kept, *self._hearsay.of(vote.leader)):
+        for one in (self.verifier, *self.kept, *self._reported.of(vote.leader)):
             found = _sufficient(tally(votes, vote, (one,)))
             if found is not None:
                 return found
@@ -199,14 +302,16 @@ class Electorate:
 
     def could_lead_instead(self, votes: Mapping[int, Vote], vote: Vote) -> bool:
         """Is there a voter for whom those who vote so would be a majority by its own lists?"""
-        lists = [self._hearsay.of(sid) for sid in votes if sid in voters_of(self._hearsay.of(sid))]
+        lists = [
+            self._reported.of(sid) for sid in votes if sid in voters_of(self._reported.of(sid))
+        ]
         return any(tally(votes, vote, one).has_all_quorums() for one in lists)
 
     def served_by(self, leader: int, *, heard: bool) -> list[Verifier]:
         """The lists by which the history of a candidate may have been continued. `heard`: the
         candidate has sent a notification. A report of the same lists is not kept."""
-        if leader != self.sid and leader in self._hearsay.sids():
-            kept, upcoming = self._hearsay.kept_by(leader), self._hearsay.next_of([leader])
+        if leader != self.sid and leader in self._reported.sids():
+            kept, upcoming = self._reported.kept_by(leader), self._reported.next_of([leader])
         elif heard:
             kept, upcoming = self.lists, list(self._next)
         else:
@@ -216,7 +321,7 @@ class Electorate:
 
     def unlike(self, sid: int) -> tuple[Verifier, ...]:
         """What another server counts by, and this one does not."""
-        theirs = (*self._hearsay.of(sid), *self._hearsay.next_of([sid]))
+        theirs = (*self._reported.of(sid), *self._reported.next_of([sid]))
         return tuple(
             one for one in theirs if not any(counts_alike(one, own) for own in self.verifiers)
         )

@@ -1,42 +1,57 @@
-"""Transfer of leadership to a follower without an election.
+"""The transfer of leadership to a follower without an election.
 
-The followers are asked first (HAND_OVER without data): who answers runs zkd and would go along.
-When the wanted one has, and a quorum with it, the leader sends them the vote of an election that
-nobody held, behind all that it has proposed, and leaves its role. So whoever takes over has all
-that any of them has, and discovery and synchronisation go on as after an election: what makes a
-leader legitimate is the same. An Apache ZooKeeper server does not understand the vote; it looks
-for a leader when its connection ends, and finds the new one by the others' answers.
+1. The leader sends HAND_OVER without data. A follower that answers runs zkd, and is *willing*.
+2. When the successor and a quorum are willing, that quorum proves that it reaches the successor.
+   The leader sends REACH, with the successor's ID as zxid, to the successor, which opens its quorum
+   port and repeats the packet. Then the other followers get REACH, and repeat it when that port has
+   answered. A follower that does not know REACH counts without a proof, and such a successor needs
+   no proof.
+3. The leader sends HAND_OVER with a vote for the successor, behind all its proposals, and leaves.
 
-Before the vote, a quorum proves that it reaches the successor. The leader sends REACH, with the
-successor's ID as zxid, to the successor, which opens its quorum port and repeats the packet. Then
-the other followers get REACH, and repeat it when that port has answered them. A follower that does
-not know REACH counts without a proof, and such a successor needs none.
+So the successor has every transaction that the willing followers have. Discovery and
+synchronization follow as after an election, and they alone make the new leader legitimate. An
+Apache ZooKeeper server does not understand the vote. It looks for a leader when its connection
+ends, and finds the new leader by the answers of the others.
 """
 
 from __future__ import annotations
 
 from collections.abc import Set as AbstractSet
-from dataclasses import dataclass, field
 from typing import Final
 
 from zkd.base.jute.neighbors import Status
+from zkd.base.jute.quorum import Kind, appoint
+from zkd.zab.electing.votes import Vote
+from zkd.zab.leading.learner_handler import HandlerPhase, LearnerHandler
+from zkd.zab.leading.learners import Learners
 from zkd.zab.outputs import AskNeighbor
-from zkd.zab.quorum import Verifier
 from zkd.zab.state import PeerState
 
 PROBES: Final = 1
-"""The zxid in a follower's answer to HAND_OVER: it knows REACH."""
+"""The zxid in a follower's answer to HAND_OVER if the follower knows REACH."""
 PROBE_MS: Final = 2000
-"""A quorum has a tickTime to reach the successor, and at least this long."""
+"""The minimum time for a quorum to reach the successor. It has a tickTime if that is longer."""
+MOVE_WITHIN_MS: Final = 1000
+"""The minimum time for the followers to answer HAND_OVER. They have a tickTime if it is longer."""
+STOP_WITHIN_MS: Final = 500
+"""The maximum time that a stopping leader waits for a successor, unless probes are under way."""
+PROBE_ROUND_TRIPS: Final = 8
+"""The number of round trips for a probe with TLS and SASL, and for the packets around it."""
 
 
 def probe_ms(state: PeerState) -> int:
-    """The time for the probes of one handover."""
+    """The time for all probes of one handover."""
     return max(state.settings.tick_ms, PROBE_MS)
 
 
-class Probe:
-    """One server's attempts to get an answer from a successor's quorum port."""
+def is_electable(state: PeerState, sid: int | None) -> bool:
+    """Whether the committed configuration allows server `sid` to lead."""
+    verifier = state.committed_verifier
+    return sid is not None and sid in verifier.voters and verifier.weight(sid) > 0
+
+
+class SuccessorProbe:
+    """One server's attempts to get an answer from the quorum port of successor `sid`."""
 
     def __init__(self, state: PeerState, sid: int) -> None:
         self._state = state
@@ -46,83 +61,186 @@ class Probe:
         self.tick()
 
     def tick(self) -> None:
-        """Ask again after a failure: the port may have been about to open."""
+        """Ask again if the last attempt has failed: the port may have been about to open."""
         state = self._state
         if not self._asking and state.now_ms < self._until_ms:
             self._asking = True
             state.out.append(AskNeighbor(self._sid, Status(state.sid)))
 
     def succeeds(self, sid: int, status: Status | None) -> bool:
-        """Take the outcome of a question. True if the successor has answered."""
+        """Take a `NeighborAnswered`. True if it is an answer of the successor."""
         if sid == self._sid and status is None:
             self._asking = False
         return sid == self._sid and status is not None
 
 
-@dataclass(slots=True)
 class LeadershipTransfer:
-    """A hand-over that has been asked for, and of which nothing has happened yet."""
+    """One handover, from the request until the vote; writes to `state.out`.
 
-    to: int | None
-    """The wanted server; None: any will do."""
-    stays: bool
-    """This server will follow the next leader; False: it stops."""
-    round: int
-    """The round of the vote: a number that this ensemble has not had."""
-    deadline_ms: int
-    heirs: frozenset[int] = frozenset()
-    """They rather than others: their own files name them, and everyone's files if possible. Another
-    one may be about to be removed."""
-    strict: bool = False
-    """Nobody but the heirs will do."""
-    willing: dict[int, int] = field(default_factory=dict)
-    """Who has answered, and up to where it had acknowledged."""
-    probing: set[int] = field(default_factory=set)
-    """The willing followers that know REACH."""
-    candidate: int | None = None
-    """The successor whose quorum port is being probed."""
-    asked_ms: int = 0
-    """When the candidate was told to open it."""
-    asked: set[int] = field(default_factory=set)
-    """The servers that were told to probe it, or to open it."""
-    reached: set[int] = field(default_factory=set)
-    """The servers that have done so."""
-    probe: Probe | None = None
-    """The leader's own."""
+    The methods that take an answer return the successor as soon as it is certain, and None before
+    that. The leader then calls `appoint` and ends its role.
+    """
 
-    def is_proven(self, sid: int, verifiers: tuple[Verifier, ...]) -> bool:
-        """Whether a quorum reaches the candidate. `sid`: the leader."""
-        able = {one for one in self.willing if one in self.reached or one not in self.probing}
-        if sid in self.reached:
-            able.add(sid)
-        return self.candidate in able and all(one.contains_quorum(able) for one in verifiers)
+    def __init__(
+        self,
+        state: PeerState,
+        learners: Learners,
+        to: int | None,
+        round_: int,
+        *,
+        stays: bool,
+        heirs: frozenset[int],
+        strict: bool,
+    ) -> None:
+        self._state = state
+        self._learners = learners
+        self.to = to
+        """The requested successor; None if any follower will do."""
+        self._round = round_
+        """The election round for the vote. The ensemble has not had this round."""
+        self.stays = stays
+        """The leader will follow its successor; False if the leader is stopping."""
+        self._heirs = heirs
+        """The preferred successors (`Electorate.heirs`)."""
+        self._strict = strict
+        """Only an heir may succeed."""
+        tick_ms = state.settings.tick_ms
+        within_ms = max(tick_ms, MOVE_WITHIN_MS) if stays else min(tick_ms, STOP_WITHIN_MS)
+        self.deadline_ms = state.now_ms + within_ms
 
-    def enough(self, willing: AbstractSet[int], sid: int, verifiers: tuple[Verifier, ...]) -> bool:
-        """Would these, and this server if it stays, be a quorum?"""
-        followers = willing | {sid} if self.stays else willing
-        return all(verifier.contains_quorum(followers) for verifier in verifiers)
+        self._willing: dict[int, int] = {}
+        """The followers that have answered, each with its last ack at that time."""
+        self._can_probe: set[int] = set()
+        """The willing followers that know REACH."""
+        self._candidate: int | None = None
+        """The successor whose quorum port is being probed."""
+        self._candidate_asked_ms = 0
+        self._asked: set[int] = set()
+        """The servers that were asked to open or to probe that port."""
+        self._reached: set[int] = set()
+        """The asked servers that have succeeded."""
+        self._own_probe: SuccessorProbe | None = None
 
-    def decided(self, sid: int, verifiers: tuple[Verifier, ...]) -> int | None:
-        """Who takes over; None: not enough have answered."""
+    def is_quorum(self, followers: AbstractSet[int]) -> bool:
+        """Whether these followers, with the leader if it stays, are a quorum."""
+        sids = followers | {self._state.sid} if self.stays else followers
+        return all(verifier.contains_quorum(sids) for verifier in self._state.verifiers)
+
+    # ---- 1. willing followers
+
+    def ask(self, handler: LearnerHandler) -> None:
+        """Ask a learner in LIVE whether it is willing, if it could lead."""
+        if is_electable(self._state, handler.sid):
+            handler.send((Kind.HAND_OVER, 0, None, None))
+
+    def answered(self, handler: LearnerHandler, zxid: int) -> int | None:
+        """Take a follower's answer to HAND_OVER."""
+        if handler.sid is None or not is_electable(self._state, handler.sid):
+            return None
+        self._willing[handler.sid] = handler.acked
+        if zxid == PROBES:
+            self._can_probe.add(handler.sid)
+        return self._advance()
+
+    def _choose(self) -> int | None:
+        """The best willing successor; None if it or its quorum has not answered yet."""
+        willing = self._willing
+        for sid in list(willing):
+            if sid not in self._learners.acks or not is_electable(self._state, sid):
+                del willing[sid]  # it has left, or has lost its vote, since its answer
         successor = self.to
-        if successor is None:  # whose disk is the quickest
-            able = [sid for sid in self.willing if sid in self.heirs]
-            if not able and not self.strict:
-                able = list(self.willing)
-            able = [sid for sid in able if sid != self.candidate] or able  # its probes have failed
-            successor = max(able, key=lambda one: self.willing[one], default=None)
-        enough = self.enough(self.willing.keys(), sid, verifiers)
-        return successor if enough and successor in self.willing else None
+        if successor is None:
+            able = [sid for sid in willing if sid in self._heirs]
+            if not able and not self._strict:
+                able = list(willing)
+            able = [sid for sid in able if sid != self._candidate] or able  # its probes may fail
+            successor = max(able, key=lambda sid: willing[sid], default=None)  # the quickest disk
+        return successor if self.is_quorum(set(willing)) and successor in willing else None
 
-    def missing(self) -> str:
-        """Why it has come to nothing."""
-        if self.to is not None and self.to not in self.willing:
+    def _advance(self) -> int | None:
+        state, successor = self._state, self._choose()
+        if successor is None:
+            return None
+        if self._candidate is None and successor in self._can_probe:
+            self._candidate, self._candidate_asked_ms = successor, state.now_ms
+            if self.stays:
+                self.deadline_ms = state.now_ms + probe_ms(state)
+        candidate = self._candidate
+        if candidate is None:
+            return successor
+        if self._is_reachable(candidate):
+            return candidate
+        self._ask_to_reach(candidate)
+        return None
+
+    # ---- 2. probes
+
+    def _ask_to_reach(self, candidate: int) -> None:
+        """Ask the candidate to open its port. Once it has done so, ask the others to probe it."""
+        listens = candidate in self._reached
+        wanted = (self._can_probe if listens else {candidate}) - self._asked
+        for handler in self._learners.in_phase(HandlerPhase.LIVE):
+            if handler.sid in wanted:
+                handler.send((Kind.REACH, candidate, None, None))
+        self._asked |= wanted
+        if listens and self.stays and self._own_probe is None:
+            self._asked.add(self._state.sid)
+            self._own_probe = SuccessorProbe(self._state, candidate)
+
+    def reached(self, sid: int | None, candidate: int) -> int | None:
+        """Take the answer of server `sid` to REACH."""
+        if sid is None or sid not in self._asked or candidate != self._candidate:
+            return None
+        self._reached.add(sid)
+        if sid == candidate:  # its answer has measured a round trip
+            now_ms = self._state.now_ms
+            limit_ms = self._state.settings.sync_ms if self.stays else 2 * STOP_WITHIN_MS
+            probes_ms = min(PROBE_ROUND_TRIPS * (now_ms - self._candidate_asked_ms), limit_ms)
+            self.deadline_ms = max(self.deadline_ms, now_ms + probes_ms)
+        return self._advance()
+
+    def probed(self, sid: int, status: Status | None) -> int | None:
+        """Take the outcome of the leader's own probe."""
+        if self._own_probe is not None and self._own_probe.succeeds(sid, status):
+            return self.reached(self._state.sid, sid)
+        return None
+
+    def tick(self) -> None:
+        if self._own_probe is not None:
+            self._own_probe.tick()
+
+    def _is_reachable(self, candidate: int) -> bool:
+        state = self._state
+        able = {sid for sid in self._willing if sid in self._reached or sid not in self._can_probe}
+        if state.sid in self._reached:
+            able.add(state.sid)
+        return candidate in able and all(each.contains_quorum(able) for each in state.verifiers)
+
+    # ---- 3. the end
+
+    def appoint(self, successor: int, proposed: int, epoch: int) -> Vote:
+        """Send the vote for the successor to the learners that understand it, and return it."""
+        data = appoint(successor, proposed, self._round, epoch)
+        for handler in self._learners.in_phase(HandlerPhase.LIVE):
+            if handler.sid in self._willing or handler.heartbeats is not None:
+                handler.send((Kind.HAND_OVER, 0, data, None))
+        return Vote(successor, proposed, self._round, epoch)
+
+    def unproven_successor(self) -> int | None:
+        """The successor for a leader that must leave at the deadline; None if no probes have begun.
+        The probes may only be slow, and an election would prove nothing either."""
+        return self._choose() if self.to is None and self._candidate is not None else None
+
+    def failure(self) -> str:
+        """The reason why the deadline has passed, for the operator."""
+        candidate = self._candidate
+        if self.to is not None and self.to not in self._willing:
             return f"server {self.to} does not respond; check that it runs zkd and is up to date"
-        if self.candidate is not None and self.candidate not in self.reached:
-            return f"server {self.candidate} has not opened its quorum port in time; see its log"
-        if self.candidate is not None:
-            return (
-                f"no majority can connect to the quorum port of server {self.candidate}; check "
-                "the firewalls and the address in the server list"
-            )
-        return "too few zkd servers respond to form a majority"
+        if candidate is None:
+            return "too few zkd servers respond to form a majority"
+        if candidate not in self._reached:
+            return f"server {candidate} has not opened its quorum port in time; see its log"
+        return (
+            f"no majority can connect to the quorum port of server {candidate}; check "
+            "the firewalls and the address in the server list"
+        )

@@ -1,425 +1,551 @@
-"""A serving leader, which broadcasts, counts acks, answers learners and monitors its quorum.
+"""The leader's role: it establishes an epoch, synchronizes its learners and then serves.
 
-    committed <= proposed; a zxid is committed when a quorum of every configuration has it durable
-    this server's own ack of a proposal is that it is durable here
-    bodies are kept from the proposal until they are delivered here: what the log cannot be asked
-    an ack counts while its connection stands: a learner that comes back may have to truncate
-    what it had acknowledged, and until it acknowledges anew a quorum must do without it
-    a sync is answered when a quorum has followed this leader after it came: who leads no more and
-    does not know answers none. A PING asks them (Apache's learners answer each, in its turn), or
-    the next proposal does
-    a report of sessions is confirmed by the same question, and waits for no commit
+    DISCOVERY -> PROMISING -> EPOCH_ACK -> ADOPTING -> SYNCHRONIZATION -> BROADCAST -> OVER
 
-Acks come in runs and count up to their last; what a run costs is one look for the quorum's point,
-and one COMMIT output for all its zxids. Nothing a learner sends touches the others.
+    LEADERINFO is sent only after acceptedEpoch is durable (PROMISING is over)
+    a learner is synchronized only after currentEpoch is durable (ADOPTING is over)
+    any learner can raise the epoch, but only voters count toward a quorum
+
+The log of earlier epochs is sent as history, and a quorum of acks of NEWLEADER commits it. A
+learner that connects later passes through the same handshake without waiting for others.
+
+This file has every change of phase. The parts do the work, and never call the leader: `Learners`
+(connections), `PhaseQuorum` (who has answered), `Broadcast` and `LeadershipTransfer`.
+
+A packet that is invalid in its phase ends only its own connection. Unlike in Apache ZooKeeper, a
+learner that connects again replaces its older connection, and learners before 3.4 are refused.
 Source: `Leader.java`, `LearnerHandler.java`; docs/development/quorum-protocol.md 5, 6 and 8.
 """
 
 from __future__ import annotations
 
+import dataclasses
+import enum
 from collections.abc import Sequence
+from typing import Final
 
 from zkd.base.jute.codec import Malformed
-from zkd.base.jute.neighbors import Status
-from zkd.base.jute.protocol import Op
+from zkd.base.jute.neighbors import RELAYED_VERSION, Status
 from zkd.base.jute.quorum import (
+    PROTOCOL_VERSION,
     Kind,
+    LearnerInfo,
     Packet,
-    appoint,
     name,
     read_differs,
+    read_int,
     read_long,
     read_request,
     read_revalidate,
-    read_touches,
     revalidated,
 )
 from zkd.config.servers import Membership
+from zkd.zab import identities
 from zkd.zab.electing.votes import ServerState, Vote
 from zkd.zab.faults import DriverFault, PeerFault
 from zkd.zab.inputs import Txn
-from zkd.zab.leading.establish import Establishing, LeaderPhase
-from zkd.zab.leading.handover import PROBES, LeadershipTransfer, Probe, probe_ms
-from zkd.zab.leading.learner_handler import FORWARDING, HandlerPhase, LearnerHandler
+from zkd.zab.leading.broadcast import Broadcast
+from zkd.zab.leading.handover import LeadershipTransfer, is_electable
+from zkd.zab.leading.learner_handler import HandlerPhase, LearnerHandler
+from zkd.zab.leading.learners import Disputes, Learners, PhaseQuorum
 from zkd.zab.outputs import (
-    Confirmed,
     HandOverAsked,
     HandOverRefused,
     LearnerRequest,
     RevalidateAsked,
-    SendCommits,
-    SendInforms,
-    SendPackets,
     SendProposals,
     Serving,
-    Synced,
-    Touched,
 )
-from zkd.zab.quorum import joint_point, verifier_of
-from zkd.zab.reconfiguration import next_leader, stays_leader
-from zkd.zab.zxid import COUNTER_MAX, counter_of, text
-
-MOVE_WITHIN_MS = 1000
-"""The next leader, and who goes along, have a tickTime to answer, and so long at least."""
-STOP_WITHIN_MS = 500
-"""A leader that stops waits no longer for a successor, unless its probes need more time."""
-PROBE_ROUND_TRIPS = 8
-"""A probe with TLS and SASL, and the packets around it."""
-CUT_OFF_TIMEOUTS = 2
-"""A leader waits this many heartbeat timeouts for a quorum. The others do not wait for it."""
+from zkd.zab.quorum import verifier_of
+from zkd.zab.reconfiguration import is_participant, stays_leader
+from zkd.zab.state import PeerState
+from zkd.zab.zxid import counter_of, epoch_of, is_new_epoch, start_of, text
 
 
-class Leader(Establishing):
-    """Steps of the server that leads; writes to `state.out`. `over`: why it leads no more."""
+class LeaderPhase(enum.Enum):
+    """The phases of a leader, in their order. The names appear in the log."""
 
-    halt: str | None = None
-    """Why this server cannot go on with its own tree."""
-    refused: int | None = None
-    """With `halt`: the zxid that a quorum has refused to log, so that nobody can ever commit it."""
-    appointed: Vote | None = None
-    """Whom it has left its place to."""
-    retires = False
-    """By its own list it cannot lead: an operator has removed it, or taken its weight."""
-    _handing: LeadershipTransfer | None = None
-    _steps_back: str | None = None
-    """Why it must leave, also if no successor is found."""
-    _beat_ms = 0
-    """When heartbeats are sent even if no tick has come."""
-    _busy = False
-    """Long work has been announced, and no tick has come since."""
-    _long_zxid = 0
-    """The last transaction that was announced as long work. Followers need as long to apply it."""
+    DISCOVERY = enum.auto()  # a quorum of FOLLOWERINFO is expected
+    PROMISING = enum.auto()  # acceptedEpoch is being written
+    EPOCH_ACK = enum.auto()  # a quorum of ACKEPOCH is expected
+    ADOPTING = enum.auto()  # currentEpoch is being written
+    SYNCHRONIZATION = enum.auto()  # a quorum of acks of NEWLEADER is expected
+    BROADCAST = enum.auto()
+    OVER = enum.auto()
+
+
+_AWAITING_QUORUM: Final = (
+    LeaderPhase.DISCOVERY,
+    LeaderPhase.EPOCH_ACK,
+    LeaderPhase.SYNCHRONIZATION,
+)
+_EPOCH_MAX: Final = 0x7FFFFFFF
+APPOINTED_WAIT_MS: Final = 400
+"""`epoch_wait_ms` of a leader that a handover has appointed. Followers that know of the handover
+connect at once, so a voter that is still looking after this time has missed it."""
+
+
+class Leader:
+    """This server's role as leader of one epoch; writes to `state.out`."""
+
+    def __init__(self, state: PeerState, *, appointed: bool = False) -> None:
+        """`appointed`: the last leader has named this one. No quorum has voted, so the leader
+        waits for a quorum for a shorter time."""
+        assert state.settled, "a leader knows what its log holds"
+        self.state = state
+        self.phase = LeaderPhase.DISCOVERY
+        self.epoch = state.highest_epoch + 1
+        self.history_end = state.positions.logged
+        """The last zxid that was logged before this epoch."""
+        self._history_epoch = state.current
+        """The currentEpoch with which this server was elected."""
+
+        learners = Learners(state)
+        self.learners = learners
+        self.handlers = learners.handlers
+        self.broadcast = Broadcast(state, learners)
+        self._quorum = PhaseQuorum(state, learners)
+        self._disputes = Disputes()
+        self._transfer: LeadershipTransfer | None = None
+
+        # The outcome, which `QuorumPeer` reads.
+        self.over: str | None = None
+        """The reason why the role has ended; None while it lasts."""
+        self.halt: str | None = None
+        """The reason why this server cannot continue with its own tree, if a quorum has another."""
+        self.refused: int | None = None
+        """With `halt`: the zxid that a quorum has refused to log, so that it is never committed."""
+        self.appointed: Vote | None = None
+        """The vote for the successor that this server is to follow, if it has named one."""
+        self.retires = False
+        """This server's own list no longer allows it to lead, so it is to hand over."""
+        self._step_back_reason: str | None = None
+        """The reason why the role must end even if no successor is found."""
+
+        settings = state.settings
+        self._began_ms = state.now_ms
+        hurried = appointed and settings.sync_ms < settings.init_ms
+        self._deadline_ms = state.now_ms + (settings.sync_ms if hurried else settings.init_ms)
+        self._deadline_key = "syncLimit" if hurried else "initLimit"
+        self._epoch_wait_ms = APPOINTED_WAIT_MS if appointed else settings.epoch_wait_ms
+        self._next_check_ms = 0
+        self._moved_on: int | None = None
+        """A voter that has given up this election. It sends no more votes once it has a leader."""
+        self._last_invented_sid = 0
+        self._adopted_id = False
+        """This server was elected without the ensemble's settled ID, and has it from a learner."""
+        self.advance()
+
+    @property
+    def committed(self) -> int:
+        """The last zxid that a quorum has acknowledged."""
+        return self.broadcast.committed
+
+    @property
+    def pending_syncs(self) -> int:
+        """The number of syncs that are not answered yet."""
+        return len(self.broadcast.syncs)
+
+    @property
+    def in_discovery(self) -> bool:
+        """Whether no quorum has acknowledged the epoch yet."""
+        return self.phase in (LeaderPhase.DISCOVERY, LeaderPhase.PROMISING, LeaderPhase.EPOCH_ACK)
+
+    # ---- the phases
+
+    def advance(self) -> None:
+        """Enter the next phase if the present phase has its quorum."""
+        state, phase = self.state, self.phase
+        if phase not in _AWAITING_QUORUM or not self._quorum.is_complete() or self.awaited():
+            return
+        if phase is LeaderPhase.DISCOVERY:
+            self.phase = LeaderPhase.PROMISING
+            state.save_epochs(self.epoch, state.current)
+        elif phase is LeaderPhase.EPOCH_ACK:
+            self.phase = LeaderPhase.ADOPTING
+            self._propose_identity()
+            state.begin_by(state.last_seen, self.epoch, state.lists)
+            state.save_epochs(self.epoch, self.epoch)
+        else:
+            self._settle_identity()
+            self._serve()
+
+    def epochs_saved(self) -> None:
+        """Enter the next phase if the epoch that the present phase writes is durable."""
+        if self.phase is LeaderPhase.PROMISING and self.state.accepted == self.epoch:
+            self.broadcast.begin_epoch(self.epoch)
+            self._await_quorum(LeaderPhase.EPOCH_ACK)
+            for handler in self.learners.in_phase(HandlerPhase.EPOCH):
+                handler.send_leader_info(self.epoch)
+            self.advance()
+        elif self.phase is LeaderPhase.ADOPTING and self.state.current == self.epoch:
+            self._version_first_configuration()
+            self._await_quorum(LeaderPhase.SYNCHRONIZATION)
+            for handler in self.learners.in_phase(HandlerPhase.READY):
+                self._synchronize(handler)
+            self.advance()
+
+    def _await_quorum(self, phase: LeaderPhase) -> None:
+        self.phase = phase
+        self._deadline_ms = self.state.now_ms + self.state.settings.init_ms
+        self._deadline_key = "initLimit"
+        self._quorum.restart()
 
     def _serve(self) -> None:
-        state = self.state
+        """Commit the history, and with it any configuration that it proposes. Begin to serve."""
+        state, synced = self.state, self.learners.in_phase(HandlerPhase.SYNCED)
         self.phase = LeaderPhase.BROADCAST
-        self._acks[state.sid] = self.proposed
+        self.broadcast.start()
         state.commit(self.history_end)
         if state.last_seen.version > state.committed.version:
             before = state.committed
             state.activate()
             if not stays_leader(state.sid, before, state.committed):
-                self._leave()
+                for handler in synced:  # they learn that the history stands, and elect another
+                    handler.send((Kind.UP_TO_DATE, -1, None, None))
+                self._end("this server is not the leader in the new configuration")
                 return
         state.serve_by(state.committed, self.epoch)
-        self.retires = not self._electable(state.sid)
+        self.retires = not is_electable(state, state.sid)
         state.out.append(Serving(ServerState.LEADING, self.epoch))
-        now, tick = state.now_ms, state.settings.tick_ms
-        self._next_ping_ms, self._next_check_ms = now + tick // 2, now + tick
-        for link in self._in_phase(HandlerPhase.SYNCED):
-            self._up_to_date(link)
+        self._next_check_ms = state.now_ms + state.settings.tick_ms
+        for handler in synced:
+            self._admit(handler)
 
-    def _leave(self) -> None:
-        """The history that a quorum has now ends this server's place as a leader. Its learners hear
-        that the history stands, and elect another one."""
-        packet = (Kind.UP_TO_DATE, -1, None, None)
-        for link in self._in_phase(HandlerPhase.SYNCED):
-            self.state.out.append(SendPackets(link.conn, (packet,)))
-        self._end("this server is not the leader in the new configuration")
+    def _end(self, reason: str, *, dead: bool = False) -> None:
+        self.over = reason
+        self.phase = LeaderPhase.OVER
+        self.learners.drop_all(reason, dead=dead)
 
-    def _up_to_date(self, link: LearnerHandler) -> None:
-        link.enter(HandlerPhase.LIVE, self.state.now_ms, self.state.settings.sync_ms)
-        link.heard_ms = self.state.now_ms
-        if link.sid is not None and not link.observer:
-            self._acks[link.sid] = link.acked
-        packet = (Kind.UP_TO_DATE, -1, self.sides.offer(link), None)
-        self.state.out.append(SendPackets(link.conn, (packet,)))
-        if self._handing is not None:
-            self._ask_to_go_along(link)
+    def abandon(self, reason: str) -> None:
+        """End the role, because the followers have left or cannot be reached."""
+        self._end(reason, dead=True)
+
+    def awaited(self) -> frozenset[int]:
+        """The absent voters without which the empty voters do not count in this phase."""
+        counts_logs = self.phase in (LeaderPhase.DISCOVERY, LeaderPhase.EPOCH_ACK)
+        if not counts_logs or self.state.identity is None or self._history_epoch == 0:
+            return frozenset()
+        return self._quorum.awaited()
+
+    def is_quorum(self, sids: set[int]) -> bool:
+        """Whether these servers are a quorum of every configuration."""
+        verifiers = self.learners.with_oracle(self.state.verifiers)
+        return all(verifier.contains_quorum(sids) for verifier in verifiers)
+
+    def _version_first_configuration(self) -> None:
+        """Give a version to the first configuration, or to a list that an operator has edited. The
+        learners take it over with NEWLEADER."""
+        state, seen = self.state, self.state.last_seen
+        is_new = seen.version == 0 or (state.edited and is_participant(state.sid, seen))
+        if state.settings.reconfig_enabled and state.committed.version == seen.version and is_new:
+            versioned = dataclasses.replace(seen, version=start_of(self.epoch))
+            state.configure(state.committed, versioned)
+
+    def _propose_identity(self) -> None:
+        """Mark an identity that is not settled with this epoch, and give it an ID if necessary."""
+        state, own = self.state, self.state.identity
+        if own is not None and not own.settled:
+            own = dataclasses.replace(own, floor=min(own.floor, self.epoch - 1))
+            state.identify(own.named(own.id or state.new_id, settled=False, epoch=self.epoch))
+
+    def _settle_identity(self) -> None:
+        """Settle the identity if a quorum has stored it, or if a learner knows it as settled."""
+        state, own = self.state, self.state.identity
+        if own is None or own.settled:
+            return
+        stored, known = {state.sid}, False
+        for handler in self.handlers.values():
+            synced = handler.phase in (HandlerPhase.SYNCED, HandlerPhase.LIVE)
+            if synced and handler.identity is not None and handler.sid is not None:
+                stored.add(handler.sid)
+                known = known or handler.identity.settled
+        if known or all(verifier.contains_quorum(stored) for verifier in state.verifiers):
+            state.identify(own.named(own.id, settled=True))
+            self.learners.announce_identity()
+
+    # ---- packets
+
+    def received(self, conn: int, packets: Sequence[Packet]) -> None:
+        broadcast = self.broadcast
+        if self.learners.received_on_side(conn, packets, self.report):
+            broadcast.ask_quorum()
+            return
+        handler = self.handlers.get(conn)
+        if handler is None:
+            return
+        try:
+            for packet in packets:
+                if handler.phase is HandlerPhase.LIVE:
+                    self._live_packet(handler, packet)
+                else:
+                    self._handshake_packet(handler, packet)
+                if self.over is not None or conn not in self.handlers:
+                    return
+        except (PeerFault, Malformed) as fault:
+            self.learners.drop(handler, str(fault))
+            return
+        now_ms = self.state.now_ms
+        due_ms = now_ms + self.state.settings.sync_ms
+        handler.synced_ms = max(handler.synced_ms, due_ms)
+        if handler.phase is HandlerPhase.LIVE:
+            handler.heard_ms, handler.reply_ms = now_ms, due_ms
+            if handler.heartbeats is not None:
+                handler.heartbeats.heard(now_ms)
+            broadcast.beat_if_due()
+            sid = handler.sid
+            if sid is not None and not handler.observer:
+                self._acknowledge(sid, handler.acked)
+
+    def receiving(self, conn: int) -> None:
+        """Take a `Receiving`. A transfer to a follower also extends the wait for a quorum."""
+        handler = self.handlers.get(conn)
+        if handler is None:
+            return
+        if handler.phase is HandlerPhase.LIVE:
+            self.received(conn, ())
+        elif handler.extend_sync() and not handler.observer:
+            self._deadline_ms = self.state.now_ms + self.state.settings.init_ms
+
+    def _handshake_packet(self, handler: LearnerHandler, packet: Packet) -> None:
+        kind, zxid, data, _ = packet
+        phase = handler.phase
+        is_old_ack = kind == Kind.ACK and epoch_of(zxid) < self.epoch and not is_new_epoch(zxid)
+        if phase is HandlerPhase.INFO and kind in (Kind.FOLLOWER_INFO, Kind.OBSERVER_INFO):
+            self._learner_info(handler, kind, epoch_of(zxid), LearnerInfo.read(data))
+        elif phase is HandlerPhase.ACK_EPOCH and kind == Kind.ACK_EPOCH:
+            self._epoch_acknowledged(handler, zxid, read_int(data, "ACKEPOCH"))
+        elif phase in (HandlerPhase.SYNC, HandlerPhase.SYNCED) and is_old_ack:
+            pass  # Apache's follower acknowledges old proposals around NEWLEADER (ZOOKEEPER-4685)
+        elif phase is HandlerPhase.SYNC and kind == Kind.ACK:
+            self._new_leader_acknowledged(handler, zxid)
+        else:
+            raise PeerFault(f"{name(kind)} in phase {phase.name}")
+
+    def _live_packet(self, handler: LearnerHandler, packet: Packet) -> None:
+        kind, zxid, data, authinfo = packet
+        if kind == Kind.ACK:
+            if not handler.observer and counter_of(zxid):
+                handler.acknowledged(zxid, self.broadcast.committed)
+        elif kind == Kind.REQUEST:
+            session, cxid, op, body = read_request(data)
+            assert handler.sid is not None, "a learner introduces itself first"
+            request = LearnerRequest(handler.conn, handler.sid, session, cxid, op, body, authinfo)
+            self.state.out.append(request)
+        elif kind == Kind.PING:
+            self.learners.touch_sessions(handler, data)
+            handler.ping_answered()
+            self.broadcast.ask_quorum()
+        elif kind == Kind.REVALIDATE:
+            self.state.out.append(RevalidateAsked(handler.conn, *read_revalidate(data)))
+        elif kind == Kind.HAND_OVER and data is not None:  # an operator's request at that learner
+            self.state.out.append(HandOverAsked(read_long(data, "HANDOVER") or None))
+        elif kind == Kind.HAND_OVER:
+            if self._transfer is not None:
+                self._appoint(self._transfer.answered(handler, zxid))
+        elif kind == Kind.REACH:
+            if self._transfer is not None:
+                self._appoint(self._transfer.reached(handler.sid, zxid))
+        elif kind == Kind.DIFFERS:
+            self._tree_differs(handler, zxid, read_differs(data))
+        else:
+            handler.warn(f"{name(kind)} is ignored")
+
+    # ---- a learner's discovery
+
+    def _learner_info(
+        self, handler: LearnerHandler, kind: int, accepted: int, info: LearnerInfo
+    ) -> None:
+        """Take FOLLOWERINFO or OBSERVERINFO. `accepted`: the learner's acceptedEpoch."""
+        state = self.state
+        _check_learner_info(state, info)
+        sid = info.sid
+        if sid is None or sid < 0:  # any number of observers may come without a server ID
+            self._last_invented_sid -= 1
+            sid = self._last_invented_sid
+        handler.take_identity(sid, info.identity, named=not self.in_discovery)
+        own, theirs = state.identity, handler.identity
+        may_adopt = self.in_discovery and kind == Kind.FOLLOWER_INFO
+        if own is not None and theirs is not None and may_adopt:
+            self._adopted_id = self._adopted_id or (theirs.settled and theirs.id != own.id)
+            state.identify(identities.best((own, theirs)))
+        self.learners.reconnected(sid, dead=True)
+        handler.sid = sid
+        handler.observer = kind == Kind.OBSERVER_INFO
+        handler.empty = accepted == 0
+        handler.enter(HandlerPhase.EPOCH)
+        if self.phase is LeaderPhase.DISCOVERY:
+            if accepted >= _EPOCH_MAX:
+                raise PeerFault(f"accepted epoch {accepted} leaves no higher epoch for a leader")
+            self.epoch = max(self.epoch, accepted + 1)
+            self._quorum.count(handler)
+            self.advance()
+        elif self.phase is not LeaderPhase.PROMISING:
+            handler.send_leader_info(self.epoch)
+
+    def _epoch_acknowledged(self, handler: LearnerHandler, zxid: int, current: int) -> None:
+        """Take ACKEPOCH. `current`: the learner's currentEpoch, or -1 if it had accepted this epoch
+        before, perhaps from another leader. `zxid` is -1 if the learner cannot trust its log."""
+        handler.last_zxid = zxid
+        handler.empty = handler.empty or current == 0
+        if self.phase is LeaderPhase.EPOCH_ACK and current != -1:
+            if self._is_behind(current, zxid):
+                if any(other.empty for other in self.handlers.values()):
+                    self._end(f"server {handler.sid} is ahead, and an empty server has voted")
+                    return
+                raise PeerFault(
+                    f"follower is ahead of the leader: epoch {current}, {text(zxid)} against"
+                    f" epoch {self._history_epoch}, {text(self.history_end)}"
+                )
+            if zxid != -1:
+                self._quorum.count(handler)
+        handler.enter(HandlerPhase.READY)
+        if self.phase in (LeaderPhase.SYNCHRONIZATION, LeaderPhase.BROADCAST):
+            self._synchronize(handler)
+        else:
+            self.advance()
+
+    def _is_behind(self, current: int, zxid: int) -> bool:
+        """Whether a learner with this currentEpoch and last zxid has a more recent history."""
+        return (current, zxid) > (self._history_epoch, self.history_end)
+
+    # ---- a learner's synchronization
+
+    def _readable_end(self) -> int:
+        """The last row of the log that may be sent as history: committed, and durable here."""
+        serves = self.phase is LeaderPhase.BROADCAST
+        return self.state.positions.delivered if serves else self.history_end
+
+    def _synchronize(self, handler: LearnerHandler) -> None:
+        committed = self.broadcast.committed
+        # The learner may have delivered a commit that this server's disk has not written yet.
+        end = self.history_end if is_new_epoch(committed) else committed
+        processed = committed if self.phase is LeaderPhase.BROADCAST else end
+        try:
+            if handler.sid is not None and self._disputes.is_open(handler.sid, committed):
+                raise PeerFault(
+                    "its tree differs, and no quorum has confirmed which tree is correct"
+                )
+            decision = handler.choose_sync(self.broadcast.history(), end, processed)
+            handler.check_identity(handler.sid or 0, named=True)
+            if handler.observer:
+                self.learners.check_throttle(decision.transfer)
+        except PeerFault as fault:
+            self.learners.drop(handler, str(fault))
+            return
+        handler.begin_sync(decision)
+        if decision.kind != Kind.SNAP:
+            self._finish_sync(handler, decision.after)
+
+    def snapshot_started(self, conn: int, zxid: int) -> None:
+        handler = self.handlers.get(conn)
+        if handler is None:
+            return
+        if handler.phase is not HandlerPhase.SNAPSHOT:
+            raise DriverFault("a snapshot that nobody asked for")
+        if zxid > self._readable_end():
+            raise DriverFault(f"the snapshot is at {text(zxid)}, which is not delivered")
+        self._finish_sync(handler, zxid)
+
+    def _finish_sync(self, handler: LearnerHandler, after: int) -> None:
+        """Send the history above `after`, NEWLEADER, and the proposals that are not committed."""
+        broadcast = self.broadcast
+        unlogged: list[Txn] = []
+        outstanding: list[Txn] = []
+        for zxid, body in broadcast.bodies.items():
+            if zxid > after:
+                (unlogged if zxid <= broadcast.committed else outstanding).append((zxid, body))
+        handler.send_history(after, self._readable_end(), unlogged)
+        unshared = identities.ADOPTED_ID if self._adopted_id else identities.NO_SHARED_ZXID
+        handler.send_new_leader(self.epoch, broadcast.history(), unshared)
+        # Apache's leader sends these before NEWLEADER, but a learner of 3.8.0 fails if the COMMIT
+        # of such a proposal precedes UPTODATE (ZOOKEEPER-4394). They belong to this epoch, so the
+        # ACK of NEWLEADER does not cover them.
+        if outstanding and not handler.observer:
+            self.state.out.append(SendProposals((handler.conn,), outstanding))
+            handler.proposed(broadcast.proposed)
+
+    def _new_leader_acknowledged(self, handler: LearnerHandler, zxid: int) -> None:
+        handler.new_leader_acknowledged(self.broadcast.committed)
+        if self.phase is LeaderPhase.BROADCAST:
+            self._settle_identity()
+            self._admit(handler)
+        elif zxid != start_of(self.epoch):
+            handler.warn(f"NEWLEADER was acknowledged with {text(zxid)}: not counted")
+        else:
+            self._quorum.count(handler)
+            self.advance()
+
+    def _admit(self, handler: LearnerHandler) -> None:
+        """Let a synchronized learner serve, and count a follower's acks from now on."""
+        handler.send_up_to_date()
+        if handler.sid is not None and not handler.observer:
+            self.learners.acks[handler.sid] = handler.acked
+        if self._transfer is not None:
+            self._transfer.ask(handler)
 
     # ---- broadcast
 
     def propose(self, txns: Sequence[Txn]) -> None:
-        """Those at the end of the epoch's zxids are not proposed: leadership ends with them."""
         if self.phase is not LeaderPhase.BROADCAST:
             raise DriverFault("transactions are proposed by a leader that serves")
-        batch = list(txns)
-        following = self.proposed
-        for zxid, _ in batch:
-            following += 1
-            if zxid != following:
-                raise DriverFault(f"{text(zxid)} proposed, {text(following)} is the next")
-        end = self.epoch << 32 | COUNTER_MAX
-        exhausted = bool(batch) and batch[-1][0] >= end
-        if exhausted:
-            batch = [txn for txn in batch if txn[0] < end]
-        if batch:
-            self._bodies.update(batch)
-            last = self.proposed = batch[-1][0]
-            state = self.state
-            followers = self._forwarding(observers=False)
-            if followers:
-                state.out.append(SendProposals([link.conn for link in followers], batch))
-                now = state.now_ms
-                for link in followers:
-                    link.sent_upto(last, now)
-            state.append(batch)  # behind them: their way is longer than that to the own disk
-            if state.now_ms >= self._beat_ms:
-                self._beat()
-        if exhausted:
+        if not self.broadcast.propose(txns):
             self._end("the epoch has run out of zxids")
 
     def appended(self) -> None:
-        """The disk has gone on: that is this server's ack."""
-        if self.phase is not LeaderPhase.BROADCAST:
-            return
-        logged = self.state.positions.logged
-        if logged > self._acks[self.state.sid]:
-            self._acks[self.state.sid] = logged
-            self._try_to_commit()
-        self._delivered()
+        """Count the progress of this server's disk as its ack."""
+        if self.phase is LeaderPhase.BROADCAST:
+            self._acknowledge(self.state.sid, self.state.positions.logged)
+            self.broadcast.deliver()
 
-    def _try_to_commit(self) -> None:
-        verifiers = self._oracled(self.state.verifiers)
-        point = min(joint_point(verifiers, self._acks), self.proposed)
-        changed = self.state.last_seen.version
-        if self.state.committed.version < changed <= point:
-            self._commit_up_to(changed - 1)
-            self._reconfigure(changed)
-            if self.over is None:
-                self._try_to_commit()  # by the new configuration alone
-            return
-        self._commit_up_to(point)
+    def _acknowledge(self, sid: int, zxid: int) -> None:
+        if self.broadcast.acknowledge(sid, zxid):
+            self._commit()
 
-    def _commit_up_to(self, point: int) -> None:
-        """Commit what a quorum has acknowledged."""
-        first = self.committed + 1
-        if point < first:
-            return
-        # A learner's client may have asked for more behind its sync, and counts on the order.
-        syncs = [zxid for zxid, _, conn, _ in self._syncs if conn is not None and zxid < point]
-        self._followed = point
-        if syncs:
-            self._answer_syncs()
-            for upto in sorted(syncs):
-                if upto >= first:
-                    self._commit(first, upto)
-                    first = upto + 1
-        self._commit(first, point)
-        self.state.commit(point)
-        self._delivered()
+    def _commit(self) -> None:
+        successor = self.broadcast.commit()
+        if successor is not None:
+            self.appointed = successor
+            self._end(f"server {successor.leader} is the leader in the new configuration")
 
-    def _commit(self, first: int, upto: int) -> None:
-        """These zxids are committed: tell the learners."""
-        self.committed = upto
-        out = self.state.out
-        followers = self._forwarding(observers=False)
-        if followers:
-            out.append(SendCommits([link.conn for link in followers], first, upto))
-        observers = self._forwarding(observers=True)
-        if observers:
-            bodies = self._bodies
-            txns = [(zxid, bodies[zxid]) for zxid in range(first, upto + 1)]
-            out.append(SendInforms([link.conn for link in observers], txns))
-        if self._syncs:
-            self._answer_syncs()
-
-    def _reconfigure(self, zxid: int) -> None:
-        """Commit a reconfiguration. If its configuration has another leader, this one ends here."""
-        state, out = self.state, self.state.out
-        before, after = state.committed, state.last_seen
-        leader = next_leader(state.sid, before, after, self._acks)
-        data = leader.to_bytes(8, "big")
-        packet = (Kind.COMMIT_AND_ACTIVATE, zxid, data, None)
-        for link in self._forwarding(observers=False):
-            out.append(SendPackets(link.conn, (packet,)))
-        packet = (Kind.INFORM_AND_ACTIVATE, zxid, data + self._bodies[zxid], None)
-        for link in self._forwarding(observers=True):
-            out.append(SendPackets(link.conn, (packet,)))
-        self.committed = self._followed = zxid
-        state.activate()
-        state.commit(zxid)
-        self._delivered()
-        if not stays_leader(state.sid, before, after):
-            self.appointed = Vote(leader, zxid, 0, self.epoch)
-            self._end(f"server {leader} is the leader in the new configuration")
-
-    def has_synced(self, membership: Membership) -> bool:
-        """Whether a quorum of this configuration follows now and has the history."""
-        if self.phase is not LeaderPhase.BROADCAST:
-            return False
-        synced = {self.state.sid}
-        for link in self._in_phase(HandlerPhase.LIVE):
-            if link.sid is not None and not link.observer:
-                synced.add(link.sid)
-        # These are about to leave and to come back as observers.
-        synced -= self.state.committed_verifier.observers
-        return verifier_of(membership).contains_quorum(synced)
-
-    def _delivered(self) -> None:
-        """Forget the bodies that the log can be asked for, and answer syncs."""
-        self.state.deliver()
-        delivered, bodies = self.state.positions.delivered, self._bodies
-        if delivered >= self.proposed:
-            bodies.clear()
-        else:
-            for zxid in range(self.proposed - len(bodies) + 1, delivered + 1):
-                del bodies[zxid]
-        if self._syncs:
-            self._answer_syncs()
-
-    def sync(self, tag: int, conn: int | None = None) -> None:
-        """Answered when all that is proposed now is committed, and a quorum still follows."""
+    def sync(self, conn: int | None, tag: int) -> None:
+        """Take a sync of the learner at `conn`, or of this server's client if `conn` is None."""
         if self.phase is not LeaderPhase.BROADCAST:
             raise DriverFault("a sync before the leader serves")
         if conn is None or conn in self.handlers:
-            self._syncs.append((self.proposed, self._question + 1, conn, tag))
-            self._ask()
+            self.broadcast.sync(conn, tag)
 
     def report(self, side: int | None, tag: int) -> None:
-        """Confirm a report, of this server or of a side connection, when a quorum still follows."""
+        """Take a report of sessions from a side connection, or (None) from this server."""
         if self.phase is not LeaderPhase.BROADCAST:
             raise DriverFault("a report before the leader serves")
-        self._reports.append((self._question + 1, side, tag))
-        self._ask()
-
-    def _ask(self) -> None:
-        """One question at a time: syncs that come meanwhile wait for the next one together."""
-        wanted = self._syncs[-1][1] if self._syncs else 0
-        if self._reports:
-            wanted = max(wanted, self._reports[-1][0])
-        if wanted > self._question == self._quorum_answered():
-            self._question += 1
-            packet = (Kind.QUESTION, self._question, None, None)
-            for link in self._in_phase(HandlerPhase.LIVE):
-                if link.observer:
-                    continue
-                if link.side is None:
-                    self._ping([link])
-                else:
-                    self.state.out.append(SendPackets(link.side, (packet,)))
-        self._answer_syncs()
-        if self._reports:
-            self._confirm(self._quorum_answered())
-
-    def _confirm(self, answered: int) -> None:
-        """Confirm the reports that came before this question was asked."""
-        out, reports = self.state.out, self._reports
-        while reports and reports[0][0] <= answered:
-            _, side, tag = reports.popleft()
-            if side is None:
-                out.append(Confirmed(tag))
-            elif side in self.sides.mains:
-                out.append(SendPackets(side, ((Kind.SYNC, tag, None, None),)))
-
-    def _quorum_answered(self) -> int:
-        """The last question that a quorum has answered."""
-        answers = {
-            link.sid: min(link.answered, self._question)
-            for link in self._in_phase(HandlerPhase.LIVE)
-            if link.sid is not None and not link.observer
-        }
-        answers[self.state.sid] = self._question
-        return max(0, joint_point(self._oracled(self.state.verifiers), answers))
-
-    @property
-    def pending_syncs(self) -> int:
-        """Syncs that wait for their commit, or for a quorum's word."""
-        return len(self._syncs)
-
-    def _answer_syncs(self) -> None:
-        floor = self.epoch << 32
-        here = max(self.state.positions.delivered, floor)
-        answered, followed = self._quorum_answered(), self._followed
-        waiting = []
-        for zxid, question, conn, tag in self._syncs:
-            committed = zxid <= (here if conn is None else self.committed)
-            if not committed or (question > answered and zxid >= followed):
-                waiting.append((zxid, question, conn, tag))
-            elif conn is None:
-                self.state.out.append(Synced(tag, zxid))
-            elif conn in self.handlers:
-                self.state.out.append(SendPackets(conn, ((Kind.SYNC, 0, None, None),)))
-        self._syncs = waiting
+        self.broadcast.report(side, tag)
 
     def revalidate_answer(self, conn: int, session: int, valid: bool) -> None:
-        if conn in self.handlers:
-            packet = (Kind.REVALIDATE, -1, revalidated(session, valid), None)
-            self.state.out.append(SendPackets(conn, (packet,)))
+        self.learners.send(conn, (Kind.REVALIDATE, -1, revalidated(session, valid), None))
 
-    def received(self, conn: int, packets: Sequence[Packet]) -> None:
-        if self.sides.takes(conn, packets, self.report):
-            if self._syncs or self._reports:
-                self._ask()
-            return
-        link = self.handlers.get(conn)
-        if link is None:
-            return
-        settings = self.state.settings
-        try:
-            for packet in packets:
-                if link.phase is HandlerPhase.LIVE:
-                    self._live(link, packet)
-                else:
-                    self._handshake(link, packet)
-                if self.over is not None or conn not in self.handlers:
-                    return
-        except (PeerFault, Malformed) as fault:
-            self._drop(link, str(fault))
-            return
-        now = self.state.now_ms
-        link.synced_ms = max(link.synced_ms, now + settings.sync_ms)
-        if link.phase is HandlerPhase.LIVE:
-            link.heard_ms = now
-            link.reply_ms = now + settings.sync_ms
-            if link.heartbeats is not None:
-                link.heartbeats.heard(now)
-            if now >= self._beat_ms:
-                self._beat()
-            sid = link.sid
-            if sid is not None and not link.observer and link.acked > self._acks[sid]:
-                self._acks[sid] = link.acked
-                self._try_to_commit()
+    def has_synced(self, membership: Membership) -> bool:
+        """Whether a quorum of `membership` follows this leader and has its history."""
+        if self.phase is not LeaderPhase.BROADCAST:
+            return False
+        # A follower that has become an observer is about to leave and to return as an observer.
+        synced = set(self.learners.acks) - self.state.committed_verifier.observers
+        return verifier_of(membership).contains_quorum(synced)
 
-    def receiving(self, conn: int) -> None:
-        link = self.handlers.get(conn)
-        if link is not None and link.phase is HandlerPhase.LIVE:
-            self.received(conn, ())
-        elif link is not None:
-            self._progresses(link)
-
-    def _live(self, link: LearnerHandler, packet: Packet) -> None:
-        kind, zxid, data, authinfo = packet
-        if kind == Kind.ACK:
-            if not link.observer and counter_of(zxid):
-                link.acknowledged(zxid, self.committed)
-        elif kind == Kind.REQUEST:
-            session, cxid, op, body = read_request(data)
-            assert link.sid is not None, "a learner says who it is first"
-            ask = LearnerRequest(link.conn, link.sid, session, cxid, op, body, authinfo)
-            self.state.out.append(ask)
-        elif kind == Kind.PING:
-            touches = read_touches(data)
-            if touches:
-                self.state.out.append(Touched(link.conn, touches))
-            link.pings_back()
-            if self._syncs or self._reports:
-                self._ask()
-        elif kind == Kind.HAND_OVER:
-            self._about_handing_over(link, zxid, data)
-        elif kind == Kind.REACH:
-            self._reached(link.sid, zxid)
-        elif kind == Kind.DIFFERS:
-            self._differs(link, zxid, read_differs(data))
-        elif kind == Kind.REVALIDATE:
-            self.state.out.append(RevalidateAsked(link.conn, *read_revalidate(data)))
-        else:
-            self._warn(link, f"{name(kind)} is ignored")
-
-    def _differs(self, link: LearnerHandler, zxid: int, digest: int) -> None:
-        """A learner's tree is another than this one's at `zxid`; it leaves."""
-        if link.observer or link.sid is None:
+    def _tree_differs(self, handler: LearnerHandler, zxid: int, digest: int) -> None:
+        """Take DIFFERS, and halt if a quorum agrees with that follower (`Disputes`)."""
+        if handler.observer or handler.sid is None:
             return
-        self._warn(link, f"its tree differs after {text(zxid)}: {digest:016x}")
-        self._disputes.says(link.sid, zxid, digest)
-        if self._disputes.outvoted(link.sid, self.state.verifiers):
+        handler.warn(f"its tree differs after {text(zxid)}: {digest:016x}")
+        self._disputes.record(handler.sid, zxid, digest)
+        if self._disputes.has_quorum(handler.sid, self.state.verifiers):
             self.halt = (
                 f"a quorum agrees on a tree after {text(zxid)} that differs from this server's tree"
             )
             self.refused = zxid
             self._end(self.halt)
 
-    # ---- leaving the place to another server
+    # ---- the handover
 
     def hand_over(
         self,
@@ -430,42 +556,41 @@ class Leader(Establishing):
         heirs: frozenset[int] = frozenset(),
         strict: bool = False,
     ) -> None:
-        """Have server `to` lead, or (None) any, rather one of `heirs`, or (`strict`) only such a
-        one: `HandOverRefused` if it comes to nothing. `round_`: of an election that has not
-        been."""
-        state = self.state
-        if self._steps_back is not None and self._handing is not None:
+        """Begin a `LeadershipTransfer`, which explains the arguments. The role ends if the transfer
+        succeeds; otherwise `HandOverRefused` follows."""
+        state, running = self.state, self._transfer
+        if self._step_back_reason is not None and running is not None:
             state.out.append(HandOverRefused("the leader is already stepping down"))
             return
-        if to == state.sid or not (to is None or self._electable(to)):
+        if to == state.sid or not (to is None or is_electable(state, to)):
             why = "is already the leader" if to == state.sid else "is not a voter that can lead"
             state.out.append(HandOverRefused(f"server {to} {why}"))
             return
-        if to is not None and self._handing is not None and self._handing.to == to:
-            return  # it is under way
-        tick_ms = state.settings.tick_ms
-        within_ms = max(tick_ms, MOVE_WITHIN_MS) if stays else min(tick_ms, STOP_WITHIN_MS)
-        handing = LeadershipTransfer(to, stays, round_, state.now_ms + within_ms, heirs, strict)
-        live = self._in_phase(HandlerPhase.LIVE)
-        sids = {link.sid for link in live if link.sid is not None}
-        if not stays and not handing.enough(sids, state.sid, state.verifiers):
+        if to is not None and running is not None and running.to == to:
+            return
+        transfer = LeadershipTransfer(
+            state, self.learners, to, round_, stays=stays, heirs=heirs, strict=strict
+        )
+        live = self.learners.in_phase(HandlerPhase.LIVE)
+        sids = {handler.sid for handler in live if handler.sid is not None}
+        if not stays and not transfer.is_quorum(sids):
             state.out.append(HandOverRefused("there would be no majority without this server"))
             return
-        self._handing = handing
-        for link in live:
-            self._ask_to_go_along(link)
+        self._transfer = transfer
+        for handler in live:
+            transfer.ask(handler)
 
     def retire(self, round_: int, heirs: frozenset[int]) -> None:
-        """Have one of these lead, which the list names: others would not find this server. Any
-        other one would have to retire in turn."""
-        if heirs and self.phase is LeaderPhase.BROADCAST and self._handing is None:
+        """Hand over to one of `heirs`, because other servers cannot find a leader that their list
+        does not name. Any other successor would have to retire in turn."""
+        if heirs and self.phase is LeaderPhase.BROADCAST and self._transfer is None:
             self.hand_over(None, round_, heirs=heirs, strict=True)
 
     def step_back(self, reason: str, round_: int, heirs: frozenset[int]) -> None:
-        """Leave the lead to a quorum without this server: by a hand-over, or else an election."""
-        if self._steps_back is not None:
+        """End the role: by a handover to a quorum without this server if possible."""
+        if self._step_back_reason is not None:
             return
-        self._steps_back, self._handing = reason, None
+        self._step_back_reason, self._transfer = reason, None
         if self.phase is LeaderPhase.BROADCAST:
             self.hand_over(None, round_, stays=False, heirs=heirs)
         if not self.is_handing_over():
@@ -473,7 +598,7 @@ class Leader(Establishing):
 
     def is_handing_over(self) -> bool:
         """Whether the next answer of a follower may end this role."""
-        return self._handing is not None
+        return self._transfer is not None
 
     def blocks_others(self) -> bool:
         """Whether this server is saving its epoch, and the others would be a quorum without it."""
@@ -482,223 +607,100 @@ class Leader(Establishing):
             verifier.contains_quorum(verifier.voters - {state.sid}) for verifier in state.verifiers
         )
 
-    def _ask_to_go_along(self, link: LearnerHandler) -> None:
-        if self._electable(link.sid):
-            self.state.out.append(SendPackets(link.conn, ((Kind.HAND_OVER, 0, None, None),)))
-
-    def _electable(self, sid: int | None) -> bool:
-        verifier = self.state.committed_verifier
-        return sid is not None and sid in verifier.voters and verifier.weight(sid) > 0
-
-    def _about_handing_over(self, link: LearnerHandler, zxid: int, data: bytes | None) -> None:
-        """An answer, or (with data) an operator's wish from another server."""
-        if data is not None:
-            self.state.out.append(HandOverAsked(read_long(data, "HANDOVER") or None))
-            return
-        handing = self._handing
-        if handing is None or link.sid is None or not self._electable(link.sid):
-            return
-        handing.willing[link.sid] = link.acked
-        if zxid == PROBES:
-            handing.probing.add(link.sid)
-        self._continue_handing_over(handing)
-
     def probed(self, sid: int, status: Status | None) -> None:
-        """The outcome of this server's own probe."""
-        probe = None if self._handing is None else self._handing.probe
-        if probe is not None and probe.succeeds(sid, status):
-            self._reached(self.state.sid, sid)
+        """Take the outcome of this server's probe of the successor's quorum port."""
+        if self._transfer is not None:
+            self._appoint(self._transfer.probed(sid, status))
 
-    def _reached(self, sid: int | None, candidate: int) -> None:
-        handing = self._handing
-        if handing is not None and sid in handing.asked and candidate == handing.candidate:
-            assert sid is not None
-            handing.reached.add(sid)
-            if sid == candidate:  # its answer has measured the line
-                now_ms = self.state.now_ms
-                most_ms = self.state.settings.sync_ms if handing.stays else 2 * STOP_WITHIN_MS
-                probes_ms = min(PROBE_ROUND_TRIPS * (now_ms - handing.asked_ms), most_ms)
-                handing.deadline_ms = max(handing.deadline_ms, now_ms + probes_ms)
-            self._continue_handing_over(handing)
+    def _appoint(self, successor: int | None) -> None:
+        """Complete the handover, unless `successor` is None."""
+        transfer = self._transfer
+        if transfer is not None and successor is not None:
+            vote = transfer.appoint(successor, self.broadcast.proposed, self.epoch)
+            self.appointed = vote if transfer.stays else None
+            self._end(f"server {successor} takes over")
 
-    def _successor(self, handing: LeadershipTransfer) -> int | None:
-        for sid in list(handing.willing):
-            if sid not in self._acks or not self._electable(sid):
-                del handing.willing[sid]  # it has left, or has lost its vote, since its answer
-        return handing.decided(self.state.sid, self.state.verifiers)
-
-    def _continue_handing_over(self, handing: LeadershipTransfer) -> None:
-        state, successor = self.state, self._successor(handing)
-        if successor is None:
-            return
-        if handing.candidate is None and successor in handing.probing:
-            handing.candidate, handing.asked_ms = successor, state.now_ms
-            if handing.stays:
-                handing.deadline_ms = state.now_ms + probe_ms(state)
-        candidate = handing.candidate
-        if candidate is None:
-            self._appoint(handing, successor)
-        elif handing.is_proven(state.sid, state.verifiers):
-            self._appoint(handing, candidate)
-        else:
-            self._ask_to_reach(handing, candidate)
-
-    def _ask_to_reach(self, handing: LeadershipTransfer, candidate: int) -> None:
-        """The candidate is asked first, and the others when its port is open."""
-        state, listens = self.state, candidate in handing.reached
-        wanted = (handing.probing if listens else {candidate}) - handing.asked
-        for link in self._in_phase(HandlerPhase.LIVE):
-            if link.sid in wanted:
-                state.out.append(SendPackets(link.conn, ((Kind.REACH, candidate, None, None),)))
-        handing.asked |= wanted
-        if listens and handing.stays and handing.probe is None:
-            handing.asked.add(state.sid)
-            handing.probe = Probe(state, candidate)
-
-    def _give_up_handing_over(self, handing: LeadershipTransfer) -> None:
-        """The time is over. A leader that has to leave names a successor without a proof: the
-        probes may only be slow, and an election proves nothing either."""
-        must_leave = handing.to is None and (self.retires or not handing.stays)
-        unproven = must_leave and handing.candidate is not None
-        successor = self._successor(handing) if unproven else None
+    def _transfer_timed_out(self, transfer: LeadershipTransfer) -> None:
+        must_leave = self.retires or not transfer.stays
+        successor = transfer.unproven_successor() if must_leave else None
         if successor is not None:
-            self._appoint(handing, successor)
-        elif self._steps_back is not None:
-            self._end(self._steps_back)
+            self._appoint(successor)
+        elif self._step_back_reason is not None:
+            self._end(self._step_back_reason)
         else:
             if not self.retires:
-                self.state.out.append(HandOverRefused(handing.missing()))
-            self._handing = None
-
-    def _appoint(self, handing: LeadershipTransfer, leader: int) -> None:
-        vote = Vote(leader, self.proposed, handing.round, self.epoch)
-        vote_data = appoint(vote.leader, vote.zxid, vote.round, vote.peer_epoch)
-        for one in self._in_phase(HandlerPhase.LIVE):
-            if one.sid in handing.willing or one.heartbeats is not None:
-                packet = (Kind.HAND_OVER, 0, vote_data, None)
-                self.state.out.append(SendPackets(one.conn, (packet,)))
-        self.appointed = vote if handing.stays else None
-        self._end(f"server {leader} takes over")
-
-    def learner_sync(self, conn: int) -> None:
-        self.sync(Op.SYNC, conn)
-
-    def disconnected(self, conn: int) -> None:
-        self.sides.disconnected(conn)
-        link = self.handlers.get(conn)
-        if link is not None:
-            self._forget(link)
-
-    # ---- heartbeats
-
-    def _beat(self) -> None:
-        """Ticks call this, and so do other steps: a long series of steps delays the next tick."""
-        self._beat_ms = self.state.now_ms + self.state.settings.period_ms
-        self.sides.beat(busy=self._busy)
-
-    def busy(self, zxid: int) -> None:
-        """Announce that the learners may hear nothing while this transaction is prepared."""
-        self._long_zxid = zxid
-        if not self._busy:
-            self._busy = True
-            self._beat()
-
-    def _tick_heartbeats(self) -> None:
-        now = self.state.now_ms
-        for link in self.handlers.values():
-            if link.heartbeats is not None:
-                link.heartbeats.tick(now)
-        self._busy = False
-        self._beat()
-
-    def has_long_work(self) -> bool:
-        """Whether the followers may be silent because of a transaction that was announced."""
-        return self.committed < self._long_zxid
-
-    def is_cut_off(self) -> bool:
-        """Whether the followers whose heartbeats have stopped could elect another leader."""
-        state = self.state
-        silent = {
-            link.sid
-            for link in self.handlers.values()
-            if link.sid is not None
-            and not link.observer
-            and link.heartbeats is not None
-            and link.heartbeats.overdue(state.now_ms, CUT_OFF_TIMEOUTS)
-        }
-        if not silent or self.has_long_work():
-            return False
-        return all(verifier.contains_quorum(silent) for verifier in state.verifiers)
-
-    def abandon(self, reason: str) -> None:
-        """Leave the role, because the followers have left or cannot be reached."""
-        self._end(reason, dead=True)
+                self.state.out.append(HandOverRefused(transfer.failure()))
+            self._transfer = None
 
     # ---- time
 
     def lease_ms(self) -> int:
-        """Until when a quorum counts as heard of."""
-        state = self.state
-        heard = {
-            link.sid: link.heard_ms
-            for link in self.handlers.values()
-            if link.sid is not None and link.heard_ms is not None and not link.observer
-        }
-        heard[state.sid] = state.now_ms
-        return joint_point(self._oracled(state.verifiers), heard) + state.settings.sync_ms
+        """The time until which clients may be served without hearing from a quorum again."""
+        return self.broadcast.quorum_heard_ms() + self.state.settings.sync_ms
+
+    def seen_looking(self, sid: int, *, moved_on: bool = False) -> None:
+        """Give up a long DISCOVERY, because voter `sid` is looking for a leader. Without that voter
+        there may be no quorum, and the others would wait for initLimit before they look again.
+        `moved_on`: the voter is known to have given up this election."""
+        state, limit_ms = self.state, self._epoch_wait_ms
+        if limit_ms is None and moved_on:
+            limit_ms = state.settings.tick_ms
+        matters = self.phase is LeaderPhase.DISCOVERY and self._quorum.tracker.has_sid(sid)
+        if limit_ms is None or not matters:
+            return
+        if moved_on:
+            self._moved_on = sid
+        if state.now_ms - self._began_ms > limit_ms:
+            state.disloyal += 1
+            self._end(
+                f"no quorum for the epoch within {limit_ms} ms, and server {sid} is looking for "
+                "another leader"
+            )
 
     def tick(self) -> None:
-        now = self.state.now_ms
-        self._end_if_overdue()
-        if self.over is not None:
-            return
-        for link in list(self.handlers.values()):
-            if link.overdue(now):
-                self._drop(link, f"timed out in phase {link.phase.name}", dead=True)
-        if self.phase is not LeaderPhase.BROADCAST:
-            return
-        self._tick_heartbeats()
-        handing = self._handing
-        if handing is not None and now > handing.deadline_ms:
-            self._give_up_handing_over(handing)
-        elif handing is not None and handing.probe is not None:
-            handing.probe.tick()
-        self._watch_quorum()
+        if self.phase in _AWAITING_QUORUM and self.state.now_ms > self._deadline_ms:
+            self._end(f"no quorum in {self.phase.name} within {self._deadline_key}")
+        elif self._moved_on is not None and self._moved_on not in self._quorum.tracker.acked:
+            self.seen_looking(self._moved_on, moved_on=True)
+        self.learners.drop_overdue()
+        if self.phase is LeaderPhase.BROADCAST:
+            self._tick_broadcast()
 
-    def _watch_quorum(self) -> None:
-        """Check the quorum once a tick, and send PING twice a tick."""
-        state, now = self.state, self.state.now_ms
+    def _tick_broadcast(self) -> None:
+        state, transfer, now_ms = self.state, self._transfer, self.state.now_ms
+        self.broadcast.tick_heartbeats()
+        if transfer is not None and now_ms > transfer.deadline_ms:
+            self._transfer_timed_out(transfer)
+        elif transfer is not None:
+            transfer.tick()
         if self.over is not None:
             return
-        if now >= self._next_check_ms:
-            self._next_check_ms = now + state.settings.tick_ms
-            synced = {state.sid}
-            synced.update(
-                link.sid
-                for link in self.handlers.values()
-                if link.sid is not None and link.synced_ms >= now and not link.observer
-            )
-            verifiers = self._oracled(state.verifiers)
-            if not all(verifier.contains_quorum(synced) for verifier in verifiers):
+        if now_ms >= self._next_check_ms:
+            self._next_check_ms = now_ms + state.settings.tick_ms
+            synced = {
+                handler.sid
+                for handler in self.handlers.values()
+                if handler.sid is not None and handler.synced_ms >= now_ms and not handler.observer
+            }
+            if not self.is_quorum(synced | {state.sid}):
                 self.abandon("not enough followers are synced")
                 return
-            if state.oracle is not None:
-                self._try_to_commit()  # what the oracle alone is waited for
-                self._ask()
-        lease_ms = self.lease_ms()
-        if lease_ms >= now:
-            state.mark(0, lease_ms - state.settings.sync_ms)
-        if now >= self._next_ping_ms:
-            self._next_ping_ms = now + state.settings.tick_ms // 2
-            self._ping([link for link in self.handlers.values() if link.phase in FORWARDING])
-            fresh_ms = state.freshness.fresh_ms(state.positions.delivered)
-            self.sides.announce(self.committed, 0 if fresh_ms is None else now - fresh_ms)
+            if state.oracle is not None:  # the oracle may have replaced the follower's answer
+                self._commit()
+                self.broadcast.ask_quorum()
+        self.broadcast.tick_pings()
 
-    def _ping(self, links: Sequence[LearnerHandler]) -> None:
-        packet = (Kind.PING, self.proposed, None, None)
-        for link in links:
-            if link.slow(self.state.now_ms, self.state.settings.sync_ms):
-                self._drop(link, "a proposal was not acknowledged within syncLimit", dead=True)
-            else:
-                link.pinged(self._question, self.state.now_ms, self.committed)
-                self.state.out.append(SendPackets(link.conn, (packet,)))
+
+def _check_learner_info(state: PeerState, info: LearnerInfo) -> None:
+    """Raise PeerFault if this leader cannot serve the learner that has sent `info`."""
+    if info.protocol_version < PROTOCOL_VERSION:
+        raise PeerFault(f"protocol version {info.protocol_version} is older than ZooKeeper 3.4")
+    if info.protocol_version == RELAYED_VERSION:
+        raise PeerFault("the observer expects a relay, but this server leads")
+    if info.config_version > state.committed.version:
+        raise PeerFault(
+            f"the learner's configuration {info.config_version:x} is newer than this server's "
+            f"configuration {state.committed.version:x}"
+        )
+    if info.sid == state.sid:
+        raise PeerFault(f"the learner has the same server ID as this server ({info.sid})")

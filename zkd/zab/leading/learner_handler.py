@@ -1,150 +1,281 @@
-"""The leader's side of one connection to a learner: its phase, its deadlines, its acks.
+"""One learner, as its leader or its observer master sees it: handshake, synchronization and acks.
 
-    acked <= sent                       zxids of proposals; both rise only
-    a follower acknowledges every proposal in order: an ack stands for all below it that were sent
+    acked <= sent                       zxids of proposals; neither decreases
+    a follower acknowledges every proposal in order, so an ack covers all earlier proposals
 
-Three clocks run. `reply_ms`: when the learner must have answered what this phase waits for; none
-while it waits for us. `synced_ms`: until when it counts as following (Apache's
-tickOfNextAckDeadline). The oldest proposal without an ack, looked at before each ping: of the
-proposals under way only the oldest known and the newest are timed, as Apache does it.
+The owner of a handler decides when the next step is due, and the handler sends that step's packets.
+Three deadlines apply to a learner. `reply_ms` limits the wait for the answer that the phase needs.
+`synced_ms` limits how long a silent learner counts in the quorum (Apache's tickOfNextAckDeadline).
+syncLimit bounds the wait for the ack of a proposal; as in Apache ZooKeeper, only the oldest and the
+newest outstanding proposal are timed.
 
-Source: `LearnerHandler.java` (class SyncLimitCheck), `LearnerSyncThrottler.java`;
-docs/development/quorum-protocol.md 6 and 16.
+A learner that runs zkd states its ensemble identity behind FOLLOWERINFO or OBSERVERINFO. Only such
+a learner is sent IDENTITY: before NEWLEADER, and again when the identity is settled.
+
+Source: `LearnerHandler.java`; docs/development/quorum-protocol.md 6 and 16.
 """
 
 from __future__ import annotations
 
 import enum
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
-from zkd.base.jute.quorum import Kind, name
+from zkd.base.jute.quorum import PROTOCOL_VERSION, Kind, Packet
 from zkd.zab.faults import PeerFault
 from zkd.zab.heartbeats import Heartbeats
-from zkd.zab.zxid import text
+from zkd.zab.history import LoggedHistory
+from zkd.zab.identities import NO_SHARED_ZXID, read_identity
+from zkd.zab.inputs import Txn
+from zkd.zab.leading.synchronize import Decision, decide
+from zkd.zab.outputs import SendHistory, SendPackets, SendSnapshot, Stranger, Warned
+from zkd.zab.state import PeerState
+from zkd.zab.zxid import start_of, text
 
 
 class HandlerPhase(enum.Enum):
-    INFO = enum.auto()  # FOLLOWERINFO or OBSERVERINFO is to come
-    EPOCH = enum.auto()  # waits until the epoch is decided and promised
-    ACK_EPOCH = enum.auto()  # LEADERINFO is sent, ACKEPOCH is to come
-    READY = enum.auto()  # waits until a quorum has acknowledged the epoch
-    SNAPSHOT = enum.auto()  # waits until the driver has begun the snapshot
-    SYNC = enum.auto()  # NEWLEADER is queued, its ACK is to come
-    SYNCED = enum.auto()  # waits until the leader serves
+    """The steps of a learner's handshake, in their order. The names appear in the log."""
+
+    INFO = enum.auto()  # FOLLOWERINFO or OBSERVERINFO is expected
+    EPOCH = enum.auto()  # the learner waits until the epoch is chosen and durable
+    ACK_EPOCH = enum.auto()  # LEADERINFO is sent, and ACKEPOCH is expected
+    READY = enum.auto()  # the learner waits for its synchronization to begin
+    SNAPSHOT = enum.auto()  # the learner waits until the driver has begun the snapshot
+    SYNC = enum.auto()  # NEWLEADER is queued, and its ACK is expected
+    SYNCED = enum.auto()  # the learner waits until the leader serves
     LIVE = enum.auto()  # UPTODATE is queued
 
 
-REPLY_DUE = frozenset(
-    {HandlerPhase.INFO, HandlerPhase.ACK_EPOCH, HandlerPhase.SYNC, HandlerPhase.LIVE}
-)
+_REPLY_WITHIN_INIT_LIMIT: Final = (HandlerPhase.INFO, HandlerPhase.ACK_EPOCH, HandlerPhase.SYNC)
 FORWARDING: Final = (HandlerPhase.SYNC, HandlerPhase.SYNCED, HandlerPhase.LIVE)
-"""Live proposals and commits are queued, and pings."""
+"""The phases in which a learner is sent new proposals, commits and pings."""
+
+
+class PendingPing:
+    """A PING that the learner has not answered yet."""
+
+    def __init__(self, question: int, sent_ms: int, committed: int) -> None:
+        self.question = question
+        """The leader's last question (`broadcast.py`) when the PING was queued."""
+        self.sent_ms = sent_ms
+        self.committed = committed
+        """The last zxid whose commit was queued before the PING."""
+
+
+class TimedProposal:
+    """A proposal whose ack is due within syncLimit."""
+
+    def __init__(self, zxid: int, sent_ms: int) -> None:
+        self.zxid = zxid
+        self.sent_ms = sent_ms
 
 
 class LearnerHandler:
-    """One learner, as its leader or observer master sees it through its connection."""
+    """The connection of one learner to this server; writes to `state.out`."""
 
-    __slots__ = (
-        "acked",
-        "answered",
-        "asked",
-        "conn",
-        "empty",
-        "feeds",
-        "heard_ms",
-        "heartbeats",
-        "identity",
-        "last_zxid",
-        "newest",
-        "observer",
-        "oldest",
-        "phase",
-        "read",
-        "relayed",
-        "reply_ms",
-        "sending",
-        "sent",
-        "sid",
-        "side",
-        "sync",
-        "synced_ms",
-        "timed",
-    )
-
-    def __init__(self, conn: int, reply_ms: int, synced_ms: int) -> None:
+    def __init__(self, state: PeerState, conn: int) -> None:
+        self._state = state
         self.conn = conn
-        self.sid: int | None = None  # until it has said
+        self.phase = HandlerPhase.INFO
+
+        # Known from the handshake.
+        self.sid: int | None = None
         self.observer = False
         self.relayed = False
-        """It is an observer of this relay's region."""
-        self.feeds: tuple[int, ...] = ()
-        """The observers whose relay it is."""
+        """The learner is an observer of the region for which this server is the relay."""
         self.empty = False
-        """It has never taken part in an epoch."""
+        """The learner has never taken part in an epoch."""
         self.identity: EnsembleIdentity | None = None
-        """The identity of its data when it connected; None if it knows no identities."""
-        self.phase = HandlerPhase.INFO
-        self.reply_ms: int | None = reply_ms
-        self.synced_ms = synced_ms
-        self.heard_ms: int | None = None
-        """When a packet came last, since UPTODATE is due."""
+        """The identity that the learner stated; None if either server knows no identities."""
         self.last_zxid = 0
-        """The zxid in its ACKEPOCH: the end of the learner's log."""
-        self.acked = 0
-        self.sent = 0
-        self.sending = False
-        """A history or a snapshot is on its way: the answer has no deadline until it is sent."""
+        """The end of the learner's log, from its ACKEPOCH."""
+
+        # Synchronization.
         self.sync: int | None = None
-        """Kind.SNAP or Kind.DIFF from then on until NEWLEADER is acknowledged: counted among the
-        syncs under way."""
-        self.asked: deque[tuple[int, int, int]] = deque()
-        """For each unanswered PING since UPTODATE: its question, its time, and the last commit."""
-        self.answered = 0
-        """The last question that is."""
-        self.side: int | None = None
-        """Its side connection (`sides.py`)."""
-        self.heartbeats: Heartbeats | None = None
-        """From the time that the learner has asked its leader for heartbeats."""
+        """Kind.SNAP or Kind.DIFF (also for TRUNC) until NEWLEADER is acknowledged; else None."""
+        self._sending = False
+        """A history or a snapshot is being written, so the learner's answer has no deadline."""
+
+        # Broadcast.
+        self.sent = 0
+        self.acked = 0
         self.read = 0
-        """It is known to have received everything up to this zxid."""
-        self.timed = False
-        self.oldest: tuple[int, int] | None = None  # zxid, time
-        self.newest: tuple[int, int] | None = None
+        """The learner is known to have received everything up to this zxid."""
+        self.answered = 0
+        """The leader's last question (`broadcast.py`) that the learner has answered."""
+        self.pings: deque[PendingPing] = deque()
+        self.oldest: TimedProposal | None = None
+        self._newest: TimedProposal | None = None
 
-    def enter(self, phase: HandlerPhase, now_ms: int, within_ms: int = 0) -> None:
-        """Go on to a phase; if it waits for an answer, that is due within this time."""
+        # The side connection (`learners.py`).
+        self.side: int | None = None
+        self.heartbeats: Heartbeats | None = None
+        """None until the learner has asked for heartbeats."""
+        self.feeds: tuple[int, ...] = ()
+        """The observers for which the learner is the relay."""
+
+        # Deadlines.
+        reply_ms = state.now_ms + state.settings.init_ms
+        self.reply_ms: int | None = reply_ms
+        """None while the learner waits for this server."""
+        self.synced_ms = reply_ms + state.settings.sync_ms
+        self.heard_ms: int | None = None
+        """When the last packet arrived; None before UPTODATE."""
+
+    def enter(self, phase: HandlerPhase) -> None:
+        """Begin a phase, and the deadline for the answer that it needs."""
+        state = self._state
         self.phase = phase
-        self.reply_ms = now_ms + within_ms if phase in REPLY_DUE else None
+        if phase is HandlerPhase.LIVE:
+            self.reply_ms = state.now_ms + state.settings.sync_ms
+        elif phase in _REPLY_WITHIN_INIT_LIMIT:
+            self.reply_ms = state.now_ms + state.settings.init_ms
+        else:
+            self.reply_ms = None
 
-    def all_sent(self, now_ms: int, init_ms: int) -> None:
-        """All that was queued is written: the time for the learner's answer begins."""
-        self.sending = False
-        if self.phase is HandlerPhase.SYNC:
-            self.enter(HandlerPhase.SYNC, now_ms, init_ms)
+    def is_overdue(self) -> bool:
+        """Whether the learner has missed the deadline of its phase."""
+        reply_ms = self.reply_ms
+        return reply_ms is not None and not self._sending and self._state.now_ms > reply_ms
 
-    def progresses(self, now_ms: int, init_ms: int) -> bool:
-        """The learner has taken more of its snapshot or history, so the time for its answer begins
-        again. False if it is not being brought up to date."""
-        if self.phase is HandlerPhase.SYNC:
-            self.enter(HandlerPhase.SYNC, now_ms, init_ms)
-        return self.phase is HandlerPhase.SYNC
+    def send(self, packet: Packet) -> None:
+        self._state.out.append(SendPackets(self.conn, (packet,)))
 
-    def sent_upto(self, zxid: int, now_ms: int) -> None:
-        """Proposals up to this one are queued."""
+    def warn(self, problem: str) -> None:
+        self._state.out.append(Warned(f"learner {self.sid}: {problem}"))
+
+    # ---- discovery
+
+    def take_identity(self, sid: int, stated: bytes, *, named: bool) -> None:
+        """Read and check the identity that learner `sid` has stated. Raises PeerFault."""
+        if self._state.identity is not None and stated:
+            self.identity = read_identity(stated)
+            self.check_identity(sid, named=named)
+
+    def check_identity(self, sid: int, *, named: bool) -> None:
+        """Raise PeerFault if the learner's data belongs to another ensemble.
+
+        `named`: this server's ID is final for the present epoch, even if it is not settled."""
+        own, theirs = self._state.identity, self.identity
+        if own is None or theirs is None:
+            return
+        if own.excludes(theirs) or (named and theirs.settled and theirs.id != own.id):
+            self._state.out.append(Stranger(sid, theirs, own))
+            raise PeerFault(
+                f"its data belongs to ensemble {theirs}, but this server's data belongs to {own}"
+            )
+
+    def send_leader_info(self, epoch: int) -> None:
+        self.enter(HandlerPhase.ACK_EPOCH)
+        self.send((Kind.LEADER_INFO, start_of(epoch), PROTOCOL_VERSION.to_bytes(4, "big"), None))
+
+    # ---- synchronization
+
+    def choose_sync(self, history: LoggedHistory, end: int, processed: int) -> Decision:
+        """Choose DIFF, TRUNC or SNAP for this learner. `decide` explains the arguments."""
+        settings = self._state.settings
+        return decide(
+            self.last_zxid,
+            history,
+            end,
+            processed,
+            limits=settings.sync_limits,
+            force_snapshot=settings.force_snapshot,
+            across_epochs=self.identity is not None,
+        )
+
+    def begin_sync(self, decision: Decision) -> None:
+        """Send DIFF or TRUNC, or ask the driver for a snapshot.
+
+        The caller continues with `send_history` and `send_new_leader`: at once after DIFF or TRUNC,
+        and at `SnapshotStarted` after SNAP."""
+        self.sync = decision.transfer
+        if decision.kind == Kind.SNAP:
+            self._sending = True
+            self.enter(HandlerPhase.SNAPSHOT)
+            self._state.out.append(SendSnapshot(self.conn))
+        else:
+            self.send((decision.kind, decision.zxid, None, None))
+
+    def send_history(self, after: int, end: int, unlogged: Sequence[Txn] = ()) -> None:
+        """Send the rows of the log above `after` up to `end`, and then `unlogged`: committed
+        transactions that this server's disk has not written yet."""
+        out = self._state.out
+        if after < end:
+            self._sending = True
+            out.append(SendHistory(self.conn, after, end))
+        self.acked = self.sent = unlogged[-1][0] if unlogged else max(after, end)
+        packets: list[Packet] = []
+        for zxid, body in unlogged:
+            packets.append((Kind.PROPOSAL, zxid, body, None))
+            packets.append((Kind.COMMIT, zxid, None, None))
+        if packets:
+            out.append(SendPackets(self.conn, packets))
+
+    def send_new_leader(
+        self, epoch: int, history: LoggedHistory, unshared: int = NO_SHARED_ZXID
+    ) -> None:
+        """Send IDENTITY and NEWLEADER. IDENTITY carries the last zxid that the two logs can share,
+        or `unshared` if `history` does not reach back to the end of the learner's log."""
+        if self.identity is not None:
+            shared = history.floor(self.last_zxid)
+            self.send_identity(unshared if shared is None else shared)
+        self.send((Kind.NEW_LEADER, start_of(epoch), self._state.list_to_send().encode(), None))
+        self.enter(HandlerPhase.SYNC)
+
+    def send_identity(self, shared: int) -> None:
+        identity = self._state.identity
+        assert identity is not None
+        self.send((Kind.IDENTITY, shared, identity.text().encode(), None))
+
+    def all_sent(self) -> None:
+        """Begin the time for the learner's answer, because all queued data is written."""
+        self._sending = False
+        self.extend_sync()
+
+    def extend_sync(self) -> bool:
+        """Restart the deadline for the ACK of NEWLEADER. False if that ACK is not expected."""
+        if self.phase is not HandlerPhase.SYNC:
+            return False
+        self.enter(HandlerPhase.SYNC)
+        return True
+
+    def new_leader_acknowledged(self, committed: int) -> None:
+        """End the synchronization, and begin to time the proposals above `committed`."""
+        self.enter(HandlerPhase.SYNCED)
+        self.sync = None
+        if self.sent > max(self.acked, committed):
+            self.oldest = TimedProposal(self.sent, self._state.now_ms)
+
+    def send_up_to_date(self) -> None:
+        self.enter(HandlerPhase.LIVE)
+        self.heard_ms = self._state.now_ms
+        self.send((Kind.UP_TO_DATE, -1, self.side_offer(), None))
+
+    def side_offer(self) -> bytes | None:
+        """The data of UPTODATE that offers a side connection; None if they are turned off. The
+        offer fits no other connection, not even one of an earlier process."""
+        if not self._state.settings.side_connections:
+            return None
+        return f"side {self._state.current} {self.sid} {self.conn}".encode()
+
+    # ---- broadcast
+
+    def proposed(self, zxid: int) -> None:
+        """Record that the proposals up to `zxid` are queued for the learner."""
         self.sent = zxid
-        if not self.timed:
+        if self.phase is HandlerPhase.SYNC:
             return
         if self.oldest is None:
-            self.oldest = (zxid, now_ms)
+            self.oldest = TimedProposal(zxid, self._state.now_ms)
         else:
-            self.newest = (zxid, now_ms)
+            self._newest = TimedProposal(zxid, self._state.now_ms)
 
     def acknowledged(self, zxid: int, committed: int) -> None:
-        """An ACK. What it skips must have been committed before: such proposals a learner may
-        have met while it was brought up to date, and owes no ack for them."""
+        """Take an ACK. Raises PeerFault if it skips a proposal above `committed`: only the
+        proposals that a learner received as history need no ACK."""
         if zxid <= self.acked:
             return
         if zxid > self.sent:
@@ -152,41 +283,32 @@ class LearnerHandler:
         if zxid - 1 > max(self.acked, committed):
             raise PeerFault(f"ACK of {text(zxid)} after the ACK of {text(self.acked)}")
         self.acked = zxid
-        if self.oldest is not None and zxid >= self.oldest[0]:
-            self.oldest, self.newest = self.newest, None
-            if self.oldest is not None and zxid >= self.oldest[0]:
-                self.oldest = None
+        if self.oldest is not None and zxid >= self.oldest.zxid:
+            newest, self._newest = self._newest, None
+            self.oldest = None if newest is None or zxid >= newest.zxid else newest
 
-    def pinged(self, question: int, now_ms: int, committed: int) -> None:
-        """PING is queued. Behind UPTODATE a learner answers each of them, in their order."""
+    def is_slow(self) -> bool:
+        """Whether a proposal has waited for its ack for longer than syncLimit."""
+        state, oldest = self._state, self.oldest
+        return oldest is not None and state.now_ms - oldest.sent_ms > state.settings.sync_ms
+
+    def ping(self, proposed: int, question: int, committed: int) -> None:
+        """Send PING. After UPTODATE a learner answers every PING, in order."""
         if self.phase is HandlerPhase.LIVE:
-            self.asked.append((question, now_ms, committed))
+            self.pings.append(PendingPing(question, self._state.now_ms, committed))
+        self.send((Kind.PING, proposed, None, None))
 
-    def pings_back(self) -> None:
-        """An answer to the oldest PING. The zxid that it repeats is the last proposal's, which an
-        observer has not received."""
-        if self.asked:
-            question, _, committed = self.asked.popleft()
-            self.answered = max(self.answered, question)
-            self.read = max(self.read, committed)
-
-    def slow(self, now_ms: int, sync_ms: int) -> bool:
-        """Has a proposal waited longer than syncLimit for its ack?"""
-        return self.oldest is not None and now_ms - self.oldest[1] > sync_ms
-
-    def begins_sync(self, kind: int, others: Iterable[LearnerHandler], limit: int) -> None:
-        """The learner is to get a snapshot, or rows. Followers get them whatever is under way."""
-        self.sync = Kind.SNAP if kind == Kind.SNAP else Kind.DIFF
-        under_way = sum(other.sync == self.sync for other in others if other is not self)
-        if self.observer and under_way >= limit:
-            raise PeerFault(f"{under_way} learners are already receiving a {name(self.sync)}")
-
-    def overdue(self, now_ms: int) -> bool:
-        return self.reply_ms is not None and not self.sending and now_ms > self.reply_ms
+    def ping_answered(self) -> None:
+        """Take the answer to the oldest PING. The zxid in the answer proves nothing: it repeats the
+        leader's last proposal, which an observer has not received."""
+        if self.pings:
+            ping = self.pings.popleft()
+            self.answered = max(self.answered, ping.question)
+            self.read = max(self.read, ping.committed)
 
 
-def relayed(links: Iterable[LearnerHandler]) -> dict[int, LearnerHandler]:
-    """The observers that are connected only through a relay, each with the relay's link."""
-    known = list(links)
-    direct = {link.sid for link in known}
-    return {sid: link for link in known for sid in link.feeds if sid not in direct}
+def relayed(handlers: Iterable[LearnerHandler]) -> dict[int, LearnerHandler]:
+    """The observers that are connected only through a relay, each with the relay's handler."""
+    known = list(handlers)
+    direct = {handler.sid for handler in known}
+    return {sid: handler for handler in known for sid in handler.feeds if sid not in direct}

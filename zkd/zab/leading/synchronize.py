@@ -20,7 +20,7 @@ from typing import Protocol
 
 from zkd.base.jute.quorum import Kind
 from zkd.zab.history import LoggedHistory
-from zkd.zab.zxid import COUNTER_MAX, counter_of, epoch_of, is_new_epoch
+from zkd.zab.zxid import COUNTER_MAX, counter_of, epoch_of, is_new_epoch, start_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +31,11 @@ class Decision:
     """Of the packet; without a meaning for SNAP, whose zxid is the tree's zxid when it begins."""
     after: int
     """Rows above this one up to the end follow."""
+
+    @property
+    def transfer(self) -> int:
+        """Kind.SNAP, or Kind.DIFF for any transfer of rows. Each has a limit of its own."""
+        return Kind.SNAP if self.kind == Kind.SNAP else Kind.DIFF
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +118,7 @@ def decide(
         return _SNAP
     if common == peer or is_new_epoch(peer):
         return Decision(Kind.DIFF, end, common)
-    if not across_epochs and history.floor(epoch_of(peer) << 32 | COUNTER_MAX) == common:
+    if not across_epochs and history.floor(start_of(epoch_of(peer)) | COUNTER_MAX) == common:
         return _SNAP  # the row above the learner's is of another epoch
     return Decision(Kind.TRUNC, common, common)
 
@@ -146,7 +151,7 @@ def count_rows(history: RowIndex, after: int, upto: int, limit: int) -> int:
     rows = 0
     while epoch_of(upto) > epoch_of(after) and rows <= limit:
         rows += counter_of(upto)
-        before = history.floor((epoch_of(upto) << 32) - 1)
+        before = history.floor(start_of(epoch_of(upto)) - 1)
         if before is None or before <= after:
             return rows
         upto = before

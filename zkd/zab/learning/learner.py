@@ -1,440 +1,600 @@
-"""A serving learner: a follower or an observer in the broadcast phase.
+"""The role of a follower or an observer: it accepts the epoch, synchronizes and then serves.
 
-    a proposal is acknowledged only when it is durable, every one and in order
-    delivered = min(committed, logged)
-    syncs are answered in their order, each when all that was committed before it is delivered
+    (CHOOSING ->) CONNECTING -> DISCOVERY -> PROMISING -> HEAD -> (RECEIVING ->) SYNCING
+    -> PERSISTING -> WAITING -> BROADCAST -> OVER
 
-Requests go to the leader as they are. A learner may serve observers (`observer_master.py`): their
-questions go out between this server's own, and the answers find their way back by order.
-Source: `Follower.java`, `Observer.java`, `SendAckRequestProcessor.java`;
-docs/development/quorum-protocol.md 8.
+    ACKEPOCH is sent only after acceptedEpoch is durable (PROMISING is over)
+    NEWLEADER is acknowledged only after the history before it and currentEpoch are durable
+    committed <= received, and nothing is committed through this connection before UPTODATE
+
+A leader that is not established yet sends its whole log as PROPOSAL and COMMIT, and only UPTODATE
+shows that a quorum has that log. UPTODATE confirms the rows that this server had at DIFF, TRUNC or
+SNAP, and every COMMIT since. A proposal without a COMMIT still waits for one.
+
+This file has every change of phase. The parts do the work, and never call the learner: `Neighbors`
+(the choice of a relay), `CatchUp` (the synchronization) and `Following` (the broadcast).
+
+Unlike in Apache ZooKeeper, a gap between proposals ends the connection in every phase, because the
+log must have no gap. Where a Java server exits, this server closes the connection.
+Source: `Learner.java`, `Follower.java`, `Observer.java`; docs/development/quorum-protocol.md 7, 8.
 """
 
 from __future__ import annotations
 
-from collections import deque
+import enum
 from collections.abc import Sequence
 from typing import Final
 
 from zkd.base.jute.codec import Malformed
-from zkd.base.jute.neighbors import Status, read_moved
+from zkd.base.jute.neighbors import RELAYED_VERSION, Status
 from zkd.base.jute.quorum import (
-    Authinfo,
+    PROTOCOL_VERSION,
     Kind,
+    LearnerInfo,
     Packet,
     name,
     read_appointed,
     read_long,
-    read_revalidated,
-    revalidate,
 )
 from zkd.config.servers import OBSERVER, ServerLine
-from zkd.zab.electing.votes import Vote
-from zkd.zab.faults import DriverFault, PeerFault
-from zkd.zab.heartbeats import OPENING, Heartbeats
-from zkd.zab.leading.handover import PROBES, Probe, probe_ms
+from zkd.zab.electing.votes import ServerState, Vote
+from zkd.zab.faults import Diverged, DriverFault, PeerFault
+from zkd.zab.heartbeats import Heartbeats
+from zkd.zab.inputs import Txn
 from zkd.zab.leading.observer_master import ObserverMaster
-from zkd.zab.learning.catch_up import CatchUp, LearnerPhase
-from zkd.zab.learning.neighbors import Neighbors
-from zkd.zab.learning.reports import SessionReports
-from zkd.zab.outputs import (
-    Moved,
-    OpenQuorumPort,
-    ReconfigCommitted,
-    Revalidated,
-    SendAcks,
-    SendPackets,
-    Synced,
-    Warned,
-)
+from zkd.zab.learning.catch_up import CatchUp
+from zkd.zab.learning.following import RELAY_TIMEOUTS, Following
+from zkd.zab.learning.neighbors import NeighborFailures, Neighbors, has_observers
+from zkd.zab.learning.reports import SessionReports, Upstream
+from zkd.zab.outputs import Close, Connect, LeaderBelow, ReconfigCommitted, SendPackets, Serving
 from zkd.zab.reconfiguration import role_of
 from zkd.zab.state import PeerState
-from zkd.zab.zxid import text
-
-_Sync = tuple[int | None, int]
-"""The observer's connection, or None and the tag of a client here."""
-_OF_REPORTS: Final = -1
-"""In place of a connection: the sync confirms a report."""
-RELAY_TIMEOUTS: Final = 2
-"""An observer leaves its relay after this many heartbeat timeouts, without asking anyone."""
-SIDE_TIMEOUTS: Final = 2
-"""A learner leaves if its side connection alone is silent for this many heartbeat timeouts."""
+from zkd.zab.zxid import epoch_of, start_of, text
 
 
-SIDE_DOUBLINGS: Final = 6
-"""How often the limit doubles on a line that is merely congested. syncLimit bounds it too."""
+class LearnerPhase(enum.Enum):
+    """The phases of a learner, in their order. The names appear in the log."""
+
+    CHOOSING = enum.auto()  # an observer asks its neighbors for a relay
+    CONNECTING = enum.auto()
+    DISCOVERY = enum.auto()  # LEADERINFO is expected
+    PROMISING = enum.auto()  # acceptedEpoch is being written
+    HEAD = enum.auto()  # DIFF, TRUNC or SNAP is expected
+    RECEIVING = enum.auto()  # the driver reads the snapshot
+    SYNCING = enum.auto()  # NEWLEADER is expected
+    PERSISTING = enum.auto()  # the history and currentEpoch are being written
+    WAITING = enum.auto()  # UPTODATE is expected
+    BROADCAST = enum.auto()
+    OVER = enum.auto()
 
 
-class Learner(CatchUp):
-    """Steps of a server that follows or observes; writes to `state.out`."""
+_UNTIMED: Final = (
+    LearnerPhase.CHOOSING,
+    LearnerPhase.PROMISING,
+    LearnerPhase.RECEIVING,
+    LearnerPhase.PERSISTING,
+    LearnerPhase.OVER,
+)
+"""The phases in which the leader may be silent, because this server does not wait for it."""
+_STREAMING: Final = (
+    LearnerPhase.BROADCAST,
+    LearnerPhase.SYNCING,
+    LearnerPhase.PERSISTING,
+    LearnerPhase.WAITING,
+)
+"""The phases in which proposals and commits arrive."""
+
+
+class Learner:
+    """This server's role as follower or observer of one leader; writes to `state.out`."""
 
     def __init__(
-        self, state: PeerState, leader: int, *, observer: bool, line: ServerLine | None = None
+        self,
+        state: PeerState,
+        failures: NeighborFailures,
+        leader: int,
+        *,
+        observer: bool,
+        line: ServerLine | None = None,
     ) -> None:
-        super().__init__(state, leader, observer=observer, line=line)
-        self._syncs: deque[_Sync] = deque()  # in the order they were asked
-        self._answered: deque[tuple[int, _Sync]] = deque()  # with the zxid to be delivered first
-        self.reports: SessionReports | None = None
-        """From the time that this server serves."""
-        self._answered_ms = state.now_ms
-        """When the leader last got a sign of life that it can count on."""
-        self.heartbeats: Heartbeats | None = None
-        """From the leader's first heartbeat."""
-        self._beat_ms = 0
-        """When a heartbeat is sent even if no tick has come."""
-        self._side_left_ms = state.settings.sync_ms
-        """How much longer the side connection may be silent while the leader is heard."""
-        self._ticked_ms = state.now_ms
-        self._probe: Probe | None = None
+        """`line`: the leader's address, if this server's configuration does not name the leader."""
+        assert state.settled, "a learner knows what its log holds"
+        self.state = state
+        self.leader = leader
+        self._line = line
+        self.observer = observer
+        self.role = ServerState.OBSERVING if observer else ServerState.FOLLOWING
+        self.phase = LearnerPhase.CHOOSING
+        self.conn: int | None = None
+        """The main connection to the leader, or to the server that stands in for it."""
+        self.epoch = 0
+        """The leader's epoch; 0 before LEADERINFO."""
+        self.head: int | None = None
+        """Kind.DIFF, TRUNC or SNAP, once the leader has chosen."""
+        self.committed = 0
+        """The zxid of the last COMMIT. It takes effect only with UPTODATE."""
+        self.heard_ms = self._began_ms = state.now_ms
+        """When the leader was last heard, or the phase began if that is later."""
+        self._skip_upto = 0
+        """The zxid of the snapshot, which already holds the proposals up to this zxid."""
+        self._history_end = 0
+        """The last zxid before NEWLEADER. It must be durable before the ACK of NEWLEADER."""
+        self._committed_at_new_leader = 0
+        self._for_observers: list[Txn] = []
+        """The proposals that may still be undelivered at UPTODATE, if observers will need them."""
 
-    def _serve(self, offer: bytes | None) -> None:
-        """The proposals under way are not delivered yet, and go to the observers then."""
-        state = self.state
-        assert self.conn is not None
-        self._answered_ms = state.now_ms
-        self.reports = SessionReports(
-            state, self.conn, offer, self._sync_reports, observer=self.observer
+        # The outcome, which `QuorumPeer` reads.
+        self.over: str | None = None
+        """The reason why the role has ended; None while it lasts."""
+        self.halt: str | None = None
+        """The reason why this server cannot continue with its own data, if it cannot."""
+        self.appointed: Vote | None = None
+        """The vote for the next leader, if the present leader has named one."""
+
+        self.catch_up = CatchUp(state, leader, observer=observer)
+        self.following: Following | None = None
+        """None before UPTODATE."""
+        self.neighbors: Neighbors | None = None
+        """The other members of the region, if they share a stream from another region."""
+        region = state.settings.region
+        if leader not in region and (len(region) > 1 if observer else has_observers(state)):
+            self.neighbors = Neighbors(state, failures, leader, voter=not observer)
+        if self.neighbors is not None and observer:
+            self._choose()
+        else:
+            self._connect()
+
+    @property
+    def in_discovery(self) -> bool:
+        """Whether ACKEPOCH has not been sent yet."""
+        return self.phase in (
+            LearnerPhase.CHOOSING,
+            LearnerPhase.CONNECTING,
+            LearnerPhase.DISCOVERY,
+            LearnerPhase.PROMISING,
         )
-        if self.relay is None:
-            state.mark(self.committed, state.now_ms)
+
+    @property
+    def relay(self) -> int | None:
+        """The neighbor that feeds this observer; None if there is no relay."""
+        chosen = None if self.neighbors is None else self.neighbors.relay
+        return None if chosen is None else chosen.sid
+
+    @property
+    def master(self) -> ObserverMaster | None:
+        """This server's observer master; None unless it serves, and accepts observers."""
+        return None if self.following is None else self.following.master
+
+    @property
+    def reports(self) -> SessionReports | None:
+        """The reports of sessions; None before UPTODATE."""
+        return None if self.following is None else self.following.reports
+
+    @property
+    def heartbeats(self) -> Heartbeats | None:
+        """The heartbeats of the leader or the relay; None until the first has arrived."""
+        return None if self.following is None else self.following.heartbeats
+
+    def serving(self) -> Following:
+        """The part that takes clients' requests. Raises DriverFault before UPTODATE."""
+        if self.following is None:
+            raise DriverFault("a request before this server serves")
+        return self.following
+
+    # ---- the phases
+
+    def _enter(self, phase: LearnerPhase) -> None:
+        self.phase = phase
+        self.heard_ms = self.state.now_ms
+
+    def leave(self, reason: str, *, dead: bool = False) -> None:
+        """End the role. `Close` explains `dead`."""
+        following = self.following
+        if self.neighbors is not None and (following is None or following.reports.connecting):
+            self.neighbors.refused()
+        if self.relay is not None:
+            reason = f"{reason} (through the relay, server {self.relay})"
+        self.over = reason
+        self.phase = LearnerPhase.OVER
+        if following is not None:
+            following.end(reason)
+        if self.conn is not None:
+            self.state.out.append(Close(self.conn, reason, dead))
+            self.conn = None
+
+    def abandon(self, reason: str) -> None:
+        """End the role, because the leader is taken for dead."""
+        self.leave(reason, dead=True)
+
+    def _choose(self) -> None:
+        """Connect once the choice of a relay is made. Leave if a neighbor is to feed the region."""
+        neighbors = self.neighbors
+        if neighbors is None or self.over is not None:
+            return
+        if neighbors.choosing:
+            if neighbors.choose():
+                self._connect()
+        elif neighbors.outdated:
+            self.leave("a member of the region names another leader for this epoch")
+        elif (better := neighbors.better()) is not None:
+            neighbors.leave_for(better)
+            self.leave(f"server {better} also has a stream for this region, and is to feed it")
+
+    def _connect(self) -> None:
+        relay = self.relay
+        self._enter(LearnerPhase.CONNECTING)
+        self.state.out.append(
+            Connect(self.leader, self._line) if relay is None else Connect(relay, relay=True)
+        )
+
+    def _introduce(self, conn: int) -> None:
+        state = self.state
+        self.conn = conn
+        identity = b"" if state.identity is None else state.identity.text().encode()
+        version = PROTOCOL_VERSION if self.relay is None else RELAYED_VERSION
+        info = LearnerInfo(state.sid, version, state.committed.version, identity).encode()
+        kind = Kind.OBSERVER_INFO if self.observer else Kind.FOLLOWER_INFO
+        self._send((kind, start_of(state.highest_epoch), info, None))
+        self._enter(LearnerPhase.DISCOVERY)
+
+    def _leader_info(self, epoch: int) -> None:
+        state = self.state
+        self.epoch = epoch
+        if epoch < state.accepted:
+            state.out.append(LeaderBelow(self.leader, epoch, state.accepted, state.current))
+            if epoch < state.current:
+                state.abstention.refused(self.leader, epoch, state.now_ms)
+            raise PeerFault(f"epoch {epoch} is below the accepted epoch {state.accepted}")
+        if epoch == state.accepted:
+            self._acknowledge_epoch(-1)
+        else:
+            self._enter(LearnerPhase.PROMISING)
+            state.save_epochs(epoch, state.current)
+
+    def _acknowledge_epoch(self, current: int) -> None:
+        """Send ACKEPOCH. `current` is -1 if this server had accepted the epoch before. The leader
+        does not count such an ack, so the server may claim an empty log to get a snapshot."""
+        zxid = -1 if current == -1 and self.catch_up.wants_tree else self.state.last_zxid
+        self._send((Kind.ACK_EPOCH, zxid, current.to_bytes(4, "big", signed=True), None))
+        self._enter(LearnerPhase.HEAD)
+        if self.neighbors is not None:
+            self.neighbors.fetches()
+
+    def epochs_saved(self) -> None:
+        """Send the ack that has waited for the disk, if its epoch is durable."""
+        state = self.state
+        if self.phase is LearnerPhase.PROMISING and state.accepted == self.epoch:
+            self._acknowledge_epoch(state.current)
+        elif self.phase is LearnerPhase.PERSISTING and state.current == self.epoch:
+            if state.positions.logged < self._history_end:
+                raise DriverFault("epochs were saved before what was appended")
+            self._send((Kind.ACK, start_of(self.epoch), None, None))
+            self._enter(LearnerPhase.WAITING)
+
+    def _head(self, conn: int, kind: int, zxid: int) -> None:
+        """Take DIFF, TRUNC or SNAP."""
+        state = self.state
+        self.head = kind
+        if kind == Kind.SNAP:
+            self._enter(LearnerPhase.RECEIVING)
+            state.receive_snapshot(conn, zxid)
+        elif kind not in (Kind.DIFF, Kind.TRUNC):
+            raise PeerFault(f"{name(kind)} instead of DIFF, TRUNC or SNAP")
+        elif not state.trusted:
+            raise PeerFault(f"{name(kind)} although a snapshot is required")
+        elif self.catch_up.wants_tree:
+            # The leader has now checked this server's log. The second ACKEPOCH asks for the tree.
+            state.out.append(Close(conn, "a snapshot is required"))
+            self.conn = self.head = None
+            self._connect()
+        else:
+            if kind == Kind.TRUNC:
+                self.catch_up.truncate(zxid, self.epoch)
+            self.committed = state.positions.received
+            self._enter(LearnerPhase.SYNCING)
+
+    def snapshot_received(self, zxid: int) -> None:
+        if self.phase is LearnerPhase.RECEIVING:
+            self.catch_up.snapshot = self.committed = self._skip_upto = zxid
+            self._enter(LearnerPhase.SYNCING)
+
+    def snapshot_failed(self, reason: str) -> None:
+        if self.phase is LearnerPhase.RECEIVING:
+            self.leave(f"the snapshot was not received: {reason}")
+
+    def _new_leader(self, zxid: int, data: bytes | None) -> None:
+        if zxid != start_of(self.epoch):
+            raise PeerFault(f"NEWLEADER with {text(zxid)} in epoch {self.epoch}")
+        self._history_end = self.catch_up.received()
+        self._committed_at_new_leader = self.committed
+        self.catch_up.new_leader(self.epoch, self.committed, data)
+        self._enter(LearnerPhase.PERSISTING)
+
+    def _up_to_date(self, offer: bytes | None) -> None:
+        state, via_relay = self.state, self.relay is not None
+        self.catch_up.up_to_date(self.epoch, self.committed)
+        self._skip_upto = 0
+        self._send((Kind.ACK, start_of(self.epoch), None, None))
+        self._enter(LearnerPhase.BROADCAST)
+        indirect = via_relay or (self.observer and state.settings.behind_master)
+        state.out.append(Serving(self.role, self.epoch, indirect))
+        assert self.conn is not None
+        following = self.following = Following(
+            state,
+            Upstream(state, self.conn),
+            offer,
+            leader=self.leader,
+            epoch=self.epoch,
+            acked=max(self._committed_at_new_leader, start_of(self.epoch)),
+            observer=self.observer,
+            via_relay=via_relay,
+            began_ms=self._began_ms,
+        )
         if self.neighbors is not None:
             self.neighbors.serves(self.epoch)
-        if self._feeds_others:
-            relay = self.neighbors is not None
-            self.master = ObserverMaster(state, self.epoch, self._ask, self.reports, relay=relay)
-            delivered = state.positions.delivered
-            self.master.proposed([txn for txn in self._under_way if txn[0] > delivered])
-        self._under_way = []
+        if self._accepts_observers():
+            following.serve_observers(self._for_observers, relay=self.neighbors is not None)
+        self._for_observers = []
+        following.acknowledge()
 
-    # ---- broadcast
+    def _accepts_observers(self) -> bool:
+        """Whether this server is an observer master or a relay once it serves."""
+        if self.neighbors is not None:
+            return self.relay is None
+        return self.state.settings.observer_master and not self.observer
 
-    def _live(self, packet: Packet) -> None:
-        kind, zxid, data, _ = packet
-        if kind == Kind.PING:
-            self._answered_ms = self.state.now_ms
-            self._reports().pinged(zxid)
-            if self.relay is None and self._reports().side is None:
-                self.state.mark(self.committed, self.state.now_ms - self._reports().behind_ms())
-                self._pass_on_mark()
-        elif kind == Kind.MOVED:
-            self.state.out.append(Moved(*read_moved(data)))
-        elif kind == Kind.REVALIDATE:
-            session, valid = read_revalidated(data)
-            if self.master is None or not self.master.revalidated(session, valid):
-                self.state.out.append(Revalidated(session, valid))
-        elif kind == Kind.SYNC:
-            self._sync_answered()
-        elif kind == Kind.HAND_OVER:
-            self._handed_over(data)
-        elif kind == Kind.REACH:
-            self._reach(zxid)
+    # ---- packets
+
+    def received(self, conn: int, packets: Sequence[Packet]) -> None:
+        following = self.following
+        if conn == self.conn:
+            if following is not None:
+                following.leader_heard()
+            if packets:
+                self._received_from_leader(conn, packets)
+        elif following is not None and conn == following.reports.side:
+            try:
+                following.received_on_side(conn, packets)
+            except Malformed as fault:
+                self.leave(str(fault))
+            following.pass_on_mark()
+        elif following is not None and following.master is not None:
+            following.master.received(conn, packets)
+
+    def _received_from_leader(self, conn: int, packets: Sequence[Packet]) -> None:
+        self.heard_ms = self.state.now_ms
+        try:
+            taken = 0
+            while taken < len(packets) and self.phase not in _STREAMING:
+                self._handshake_packet(conn, packets[taken])
+                taken += 1
+                if self.conn is None:
+                    return
+            if taken < len(packets):
+                self._stream(packets[taken:] if taken else packets)
+        except (PeerFault, Malformed) as fault:
+            if isinstance(fault, Diverged):
+                self.halt = str(fault)
+            self.leave(str(fault))
+
+    def _handshake_packet(self, conn: int, packet: Packet) -> None:
+        kind, zxid, _data, _authinfo = packet
+        if self.phase is LearnerPhase.DISCOVERY:
+            if kind != Kind.LEADER_INFO:
+                raise PeerFault(f"{name(kind)} instead of LEADERINFO")
+            self._leader_info(epoch_of(zxid))
+        elif self.phase is LearnerPhase.HEAD:
+            if kind != Kind.PING or self.relay is None:  # a relay pings an observer that must wait
+                self._head(conn, kind, zxid)
+        elif self.phase is LearnerPhase.RECEIVING:
+            raise DriverFault("packets arrived before the snapshot was received")
         else:
-            self.state.out.append(Warned(f"leader {self.leader}: {name(kind)} is ignored"))
+            raise PeerFault(f"{name(kind)} in phase {self.phase.name}")
 
-    def _handed_over(self, data: bytes | None) -> None:
-        """The leader asks who would go along (no data), or has left its place to a follower."""
-        if data is not None:
-            leader, zxid, round_, peer_epoch = read_appointed(data)
-            self.appointed = Vote(leader, zxid, round_, peer_epoch)
-            self.conn = None  # which the leader closes
-            self._lose(f"server {self.leader} has handed over to {leader}")
-        elif not self.observer:
-            probes = self.state.settings.election.brief_ms is not None
-            self._send((Kind.HAND_OVER, PROBES if probes else 0, None, None))
+    def _stream(self, packets: Sequence[Packet]) -> None:
+        """Take proposals and commits in batches, and the other packets between the batches."""
+        txns: list[Txn] = []
+        received, committed = self.catch_up.received(), self.committed
+        skip_upto = self._skip_upto
+        for packet in packets:
+            kind, zxid, data, _ = packet
+            if kind == Kind.PROPOSAL and (not self.observer or self.following is None):
+                if zxid <= skip_upto:
+                    continue
+                if zxid != received + 1:
+                    _check_later_epoch(zxid, received, "PROPOSAL")
+                txns.append((zxid, data or b""))
+                received = zxid
+            elif kind == Kind.COMMIT and (not self.observer or self.following is None):
+                if zxid <= skip_upto:
+                    continue
+                if zxid != committed + 1:
+                    _check_later_epoch(zxid, committed, "COMMIT")
+                if zxid > received:
+                    raise PeerFault(f"COMMIT of {text(zxid)}, which was not proposed")
+                committed = zxid
+            elif kind == Kind.INFORM and self.observer:
+                if zxid <= skip_upto:
+                    continue
+                if zxid != received + 1:
+                    _check_later_epoch(zxid, received, "INFORM")
+                if committed != received:
+                    raise PeerFault(f"INFORM of {text(zxid)} before COMMIT of {text(received)}")
+                txns.append((zxid, data or b""))
+                received = committed = zxid
+            else:
+                self._take(txns, committed)
+                txns = []
+                self._control_packet(packet)
+                if self.over is not None:
+                    return
+                received, committed = self.catch_up.received(), self.committed
+        self._take(txns, committed)
 
-    def _reach(self, successor: int) -> None:
-        """Probe the successor's quorum port, or open it. An unknown address is not probed."""
-        state = self.state
-        if successor == state.sid:
-            state.out.append(OpenQuorumPort(2 * probe_ms(state)))
-        elif successor in state.committed.servers:
-            self._probe = Probe(state, successor)
-            return
-        self._send((Kind.REACH, successor, None, None))
+    def _take(self, txns: list[Txn], committed: int) -> None:
+        """Take a batch of proposals, and the zxid of the last COMMIT."""
+        self.committed = committed
+        if self.following is not None:
+            self.following.take(txns, committed)
+        elif txns:
+            self.catch_up.take(txns)
+            if self._accepts_observers():
+                self._for_observers += txns
+                if self.phase is LearnerPhase.SYNCING:
+                    self._for_observers = [txn for txn in self._for_observers if txn[0] > committed]
 
-    def probed(self, sid: int, status: Status | None) -> None:
-        """The outcome of a question to a quorum port."""
-        if self._probe is not None and self._probe.succeeds(sid, status):
-            self._probe = None
-            self._send((Kind.REACH, sid, None, None))
+    def _control_packet(self, packet: Packet) -> None:
+        kind, zxid, data, _ = packet
+        following = self.following
+        if kind == Kind.NEW_LEADER and self.phase is LearnerPhase.SYNCING:
+            self._new_leader(zxid, data)
+        elif kind == Kind.UP_TO_DATE and self.phase is LearnerPhase.WAITING:
+            self._up_to_date(data)
+        elif kind == Kind.IDENTITY:
+            self.catch_up.take_identity(zxid, data)
+            if following is not None and following.master is not None:
+                following.master.learners.announce_identity()
+        elif kind in (Kind.COMMIT_AND_ACTIVATE, Kind.INFORM_AND_ACTIVATE):
+            self._commit_reconfiguration(packet)
+        elif following is None:
+            if kind in (Kind.NEW_LEADER, Kind.UP_TO_DATE, Kind.DIFF, Kind.TRUNC, Kind.SNAP):
+                raise PeerFault(f"{name(kind)} in phase {self.phase.name}")
+            # Others are ignored: the leader wants no answer to a PING before it has the ACK.
+        elif kind == Kind.HAND_OVER and data is not None:
+            successor, last_zxid, round_, epoch = read_appointed(data)
+            self.appointed = Vote(successor, last_zxid, round_, epoch)
+            self.conn = None  # the leader closes it
+            self.leave(f"server {self.leader} has handed over to {successor}")
+        else:
+            following.received(packet)
 
-    def hand_over(self, to: int | None) -> None:
-        """Tell the leader that its operator wants another one."""
-        self._must_serve()
-        self._send((Kind.HAND_OVER, 0, (to or 0).to_bytes(8, "big"), None))
-
-    def step_back(self, reason: str) -> None:
-        """Leave the leader, because this server cannot keep up with it."""
-        self._lose(reason)
-
-    def _activate(self, packet: Packet) -> None:
-        """A reconfiguration is committed; for an observer its transaction comes along."""
+    def _commit_reconfiguration(self, packet: Packet) -> None:
+        """Take COMMITANDACTIVATE, or INFORMANDACTIVATE, which also carries the transaction. Leave
+        if the new configuration changes the leader or this server's role."""
+        state, master = self.state, self.master
         kind, zxid, data, authinfo = packet
         leader = read_long(data, name(kind))
-        if self.master is not None:
-            self.master.activated(zxid, leader)
+        if master is not None:
+            master.activated(zxid, leader)
         if kind == Kind.COMMIT_AND_ACTIVATE:
             self._stream([(Kind.COMMIT, zxid, None, authinfo)])
         else:
             assert data is not None
             self._stream([(Kind.INFORM, zxid, data[8:], authinfo)])
-        if self.over is not None:
+        state.out.append(ReconfigCommitted(zxid, leader))
+        if not state.settings.reconfig_enabled or self.following is None:
             return
-        self.state.out.append(ReconfigCommitted(zxid, leader))
-        if self.state.settings.reconfig_enabled and self.phase is LearnerPhase.BROADCAST:
-            self._reconfigured(zxid, leader)
-
-    def _reconfigured(self, zxid: int, leader: int) -> None:
-        """Use the configuration that was proposed at `zxid`; leave if leader or role is another."""
-        state = self.state
         if state.last_seen.version != zxid:
             raise PeerFault(f"{text(zxid)} was committed as a reconfiguration but is not one")
         state.activate()
         observer = role_of(state.sid, state.committed) == OBSERVER
         if leader != self.leader or observer != self.observer:
             self.appointed = Vote(leader, zxid, 0, self.epoch)
-            self._lose("the new configuration changes the leader or this server's role")
+            self.leave("the new configuration changes the leader or this server's role")
+
+    def _send(self, packet: Packet) -> None:
+        assert self.conn is not None
+        self.state.out.append(SendPackets(self.conn, (packet,)))
 
     def appended(self) -> None:
-        if self.phase is LearnerPhase.BROADCAST:
-            self._acknowledge()
-            self.state.deliver()
-            self._delivered()
+        """Acknowledge and deliver the proposals that the disk has made durable."""
+        if self.following is not None:
+            self.following.acknowledge()
+            self.following.deliver()
 
-    def _acknowledge(self) -> None:
-        logged = self.state.positions.logged
-        if self.observer or logged <= self.acked:
-            return
-        assert self.conn is not None
-        self.state.out.append(SendAcks(self.conn, self.acked + 1, logged))
-        self.acked = logged
-
-    def forward(self, requests: Sequence[tuple[bytes, Authinfo]]) -> None:
-        self._must_serve()
-        if self.master is not None and (self.master.handlers or self.master.owners.known):
-            requests = self.master.without_moved(requests)
-        if requests:
-            self._send(*[(Kind.REQUEST, -1, data, authinfo) for data, authinfo in requests])
-
-    def sync(self, tag: int, data: bytes, authinfo: Authinfo) -> None:
-        self._must_serve()
-        self._syncs.append((None, tag))
-        self._send((Kind.REQUEST, -1, data, authinfo))
-
-    def revalidate(self, session: int, timeout_ms: int) -> None:
-        self._must_serve()
-        if self.master is not None:
-            self.master.revalidates(session)
-        self._send((Kind.REVALIDATE, -1, revalidate(session, timeout_ms), None))
-
-    def _must_serve(self) -> None:
-        if self.phase is not LearnerPhase.BROADCAST:
-            raise DriverFault("a request before this server serves")
-
-    def _sync_answered(self) -> None:
-        if not self._syncs:
-            self.state.out.append(Warned(f"leader {self.leader}: unexpected SYNC"))
-            return
-        sync = self._syncs.popleft()
-        if sync[0] == _OF_REPORTS:
-            self._reports().synced()
-            return
-        self._answered.append((self.committed, sync))
-        self._answer_syncs()
-
-    def _answer_syncs(self) -> None:
-        delivered = self.state.positions.delivered
-        while self._answered and self._answered[0][0] <= delivered:
-            zxid, (conn, tag) = self._answered.popleft()
-            if conn is None:
-                self.state.out.append(Synced(tag, zxid))
-            elif self.master is not None:
-                self.master.synced(conn, zxid)
-
-    def _delivered(self) -> None:
-        self._answer_syncs()
-        if self.master is not None:
-            self.master.delivered()
-
-    # ---- sessions and signs of life
-
-    def _reports(self) -> SessionReports:
-        self._must_serve()
-        assert self.reports is not None
-        return self.reports
-
-    def report(self, tag: int) -> None:
-        self._reports().ask(None, tag)
-
-    def _sync_reports(self, packet: Packet) -> None:
-        self._ask(packet, _OF_REPORTS, True)
+    # ---- connections
 
     def connected(self, conn: int) -> None:
-        if self.reports is not None and self.reports.connecting:
-            self.reports.connected(conn)
-            if self.state.settings.heartbeat_timeout_ms:
-                self.state.out.append(SendPackets(conn, (OPENING,)))
+        if self.following is not None and self.following.reports.connecting:
+            self.following.side_connected(conn)
+        elif self.phase is LearnerPhase.CONNECTING:
+            self._introduce(conn)
         else:
-            super().connected(conn)
+            raise DriverFault("a second connection to the leader")
 
     def connect_failed(self, reason: str) -> None:
-        if self.reports is not None and self.reports.connecting:
-            self.state.out.append(Warned(f"leader {self.leader}: no side connection: {reason}"))
+        following = self.following
+        if following is not None and following.reports.connecting:
+            following.warn(f"no side connection: {reason}")
             if self.relay is None:
-                self.reports.connect_failed()
+                following.reports.connect_failed()
             else:
-                self._lose("no side connection")
-        else:
-            super().connect_failed(reason)
-
-    def received(self, conn: int, packets: Sequence[Packet]) -> None:
-        if self.reports is not None and conn == self.reports.side:
-            self.reports.received(conn, packets)
-            self._take_beats(packets)
-            self._side_left_ms = self._side_limit_ms()
-            self._pass_on_mark()
-            return
-        if conn == self.conn:
-            self._heard()
-        super().received(conn, packets)
+                self.leave("no side connection")
+        elif self.phase is LearnerPhase.CONNECTING:
+            self.leave(reason)
 
     def receiving(self, conn: int) -> None:
+        master = self.master
         if conn == self.conn:
             self.heard_ms = self.state.now_ms
-            self._heard()
-        elif self.master is not None:
-            self.master.receiving(conn)
+            if self.following is not None:
+                self.following.leader_heard()
+        elif master is not None:
+            master.receiving(conn)
 
     def disconnected(self, conn: int, reason: str) -> None:
-        if self.reports is not None and conn == self.reports.side:
-            self.reports.disconnected()
-        else:
-            super().disconnected(conn, reason)
+        reports, master = self.reports, self.master
+        if conn == self.conn:
+            self.conn = None
+            self.leave(reason or "the leader has closed the connection")
+        elif reports is not None and conn == reports.side:
+            reports.disconnected()
+        elif master is not None:
+            master.learners.disconnected(conn)
 
-    def tick(self) -> None:
-        super().tick()
-        if self.neighbors is not None and self.over is None:
-            self.neighbors.tick(() if self.master is None else self.master.relayed())
-            self._choose()
-            self._watch_relay(self.neighbors)
-        if self.phase is not LearnerPhase.BROADCAST:
-            return
-        if self._probe is not None:
-            self._probe.tick()
-        reports, now, settings = self._reports(), self.state.now_ms, self.state.settings
-        if reports.side_lost_ms is not None and now - reports.side_lost_ms > settings.tick_ms:
-            self.abandon("the side connection has ended")  # the main one had time for last words
-            return
-        reports.tick()
-        if self.heartbeats is not None:
-            self.heartbeats.tick(now)
-            self._beat(self.heartbeats)
-            if self.relay is not None and self.heartbeats.overdue(now, RELAY_TIMEOUTS):
-                self.abandon("no heartbeats")
-                return
-        if reports.side is not None and self._side_is_silent():
-            stalls = min(self.state.side_stalls + 1, SIDE_DOUBLINGS)
-            self.abandon("the side connection is silent, so no session can be renewed")
-            self.state.side_stalls = stalls
-            return
-        if self.heard_ms - self._answered_ms >= min(settings.tick_ms, settings.sync_ms // 2):
-            # Data arrive, and the PINGs wait behind them. Every leader ignores this ACK.
-            self._answered_ms = now
-            self._send((Kind.ACK, self.epoch << 32, None, None))
-
-    # ---- heartbeats
-
-    def _take_beats(self, packets: Sequence[Packet]) -> None:
-        state = self.state
-        try:
-            for packet in packets:
-                if packet[0] == Kind.BEAT:
-                    if self.heartbeats is None:
-                        self.heartbeats = Heartbeats(state.settings, state.now_ms)
-                        self._beat(self.heartbeats)
-                    self.heartbeats.received(packet, state.now_ms)
-                    if self.master is not None and self.heartbeats.busy:
-                        self.master.leader_is_busy()
-        except Malformed as fault:
-            self._lose(str(fault))
-
-    def _heard(self) -> None:
-        if self.heartbeats is not None:
-            self.heartbeats.heard(self.state.now_ms)
-            if self.state.now_ms >= self._beat_ms:
-                self._beat(self.heartbeats)
-
-    def _beat(self, heartbeats: Heartbeats) -> None:
-        """Ticks call this, and so do data: a long series of packets delays the next tick."""
-        state = self.state
-        if self.reports is None or self.reports.side is None:
-            return
-        self._beat_ms = state.now_ms + state.settings.period_ms
-        state.out.append(SendPackets(self.reports.side, (heartbeats.packet(state.now_ms),)))
-
-    def _side_limit_ms(self) -> int:
-        heartbeats, sync_ms = self.heartbeats, self.state.settings.sync_ms
-        if heartbeats is None or heartbeats.busy:
-            return sync_ms
-        return min(SIDE_TIMEOUTS * heartbeats.timeout_ms << self.state.side_stalls, sync_ms)
-
-    def _side_is_silent(self) -> bool:
-        """Call this with each tick. The time counts only while the main connection is alive: the
-        voters decide on a leader that is silent on both."""
-        state, heartbeats = self.state, self.heartbeats
-        passed_ms = min(state.now_ms - self._ticked_ms, state.settings.period_ms)
-        self._ticked_ms = state.now_ms
-        recent_ms = state.settings.tick_ms if heartbeats is None else heartbeats.timeout_ms
-        if state.settings.heartbeat_timeout_ms and state.now_ms - self.heard_ms < recent_ms:
-            self._side_left_ms -= passed_ms
-        return self._side_left_ms < 0
-
-    def suspects(self) -> bool:
-        """Whether the leader's heartbeats are overdue. A relay's say nothing about the leader."""
-        heartbeats = self.heartbeats if self.relay is None else None
-        return (
-            self.over is None and heartbeats is not None and heartbeats.overdue(self.state.now_ms)
-        )
-
-    # ---- the region
-
-    def neighbor_said(self, sid: int, status: Status | None, *, answered: bool) -> None:
+    def neighbor_heard(self, sid: int, status: Status | None, *, answered: bool) -> None:
+        """Take a neighbor's question, or (`answered`) the outcome of this server's question."""
+        if answered and self.following is not None:
+            self.following.probed(sid, status)
         if self.neighbors is not None:
             self.neighbors.heard(sid, status, answered=answered)
             self._choose()
 
+    # ---- time
+
+    def tick(self) -> None:
+        state, master = self.state, self.master
+        if master is not None:
+            master.tick()
+        limit_ms = state.settings.init_ms if self.following is None else state.settings.sync_ms
+        if state.now_ms - self.heard_ms > limit_ms and self.phase not in _UNTIMED:
+            self.abandon(f"the leader is silent in phase {self.phase.name}")
+            return
+        if self.neighbors is not None:
+            self.neighbors.tick(() if master is None else master.relayed())
+            self._choose()
+            self._watch_relay(self.neighbors)
+        if self.following is not None and self.over is None:
+            reason = self.following.tick(self.heard_ms)
+            if reason is not None:
+                self.abandon(reason)
+
     def _watch_relay(self, neighbors: Neighbors) -> None:
-        """Until the relay's heartbeats begin, its answers to questions take their place. A relay
-        that uses the side connection and sends no heartbeats has turned them off."""
-        marked = self.reports is not None and self.reports.leader_committed > 0
-        if self.over is None and self.heartbeats is None and not marked:
+        """Abandon a relay that answers no questions before its heartbeats have begun. A relay that
+        uses the side connection and sends no heartbeats has turned them off."""
+        reports = self.reports
+        uses_side = reports is not None and reports.leader_committed > 0
+        if self.over is None and self.heartbeats is None and not uses_side:
             silence = neighbors.call_relay(self.heard_ms)
-            # The bytes of a snapshot are read by another process, and do not count here.
+            # Another process reads a snapshot, so its bytes do not end the silence.
             timeouts = RELAY_TIMEOUTS * (2 if self.phase is LearnerPhase.RECEIVING else 1)
             if silence is not None and silence.overdue(self.state.now_ms, timeouts):
                 self.abandon("no answer")
 
-    def _pass_on_mark(self) -> None:
-        if self.master is not None:
-            self.master.pass_on_mark()
-
-    def _lose(self, reason: str, *, dead: bool = False) -> None:
-        if self.neighbors is not None and (self.reports is None or self.reports.connecting):
-            self.neighbors.refused()
-        if self.reports is not None:
-            self.state.side_stalls = 0
-        super()._lose(reason, dead=dead)
-
-    # ---- observers of this server
-
-    def _ask(self, packet: Packet, conn: int, sync: bool) -> None:
-        if sync:
-            self._syncs.append((conn, 0))
-        self._send(packet)
+    def suspects(self) -> bool:
+        """Whether the leader's heartbeats are overdue. A relay's heartbeats do not count."""
+        heartbeats = self.heartbeats if self.relay is None and self.over is None else None
+        return heartbeats is not None and heartbeats.overdue(self.state.now_ms)
 
     def lease_ms(self) -> int:
-        """Until when the leader counts as heard of."""
+        """The time until which clients may be served without hearing from the leader again."""
         heard_ms = self.heard_ms
-        if self.relay is not None and self.reports is not None:
-            heard_ms = min(heard_ms, self.reports.marked_ms)
+        if self.relay is not None and self.following is not None:
+            heard_ms = min(heard_ms, self.following.reports.marked_ms)
         return heard_ms + self.state.settings.sync_ms
+
+
+def _check_later_epoch(zxid: int, before: int, packet_name: str) -> None:
+    """Raise PeerFault unless `zxid`, which is not the successor of `before`, has a later epoch."""
+    if epoch_of(zxid) <= epoch_of(before):
+        raise PeerFault(f"{packet_name} of {text(zxid)} after {text(before)}")

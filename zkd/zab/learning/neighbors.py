@@ -18,6 +18,44 @@ from zkd.zab.state import PeerState
 
 ANSWER_MS: Final = 250
 """An observer waits at least this long for a neighbor that does not answer."""
+ATTEMPTS: Final = 3
+"""How many attempts of a neighbor to fetch the data are awaited."""
+DOUBLINGS: Final = 6
+"""How often the time doubles for which a relay is avoided."""
+
+
+class NeighborFailures:
+    """The failures that one server remembers over its roles."""
+
+    def __init__(self) -> None:
+        self.interrupted = False
+        """This server has begun to fetch from the leader, and has not served since."""
+        self.left_for: int | None = None
+        """The neighbor for which this server has given up its stream in the last role."""
+        self._attempts: dict[int, list[int]] = {}
+        self._avoided: dict[int, tuple[int, int, int]] = {}
+        """By relay: its attempt, the number of failures, and until when it is avoided."""
+
+    def may_await(self, other: Status) -> bool:
+        """Whether this attempt of a neighbor is among the first since this server last served."""
+        attempts = self._attempts.setdefault(other.sid, [])
+        if other.attempt not in attempts and len(attempts) < ATTEMPTS:
+            attempts.append(other.attempt)
+        return other.attempt in attempts
+
+    def served(self) -> None:
+        self.interrupted = False
+        self._attempts.clear()
+
+    def refused(self, relay: Status, now_ms: int, pause_ms: int) -> None:
+        """A relay has not accepted this server."""
+        attempt, times, _ = self._avoided.get(relay.sid, (relay.attempt, 0, 0))
+        times = min(times, DOUBLINGS) if attempt == relay.attempt else 0
+        self._avoided[relay.sid] = (relay.attempt, times + 1, now_ms + (pause_ms << times))
+
+    def avoids(self, relay: Status, now_ms: int) -> bool:
+        attempt, _, until_ms = self._avoided.get(relay.sid, (0, 0, 0))
+        return attempt == relay.attempt and now_ms < until_ms
 
 
 def rank(status: Status) -> tuple[int, int, int]:
@@ -31,18 +69,21 @@ def has_observers(state: PeerState) -> bool:
     return bool(state.settings.region - state.committed_verifier.voters - {state.sid})
 
 
-def without_role(state: PeerState, *, voter: bool) -> Status:
+def without_role(sid: int, failures: NeighborFailures, *, voter: bool) -> Status:
     """The status of a server that looks for a leader. A voter will have a stream anyway, and an
     observer may be able to resume a snapshot: both are worth a short wait."""
-    expected = voter or state.failures.interrupted
-    return Status(state.sid, Stage.CONNECTING if expected else Stage.NONE, voter=voter)
+    expected = voter or failures.interrupted
+    return Status(sid, Stage.CONNECTING if expected else Stage.NONE, voter=voter)
 
 
 class Neighbors:
     """The other members of a learner's region, during one role; writes to `state.out`."""
 
-    def __init__(self, state: PeerState, leader: int, *, voter: bool) -> None:
-        self.state = state
+    def __init__(
+        self, state: PeerState, failures: NeighborFailures, leader: int, *, voter: bool
+    ) -> None:
+        self._state = state
+        self._failures = failures
         self.relay: Status | None = None
         """The neighbor that feeds this observer."""
         self.outdated = False
@@ -60,7 +101,7 @@ class Neighbors:
         self._relay_heard_ms = 0
         self._relay_asked = False
         """A question to the relay is unanswered."""
-        self._left_for, state.failures.left_for = state.failures.left_for, None
+        self._left_for, self._failures.left_for = self._failures.left_for, None
         if not voter:
             self._silent = set(self._ask(()))
 
@@ -68,7 +109,7 @@ class Neighbors:
 
     def status(self) -> Status:
         """This server's status. `better` reads it with each tick, so a long gap is a hang."""
-        now_ms, settings = self.state.now_ms, self.state.settings
+        now_ms, settings = self._state.now_ms, self._state.settings
         stood_ms, self._ran_ms = now_ms - self._ran_ms, now_ms
         timeout_ms = settings.heartbeat_timeout_ms or settings.sync_ms // 2
         hung = stood_ms > max(timeout_ms, MARGIN * settings.period_ms)
@@ -84,11 +125,11 @@ class Neighbors:
     def fetches(self) -> None:
         """The leader has accepted this server. Its snapshot may take a while to begin."""
         if self.relay is None:
-            self.state.failures.interrupted = True
+            self._failures.interrupted = True
             self._enter(Stage.FETCHING)
 
     def serves(self, epoch: int) -> None:
-        self.state.failures.served()
+        self._failures.served()
         if self.relay is None:
             self._own = self._own._replace(epoch=epoch)
             self._enter(Stage.SERVING)
@@ -96,37 +137,41 @@ class Neighbors:
 
     def refused(self) -> None:
         """The role has ended before this observer was connected in full."""
-        state = self.state
+        state = self._state
         if self.relay is not None:
-            state.failures.refused(self.relay, state.now_ms, state.settings.sync_ms)
+            self._failures.refused(self.relay, state.now_ms, state.settings.sync_ms)
+
+    def leave_for(self, sid: int) -> None:
+        """Record that this observer gives up its stream for neighbor `sid`."""
+        self._failures.left_for = sid
 
     def _enter(self, stage: int) -> None:
         self._own = self._own._replace(stage=stage)
-        self._stage_ms = self.state.now_ms
+        self._stage_ms = self._state.now_ms
 
     # ---- the others
 
     def _members(self) -> frozenset[int]:
-        state = self.state
+        state = self._state
         return state.settings.region.intersection(state.committed.servers) - {state.sid}
 
     def _ask(self, fed: Collection[int | None]) -> list[int]:
-        self._asked_ms = self.state.now_ms
+        self._asked_ms = self._state.now_ms
         sids, own = sorted(sid for sid in self._members() if sid not in fed), self.status()
-        self.state.out.extend(AskNeighbor(sid, own) for sid in sids)
+        self._state.out.extend(AskNeighbor(sid, own) for sid in sids)
         return sids
 
     def tick(self, fed: Collection[int | None]) -> None:
         """Ask again. `fed`: the observers that this server feeds."""
-        tick_ms = self.state.settings.tick_ms
+        tick_ms = self._state.settings.tick_ms
         due_ms = self._asked_ms + (tick_ms // 2 if self.choosing else tick_ms)
-        if self.relay is None and not self._own.voter and self.state.now_ms >= due_ms:
+        if self.relay is None and not self._own.voter and self._state.now_ms >= due_ms:
             self._ask(fed)
 
     def call_relay(self, heard_ms: int) -> Heartbeats | None:
         """Ask the relay again, and return the measurement of its silence; None without a relay or
         heartbeats. Call this with each tick. `heard_ms`: when the relay has last sent data."""
-        state, relay, silence = self.state, self.relay, self._relay_silence
+        state, relay, silence = self._state, self.relay, self._relay_silence
         timeout_ms = state.settings.heartbeat_timeout_ms
         if relay is None or not timeout_ms:
             return None
@@ -146,7 +191,7 @@ class Neighbors:
         if answered and self.relay is not None and sid == self.relay.sid:
             self._relay_asked = False
             if status is not None and self._relay_silence is not None:
-                self._relay_silence.heard(self.state.now_ms)
+                self._relay_silence.heard(self._state.now_ms)
         if status is None:
             self._reached.discard(sid)
         elif answered:
@@ -156,19 +201,19 @@ class Neighbors:
         if status is None or status.stage == Stage.NONE or sid not in self._members():
             return
         if status.leader in (self._own.leader, ANY_LEADER):
-            self._heard[sid] = (status, self.state.now_ms)
-        elif self.state.settings.behind_master and not self._own.voter:
+            self._heard[sid] = (status, self._state.now_ms)
+        elif self._state.settings.behind_master and not self._own.voter:
             self.outdated = self._own.stage == Stage.SERVING and status.epoch == self._own.epoch
 
     def _candidates(self) -> list[Status]:
         """The neighbors that feed the region or are about to, the highest rank first."""
-        state = self.state
+        state = self._state
         since_ms = state.now_ms - state.settings.tick_ms - ANSWER_MS
         found = [
             one
             for one, at_ms in self._heard.values()
             if at_ms >= since_ms
-            and not state.failures.avoids(one, state.now_ms)
+            and not self._failures.avoids(one, state.now_ms)
             and (one.stage != Stage.SERVING or one.epoch >= state.accepted)
         ]
         return sorted(found, key=rank, reverse=True)
@@ -177,7 +222,7 @@ class Neighbors:
 
     def choose(self) -> bool:
         """True when the choice is made: `relay`, or the leader if that is None."""
-        state, own, candidates = self.state, self._own, self._candidates()
+        state, own, candidates = self._state, self._own, self._candidates()
         if candidates and candidates[0].stage == Stage.SERVING:
             self.relay = candidates[0]
             self._enter(Stage.NONE)
@@ -198,7 +243,7 @@ class Neighbors:
         return True
 
     def _is_worth_waiting(self, other: Status) -> bool:
-        return other.stage == Stage.FETCHING and self.state.failures.may_await(other)
+        return other.stage == Stage.FETCHING and self._failures.may_await(other)
 
     def better(self) -> int | None:
         """The neighbor for which this observer is to give up its own stream, if there is one."""

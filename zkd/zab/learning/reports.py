@@ -1,143 +1,202 @@
-"""A learner's reports of sessions, and their confirmation by the leader.
+"""A serving learner's requests to its leader, and its reports of sessions.
 
     a report is confirmed when the leader has its touch table and a quorum has followed since
 
-A leader or observer master of zkd offers a side connection (`sides.py`), on which nothing waits
-behind data. Without one the report is a PING and the confirmation is the answer to a sync behind
-it. Then the leader's own rules apply:
+A leader or observer master that runs zkd offers a side connection (`leading/learners.py`), on which
+nothing waits behind data. Without a side connection, the report is a PING, and the confirmation is
+the answer to a sync behind that PING. The rules of the other server then apply:
 
 - Apache ZooKeeper takes a PING at any time. It answers a sync without asking a quorum.
-- zkd 0.2 asks a quorum by PINGs and counts their answers, so a follower must not send it a PING
-  unasked. It answers no sync without a PING or a proposal before: an answer without either shows
-  that the leader does not count. Until then the sync provokes the PING that carries the report.
+- zkd 0.2 asks a quorum by PINGs and counts the answers, so a follower must not send it a PING
+  unasked. It answers a sync only after a PING or a proposal, so an answer without either shows that
+  the leader does not count PINGs. Until then, the sync provokes the PING that carries the report.
 - An observer master of either kind holds the touch table until its leader's next PING.
 
-A relay says in each confirmation how late its own confirmation was.
+A relay states in each confirmation how late its own confirmation was.
 
-Source: `LearnerHandler.java`, `Leader.java` processSync, `ObserverMaster.java`.
+Source: `LearnerHandler.java`, `Leader.processSync`, `ObserverMaster.java`.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from zkd.base.jute.neighbors import delay, read_delay
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.quorum import Kind, Packet, request
+from zkd.zab.learning.freshness import CommitMark
 from zkd.zab.outputs import Confirmed, ConnectSide, SendPackets, SendPing
 from zkd.zab.state import PeerState
 from zkd.zab.zxid import counter_of
 
 SYNC_REQUEST: Final = request(0, 0, Op.SYNC, b"\0\0\0\1/")
-"""A sync of no session."""
+"""The data of a REQUEST for a sync that belongs to no session."""
 SYNC: Final[Packet] = (Kind.REQUEST, -1, SYNC_REQUEST, None)
+FOR_REPORTS: Final = -1
+"""In place of a connection in `ForwardedSync`: the sync confirms a report."""
+
+
+class ForwardedSync:
+    """A sync that was sent to the leader."""
+
+    def __init__(self, conn: int | None, tag: int) -> None:
+        self.conn = conn
+        """The observer's connection, FOR_REPORTS, or None for a client of this server."""
+        self.tag = tag
+        self.zxid = 0
+        """The last commit before the leader's answer, once that has arrived."""
+
+
+class Upstream:
+    """The sending end of a serving learner's main connection; writes to `state.out`."""
+
+    def __init__(self, state: PeerState, conn: int) -> None:
+        self._state = state
+        self.conn = conn
+        self.syncs: deque[ForwardedSync] = deque()
+        """The unanswered syncs. The leader answers them in this order."""
+
+    def send(self, packet: Packet) -> None:
+        self._state.out.append(SendPackets(self.conn, (packet,)))
+
+    def send_sync(self, packet: Packet, conn: int | None, tag: int) -> None:
+        """Send the REQUEST of a sync, and remember whom to answer (`ForwardedSync`)."""
+        self.syncs.append(ForwardedSync(conn, tag))
+        self.send(packet)
+
+
+class PendingReport:
+    """A report that waits for its confirmation."""
+
+    def __init__(self, number: int, side: int | None, tag: int) -> None:
+        self.number = number
+        self.side = side
+        """The side connection of the observer that has asked; None if this server has asked."""
+        self.tag = tag
+
+
+class ReportSync:
+    """A sync whose answer confirms the reports up to `number`."""
+
+    def __init__(self, number: int, sent_ms: int, prompts: int) -> None:
+        self.number = number
+        self.sent_ms = sent_ms
+        self.prompts = prompts
+        """`SessionReports._prompts` when the sync was sent."""
 
 
 class SessionReports:
-    """The reports of a learner that serves; writes to `state.out`."""
+    """The reports of a learner that serves, and its side connection; writes to `state.out`."""
 
     def __init__(
-        self,
-        state: PeerState,
-        conn: int,
-        offer: bytes | None,
-        sync: Callable[[Packet], None],
-        *,
-        observer: bool,
+        self, state: PeerState, upstream: Upstream, offer: bytes | None, *, observer: bool
     ) -> None:
-        """`offer`: the data of UPTODATE. `sync` sends a sync, whose answer comes to `synced`."""
-        self.state = state
+        """`offer`: the data of UPTODATE."""
+        self._state = state
+        self._upstream = upstream
+        self._offer = offer if state.settings.side_connections else None
+        """None if there will be no side connection."""
         self.side: int | None = None
         self.side_lost_ms: int | None = None
         self.leader_committed = 0
-        """The last transaction that the leader has called committed on the side connection."""
+        """The last zxid that the leader has announced as committed on the side connection."""
         self.marked_ms = state.now_ms
-        """When the leader has last said so; through a relay, when the relay heard it."""
-        self._conn = conn
-        self._sync = sync
-        self._offer = offer if state.settings.side_connections else None
-        """None: there will be no side connection."""
-        self._unasked = observer
-        """A PING may be sent unasked."""
+        """When the last such announcement arrived; behind a relay, when it arrived there."""
+        self._undelivered: deque[CommitMark] = deque()
+        """The announced zxids that are not delivered here, each with its time of arrival."""
+
+        self._may_ping = observer
+        """A PING may be sent unasked on the main connection."""
         self._late_ms = state.settings.tick_ms // 2 if state.settings.behind_master else 0
         self._wanted = 0
         """The number of the last report that was asked for."""
         self._sent = 0
+        """The number of the last report whose touch table was sent."""
         self._sent_ms = state.now_ms
-        self._waiting: deque[tuple[int, int | None, int]] = deque()
-        """The number of a report; the observer's side connection, or None; the asker's tag."""
-        self._syncs: deque[tuple[int, int, int]] = deque()
-        """The last report before each sync, its time, and `_prompts` at that time."""
+        self._pending: deque[PendingReport] = deque()
+        self._syncs: deque[ReportSync] = deque()
         self._pings = 0
-        self._marks: deque[tuple[int, int]] = deque()
-        """Values of `leader_committed` that are not delivered here, and when each came."""
         if self._offer:
-            state.out.append(ConnectSide(conn))
+            state.out.append(ConnectSide(upstream.conn))
 
-    def ask(self, conn: int | None, tag: int) -> None:
-        """Have the touch table confirmed, for this server or for an observer's side connection."""
+    def ask(self, side: int | None, tag: int) -> None:
+        """Report the touch table, for an observer's side connection or (None) for this server."""
         self._wanted += 1
-        self._waiting.append((self._wanted, conn, tag))
+        self._pending.append(PendingReport(self._wanted, side, tag))
         self._report()
 
     def _report(self) -> None:
         if self.side is not None:
             self._send_table(self.side, self._wanted if self._wanted > self._sent else 0)
         elif not self._offer:
-            if self._unasked:
-                self._send_table(self._conn, 0)
+            if self._may_ping:
+                self._send_table(self._upstream.conn, 0)
             self._send_sync()
 
     def _send_table(self, conn: int, zxid: int) -> None:
-        self._sent, self._sent_ms = self._wanted, self.state.now_ms
-        self.state.out.append(SendPing(conn, zxid))
+        self._sent, self._sent_ms = self._wanted, self._state.now_ms
+        self._state.out.append(SendPing(conn, zxid))
 
     def _confirm(self, upto: int, late_ms: int) -> None:
-        out, waiting = self.state.out, self._waiting
-        while waiting and waiting[0][0] <= upto:
-            _, conn, tag = waiting.popleft()
-            if conn is None:
-                out.append(Confirmed(tag, late_ms))
+        out, pending = self._state.out, self._pending
+        while pending and pending[0].number <= upto:
+            report = pending.popleft()
+            if report.side is None:
+                out.append(Confirmed(report.tag, late_ms))
             else:
-                out.append(SendPackets(conn, ((Kind.SYNC, tag, delay(late_ms), None),)))
+                packet = (Kind.SYNC, report.tag, delay(late_ms), None)
+                out.append(SendPackets(report.side, (packet,)))
 
     def tick(self) -> None:
-        """Report by this server's own clock: observers of other kinds ask for no confirmation."""
-        silent_ms, tick_ms = self.state.now_ms - self._sent_ms, self.state.settings.tick_ms
+        """Send the touch table regularly, because some observers never ask for a confirmation."""
+        silent_ms, tick_ms = self._state.now_ms - self._sent_ms, self._state.settings.tick_ms
         if self.side is not None and silent_ms >= tick_ms // 2:
             self._report()
-        elif self._wanted and self._unasked and not self._offer and silent_ms >= tick_ms:
-            self._send_table(self._conn, 0)
+        elif self._wanted and self._may_ping and not self._offer and silent_ms >= tick_ms:
+            self._send_table(self._upstream.conn, 0)
+
+    def behind_ms(self) -> int:
+        """For how long this server is known to have lacked data that the leader has sent."""
+        self._forget_delivered()
+        if self._undelivered:
+            return self._state.now_ms - self._undelivered[0].at_ms
+        return self._state.now_ms - self._syncs[0].sent_ms if self._syncs else 0
+
+    def _forget_delivered(self) -> None:
+        delivered, marks = self._state.positions.delivered, self._undelivered
+        while marks and marks[0].zxid <= delivered:
+            marks.popleft()
 
     # ---- the main connection
 
     def pinged(self, zxid: int) -> None:
-        """Answer a PING. A table here could arrive later than a confirmed one on the side."""
+        """Answer a PING. With a side connection the answer has no touch table, because it could
+        arrive after a later table has been confirmed."""
         if self._offer:
-            self.state.out.append(SendPackets(self._conn, ((Kind.PING, zxid, b"", None),)))
+            self._upstream.send((Kind.PING, zxid, b"", None))
             return
         self._pings += 1
         wanted = self._wanted > self._sent
-        self._send_table(self._conn, zxid)
+        self._send_table(self._upstream.conn, zxid)
         if wanted:
             self._send_sync()
 
     def _prompts(self) -> int:
         """A number that grows with each PING and each proposal."""
-        return self._pings + self.state.positions.received
+        return self._pings + self._state.positions.received
 
     def _send_sync(self) -> None:
-        self._syncs.append((self._sent, self.state.now_ms, self._prompts()))
-        self._sync(SYNC)
+        self._syncs.append(ReportSync(self._sent, self._state.now_ms, self._prompts()))
+        self._upstream.send_sync(SYNC, FOR_REPORTS, 0)
 
     def synced(self) -> None:
-        """The leader has answered the oldest sync of `sync`."""
-        upto, _, prompts = self._syncs.popleft()
-        self._confirm(upto, self._late_ms)
-        if not self._unasked and prompts == self._prompts():
-            self._unasked = True
+        """Take the leader's answer to the oldest sync that was sent FOR_REPORTS."""
+        sync = self._syncs.popleft()
+        self._confirm(sync.number, self._late_ms)
+        if not self._may_ping and sync.prompts == self._prompts():
+            self._may_ping = True
             self._report()
 
     # ---- the side connection
@@ -149,20 +208,20 @@ class SessionReports:
 
     def connected(self, conn: int) -> None:
         self.side = conn
-        self.state.out.append(SendPackets(conn, ((Kind.SIDE, 0, self._offer, None),)))
+        self._state.out.append(SendPackets(conn, ((Kind.SIDE, 0, self._offer, None),)))
         self._report()
 
     def connect_failed(self) -> None:
-        """Do without a side connection."""
+        """Report on the main connection from now on."""
         self._offer = None
         self._report()
 
     def disconnected(self) -> None:
-        """Reports may be lost, so none is confirmed any more."""
-        self.side, self.side_lost_ms = None, self.state.now_ms
+        """Confirm no more reports in this role, because some may have been lost."""
+        self.side, self.side_lost_ms = None, self._state.now_ms
 
     def received(self, conn: int, packets: Sequence[Packet]) -> None:
-        state = self.state
+        state = self._state
         for packet in packets:
             kind, zxid, data, _ = packet
             if kind == Kind.SYNC:
@@ -174,22 +233,8 @@ class SessionReports:
                 state.mark(zxid, self.marked_ms)
                 if zxid > self.leader_committed:
                     self.leader_committed = zxid
-                    if counter_of(zxid):  # 0 marks a new epoch, and is never delivered
-                        self._marks.append((zxid, state.now_ms))
-                self._forget_marks()
+                    if counter_of(zxid):  # the beginning of an epoch is never delivered
+                        self._undelivered.append(CommitMark(zxid, state.now_ms))
+                self._forget_delivered()
                 position = (Kind.ACK, state.positions.received, None, None)
                 state.out.append(SendPackets(conn, (position,)))
-
-    # ---- seen from outside
-
-    def _forget_marks(self) -> None:
-        delivered, marks = self.state.positions.delivered, self._marks
-        while marks and marks[0][0] <= delivered:
-            marks.popleft()
-
-    def behind_ms(self) -> int:
-        """How long this server is known to have lacked something that the leader has sent."""
-        self._forget_marks()
-        if self._marks:
-            return self.state.now_ms - self._marks[0][1]
-        return self.state.now_ms - self._syncs[0][1] if self._syncs else 0

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from tests.faults.zab.hand import Hand
 from zkd.server.peer.member.connector import FIRST_S, RetryDelay
 from zkd.server.peer.member.lag import Behind, LagMonitor, behind
-from zkd.zab.leading.learner_handler import LearnerHandler
+from zkd.zab.leading.learner_handler import LearnerHandler, PendingPing, TimedProposal
 
 
 def link(conn: int, sid: int | None, sent: int, acked: int, since_ms: int | None) -> LearnerHandler:
-    made = LearnerHandler(conn, 0, 0)
+    made = LearnerHandler(Hand(1).peer.state, conn)
     made.sid, made.sent, made.acked = sid, sent, acked
     if since_ms is not None:
-        made.oldest = (acked + 1, since_ms)
+        made.oldest = TimedProposal(acked + 1, since_ms)
     return made
 
 
@@ -29,7 +30,7 @@ def test_how_far_each_learner_is_behind() -> None:
 def test_an_observer_is_behind_by_what_it_has_not_received_while_a_ping_waits() -> None:
     observer = link(3, 4, 0, 0, None)
     observer.observer, observer.read = True, 20
-    observer.asked.append((0, 1000, 20))
+    observer.pings.append(PendingPing(0, 1000, 20))
     assert behind([observer], lambda conn: 0, 1100, 70) == [Behind(4, 0, 100, 0)]
     assert behind([observer], lambda conn: 0, 4000, 70) == [Behind(4, 50, 3000, 0)]
 

@@ -58,11 +58,11 @@ def behind(
         if link.sid is None:
             continue
         if link.observer:
-            waiting_ms = now_ms - link.asked[0][1] if link.asked else 0
+            waiting_ms = now_ms - link.pings[0].sent_ms if link.pings else 0
             txns = count_between(link.read, committed) if waiting_ms > IN_TIME_MS else 0
         else:
             txns = count_between(link.acked, link.sent)
-            waiting_ms = now_ms - link.oldest[1] if link.oldest is not None else 0
+            waiting_ms = now_ms - link.oldest.sent_ms if link.oldest is not None else 0
         lags.append(Behind(link.sid, txns, waiting_ms, queued(link.conn)))
     of_relays = {lag.sid: lag for lag in lags}
     for sid, link in relayed(links).items():

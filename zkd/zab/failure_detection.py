@@ -1,0 +1,328 @@
+"""Early detection of a leader, or of followers, that have stopped answering.
+
+Apache ZooKeeper waits for syncLimit or initLimit. Servers that run zkd exchange heartbeats while
+they serve (`heartbeats.py`), and two kinds of `Doubt` messages on the election port, where no data
+delays them. No safety depends on either, because a server may leave its role at any time.
+
+The rules and their reasons: docs/development/zab.md, "A silent leader" and "The roll call".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from typing import Final
+
+from zkd.base.jute.election import ABSENT, CALL, OVER, PRESENT, QUESTION, SILENT, Doubt
+from zkd.zab.electing.election import Election
+from zkd.zab.heartbeats import Heartbeats
+from zkd.zab.leading.leader import Leader, LeaderPhase
+from zkd.zab.learning.learner import Learner, LearnerPhase
+from zkd.zab.outputs import SendDoubt, Suspected
+from zkd.zab.state import PeerState
+from zkd.zab.zxid import is_new_epoch
+
+REASON: Final = "a quorum of voters does not hear the leader"
+DOUBLINGS: Final = 6
+"""How often the least timeout doubles. syncLimit bounds it too."""
+
+
+class Called:
+    """What one server has answered in the present role."""
+
+    def __init__(self, silence: Heartbeats, now_ms: int) -> None:
+        self.silence = silence
+        """Each answer is a heartbeat."""
+        self.answered = False
+        self.absent = False
+        """It has answered ABSENT to the calls of half a timeout."""
+        self._since_ms = now_ms
+        """Answers to earlier calls are outdated."""
+        self._absent_ms: int | None = None
+
+    def present(self, now_ms: int) -> None:
+        self.silence.heard(now_ms)
+        self.answered, self.absent, self._absent_ms = True, False, None
+
+    def take(self, answer: Doubt, now_ms: int, span_ms: int) -> None:
+        """The times of the calls count, so the length of the line does not matter."""
+        if not self._since_ms <= answer.asked_ms <= now_ms:
+            return
+        self._since_ms = answer.asked_ms
+        if answer.kind == PRESENT:
+            self.present(now_ms)
+            return
+        self.silence.heard(now_ms)
+        self.answered = True
+        if self._absent_ms is None:
+            self._absent_ms = answer.asked_ms
+        self.absent = answer.asked_ms - self._absent_ms >= span_ms
+
+
+class RollCall:
+    """This server's calls and answers; writes to `state.out`."""
+
+    def __init__(self, state: PeerState, election: Election) -> None:
+        self._state = state
+        self._election = election
+        self._called: dict[int, Called] = {}
+        self._heard_ms = 0
+        """The learner's `heard_ms` at the last tick."""
+        self._failures = 0
+        """How many roles in a row have ended with a server that was silent or absent."""
+
+    @property
+    def _timeout_ms(self) -> int:
+        settings = self._state.settings
+        doublings = min(max(0, self._failures - 1), DOUBLINGS)
+        return min(settings.heartbeat_timeout_ms << doublings, settings.sync_ms)
+
+    def role_over(self, *, silent: bool) -> None:
+        """Servers that are given up again and again may be merely slow: they get more time.
+        `silent`: the leader of the role was overdue."""
+        if silent or any(one.absent for one in self._called.values()):
+            self._failures += 1
+        self._called = {}
+
+    def tick(self, role: Leader | Learner) -> None:
+        """Call this after the role's own tick. It may end the role."""
+        if not self._state.settings.heartbeat_timeout_ms or role.over is not None:
+            return
+        for one in self._called.values():
+            one.silence.tick(self._state.now_ms)
+        if isinstance(role, Leader):
+            self._call_voters(role)
+        else:
+            self._call_leader(role)
+
+    def _rest(self) -> None:
+        self._called, self._failures = {}, 0
+
+    def _call(self, sid: int, leader: int, *, connected: bool = False) -> Called:
+        state = self._state
+        if self._election.identities.takes_calls(sid):
+            state.out.append(SendDoubt(sid, Doubt(CALL, leader, int(connected), state.now_ms)))
+        if sid not in self._called:
+            settings = replace(state.settings, heartbeat_timeout_ms=self._timeout_ms)
+            self._called[sid] = Called(Heartbeats(settings, state.now_ms), state.now_ms)
+        return self._called[sid]
+
+    # ---- a learner
+
+    def _call_leader(self, role: Learner) -> None:
+        state, stated, leader = self._state, self._election.identities, role.leader
+        direct = role.relay is None and not (role.observer and state.settings.behind_master)
+        # Others may have passed on the vote of a server that has vanished since.
+        connects = role.phase is LearnerPhase.CONNECTING
+        unheard = connects and not stated.has_heard(frozenset((leader,)))
+        if role.heartbeats is not None:
+            self._rest()
+        elif role.phase is LearnerPhase.CHOOSING or not direct:
+            return
+        elif stated.takes_calls(leader) or unheard:
+            called = self._call(leader, leader, connected=role.conn is not None)
+            if role.heard_ms > self._heard_ms:
+                self._heard_ms = role.heard_ms
+                called.present(state.now_ms)
+            if called.absent:
+                role.abandon(f"server {leader} does not lead this server")
+        else:
+            self._called = {}
+
+    def silence(self) -> Heartbeats | None:
+        """For a learner: the measurement of its leader's answers, if they are overdue."""
+        for one in self._called.values():
+            if one.silence.overdue(self._state.now_ms):
+                return one.silence
+        return None
+
+    # ---- a leader
+
+    def _call_voters(self, role: Leader) -> None:
+        """Leave if the voters that are present are no quorum, but those that answer are one."""
+        state, stated, now_ms = self._state, self._election.identities, self._state.now_ms
+        handlers = {handler.sid: handler for handler in role.handlers.values()}
+        awaits_all = role.phase is LeaderPhase.DISCOVERY
+        present = {state.sid}
+        unsure: dict[int, bool] = {}  # whether each counts before its first answer
+        for sid in sorted(self._election.electorate.voters - present):
+            handler = handlers.get(sid)
+            heartbeats = None if handler is None else handler.heartbeats
+            expected = heartbeats is None and (handler is not None or awaits_all)
+            theirs = stated.of(sid)
+            if state.identity and theirs and state.identity.excludes(theirs):
+                continue
+            if heartbeats is not None and not heartbeats.overdue(now_ms):
+                present.add(sid)
+            elif stated.takes_calls(sid):
+                unsure[sid] = expected
+            elif expected and (handler is not None or stated.has_heard(frozenset((sid,)))):
+                present.add(sid)  # only the limits in ticks apply to it
+        if role.is_quorum(present) or role.broadcast.has_long_work():
+            if role.phase is LeaderPhase.BROADCAST:
+                self._rest()
+            return
+        absent = []
+        for sid, expected in unsure.items():
+            called = self._call(sid, state.sid)
+            if called.silence.overdue(now_ms):
+                continue
+            if called.absent:
+                absent.append(sid)
+            elif called.answered or expected:
+                present.add(sid)
+        if absent and not role.is_quorum(present) and role.is_quorum(present.union(absent)):
+            sids = ", ".join(map(str, absent))
+            role.abandon(f"no quorum without the servers that do not follow this server: {sids}")
+
+    # ---- messages
+
+    def received(
+        self, sid: int, doubt: Doubt, role: Leader | Learner | None, appointed: int | None
+    ) -> None:
+        """Take CALL or an answer. `appointed`: the next leader, if the last one has named it."""
+        state = self._state
+        if doubt.kind == CALL:
+            kind = self._answer(sid, doubt, role, appointed)
+            if kind is not None and state.settings.heartbeat_timeout_ms:
+                state.out.append(SendDoubt(sid, doubt._replace(kind=kind)))
+        elif sid in self._called:
+            self._called[sid].take(doubt, state.now_ms, self._timeout_ms // 2)
+
+    def _answer(
+        self, sid: int, call: Doubt, role: Leader | Learner | None, appointed: int | None
+    ) -> int | None:
+        """None: this server could not help to elect another leader."""
+        election = self._election
+        if isinstance(role, Leader):
+            broken = call.epoch and sid in role.learners.departed  # only this end has got a reset
+            return PRESENT if call.leader == self._state.sid and not broken else ABSENT
+        if role is not None:
+            return PRESENT if role.leader == call.leader else ABSENT
+        if call.leader in (appointed, election.favorite):
+            return PRESENT
+        return ABSENT if election.can_vote else None
+
+
+class Suspicion:
+    """This server's part in the agreement; writes to `state.out`."""
+
+    def __init__(
+        self,
+        state: PeerState,
+        election: Election,
+        roll_call: RollCall,
+        notify: Callable[[int], None],
+    ) -> None:
+        """`notify` sends a server this server's notification, which states its identity."""
+        self._state = state
+        self._election = election
+        self._roll_call = roll_call
+        self._notify = notify
+        self._since_ms: int | None = None
+        """When this server began to suspect its leader; None if it does not."""
+        self._agreed: dict[int, int] = {}
+        """The voters that have answered SILENT, each with the time of the question."""
+        self._announced = 0
+        """The last epoch whose end this server has announced since it began to serve."""
+
+    def begin(self) -> None:
+        """This server serves in a new role."""
+        self._since_ms = None
+        self._announced = 0
+
+    def tick(self, role: Leader | Learner | None) -> None:
+        """Call this after the role's own tick."""
+        state = self._state
+        if isinstance(role, Leader) and role.over is None and role.broadcast.is_cut_off():
+            self._end(role, state.sid, "a quorum of voters has stopped sending heartbeats")
+        elif isinstance(role, Learner) and (silence := self._silence(role)) is not None:
+            if self._since_ms is None:
+                self._since_ms, self._agreed = state.now_ms, {}
+                state.out.append(Suspected(role.leader, silence.silent_ms(state.now_ms)))
+                self._introduce()
+            self._send(
+                self._election.electorate.voters,
+                Doubt(QUESTION, role.leader, role.epoch, state.now_ms),
+            )
+        else:
+            self._since_ms = None
+
+    def _silence(self, role: Learner) -> Heartbeats | None:
+        """The measurement by which the leader is overdue; None if the leader is heard."""
+        if role.heartbeats is None:
+            return self._roll_call.silence() if role.over is None else None
+        return role.heartbeats if role.suspects() else None
+
+    def _introduce(self) -> None:
+        """State this server's identity to the voters. A reconfiguration adds members without an
+        election, so they may not know each other's identities."""
+        if not is_new_epoch(self._state.last_seen.version):
+            for sid in sorted(self._election.electorate.voters - {self._state.sid}):
+                self._notify(sid)
+
+    def received(self, sid: int, doubt: Doubt, role: Leader | Learner | None, serves: bool) -> None:
+        """Take a message of another server. `serves`: this server serves in `role`."""
+        if not self._state.settings.heartbeat_timeout_ms or not self._runs_zkd(sid):
+            return
+        if doubt.kind == QUESTION:
+            self._answer(sid, doubt, role, serves)
+        elif sid not in self._election.electorate.voters:
+            return
+        elif doubt.kind == SILENT and isinstance(role, Learner) and role.epoch == doubt.epoch:
+            self._count(sid, doubt.asked_ms, role)
+        elif doubt.kind == OVER and not doubt.epoch:  # an answer: the voter serves
+            if isinstance(role, Learner) and not role.epoch and self._silence(role) is not None:
+                role.abandon(f"the leader is silent, and server {sid} serves")
+        elif doubt.kind == OVER and role is not None and role.epoch == doubt.epoch:
+            if serves or isinstance(role, Learner):
+                self._end(role, doubt.leader, f"server {sid} reports the end of the leader's epoch")
+        elif doubt.kind == OVER and role is None and self._state.current == doubt.epoch:
+            self._announce(doubt.leader, doubt.epoch)
+
+    def _answer(self, sid: int, doubt: Doubt, role: Leader | Learner | None, serves: bool) -> None:
+        if role is None:
+            agrees = self._election.misses(doubt.leader)
+        elif isinstance(role, Learner) and self._silence(role) is not None:
+            agrees = role.leader == doubt.leader or 0 < role.epoch == doubt.epoch
+        else:
+            agrees = False
+        if agrees:
+            self._send((sid,), Doubt(SILENT, doubt.leader, doubt.epoch, doubt.asked_ms))
+        elif role is not None and serves and role.epoch > doubt.epoch:
+            self._send((sid,), Doubt(OVER, doubt.leader, doubt.epoch, doubt.asked_ms))
+
+    def _count(self, sid: int, asked_ms: int, role: Learner) -> None:
+        """An answer counts for one timeout, and only during the silence in which it was asked."""
+        state, since_ms, silence = self._state, self._since_ms, self._silence(role)
+        if since_ms is None or not since_ms <= asked_ms <= state.now_ms or silence is None:
+            return
+        self._agreed[sid] = asked_ms
+        fresh_ms = state.now_ms - silence.timeout_ms
+        agreed = {one for one, at_ms in self._agreed.items() if at_ms >= fresh_ms}
+        if not role.observer:
+            agreed.add(state.sid)
+        if all(verifier.contains_quorum(agreed) for verifier in state.verifiers):
+            self._end(role, role.leader, REASON)
+
+    def _end(self, role: Leader | Learner, leader: int, reason: str) -> None:
+        self._announce(leader, role.epoch)
+        role.abandon(reason)
+
+    def _announce(self, leader: int, epoch: int) -> None:
+        """The others get OVER before this server's first vote, so they do not ignore the vote."""
+        election = self._election
+        if epoch not in (0, self._announced) and self._state.sid in election.electorate.voters:
+            self._announced = epoch
+            members = election.electorate.voters | frozenset(election.electorate.committed.servers)
+            self._send(members, Doubt(OVER, leader, epoch, 0))
+
+    def _send(self, sids: Iterable[int], doubt: Doubt) -> None:
+        for sid in sorted(sids):
+            if self._runs_zkd(sid):
+                self._state.out.append(SendDoubt(sid, doubt))
+
+    def _runs_zkd(self, sid: int) -> bool:
+        """Whether this is another zkd server of the same ensemble."""
+        own, theirs = self._state.identity, self._election.identities.of(sid)
+        return own is not None and theirs is not None and not own.excludes(theirs)

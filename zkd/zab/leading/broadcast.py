@@ -1,0 +1,348 @@
+"""The broadcast phase of a leader: proposals, acks, commits, syncs and signs of life.
+
+    committed <= proposed
+    a zxid is committed when it is durable at a quorum of every configuration
+    the leader acknowledges a proposal by making it durable on its own disk
+    the body of a proposal stays in memory until the proposal is delivered here
+
+Acks arrive in batches. A batch costs one search for the quorum's zxid and one COMMIT output.
+
+A leader may have been replaced without knowing it, so it answers a sync only after a quorum has
+followed it since the sync arrived. The proof is the commit of a later proposal, or the answers to a
+numbered *question*: QUESTION on a side connection, otherwise PING, which Apache's learners answer
+in order. A report of sessions is confirmed by the same question, and waits for no commit.
+
+Source: `Leader.java`; docs/development/quorum-protocol.md 8.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from typing import Final
+
+from zkd.base.jute.quorum import Kind
+from zkd.zab.electing.votes import Vote
+from zkd.zab.faults import DriverFault
+from zkd.zab.history import LoggedHistory
+from zkd.zab.inputs import Txn
+from zkd.zab.leading.learner_handler import FORWARDING, HandlerPhase, LearnerHandler
+from zkd.zab.leading.learners import Learners
+from zkd.zab.leading.synchronize import WithBodies
+from zkd.zab.outputs import Confirmed, SendCommits, SendInforms, SendPackets, SendProposals, Synced
+from zkd.zab.quorum import joint_point
+from zkd.zab.reconfiguration import next_leader, stays_leader
+from zkd.zab.state import PeerState
+from zkd.zab.zxid import COUNTER_MAX, start_of, text
+
+CUT_OFF_TIMEOUTS: Final = 2
+"""The number of heartbeat timeouts after which a leader gives up a silent quorum."""
+
+
+class AwaitingQuorum:
+    """A sync or a report of sessions that waits for the proof that a quorum still follows."""
+
+    def __init__(self, zxid: int, question: int, conn: int | None, tag: int) -> None:
+        self.zxid = zxid
+        """The last proposal when the request arrived. A sync also waits for its commit."""
+        self.question = question
+        """The first question whose answers are a proof."""
+        self.conn = conn
+        """The connection for the answer; None if this server has asked."""
+        self.tag = tag
+
+
+class Broadcast:
+    """The transactions of one leader's epoch; writes to `state.out`."""
+
+    def __init__(self, state: PeerState, learners: Learners) -> None:
+        self._state = state
+        self._learners = learners
+        self._epoch = 0
+        self.proposed = self.committed = state.positions.logged
+        self.bodies: dict[int, bytes] = {}
+        """The proposals that are not delivered here, and so cannot be read from the log."""
+
+        self.syncs: list[AwaitingQuorum] = []
+        self._reports: deque[AwaitingQuorum] = deque()
+        self._question = 0
+        """The number of the last question."""
+        self._followed = 0
+        """The last zxid that a quorum has acknowledged: it has followed since that proposal."""
+
+        self._next_ping_ms = 0
+        self._busy = False
+        """Long work has been announced since the last tick."""
+        self._long_zxid = 0
+        """The last transaction that was announced as long work. Followers are slow to apply it."""
+
+    def begin_epoch(self, epoch: int) -> None:
+        """Continue the zxids in the epoch that the leader has accepted."""
+        self._epoch = epoch
+        self.proposed = self.committed = max(self.proposed, start_of(epoch))
+
+    def start(self) -> None:
+        """Count the leader's own acks and send pings from now on."""
+        state = self._state
+        self._learners.acks[state.sid] = self.proposed
+        self._next_ping_ms = state.now_ms + state.settings.tick_ms // 2
+
+    def history(self) -> LoggedHistory:
+        """The log, continued by the proposals that the disk may not have written yet."""
+        history = self._state.history
+        return WithBodies(history, self.bodies) if self.bodies else history
+
+    # ---- proposals and commits
+
+    def propose(self, txns: Sequence[Txn]) -> bool:
+        """Send transactions to the followers and to the disk. False if the epoch has run out of
+        zxids: the remaining transactions are dropped, and the caller must end the role."""
+        batch = list(txns)
+        last = self.proposed
+        for zxid, _ in batch:
+            last += 1
+            if zxid != last:
+                raise DriverFault(f"{text(zxid)} proposed, {text(last)} is the next")
+        end = start_of(self._epoch) | COUNTER_MAX
+        exhausted = bool(batch) and last >= end
+        if exhausted:
+            batch = [txn for txn in batch if txn[0] < end]
+            last = end - 1
+        if batch:
+            state = self._state
+            self.bodies.update(batch)
+            self.proposed = last
+            followers = self._learners.forwarding(observers=False)
+            if followers:
+                state.out.append(SendProposals([handler.conn for handler in followers], batch))
+                for handler in followers:
+                    handler.proposed(last)
+            state.append(batch)  # second, because the way to the followers' disks is longer
+            self.beat_if_due()
+        return not exhausted
+
+    def acknowledge(self, sid: int, zxid: int) -> bool:
+        """Record the ack of the leader or of a follower in LIVE. True if `commit` is due."""
+        acks = self._learners.acks
+        if zxid <= acks[sid]:
+            return False
+        acks[sid] = zxid
+        return True
+
+    def commit(self) -> Vote | None:
+        """Commit all that a quorum has acknowledged.
+
+        Returns the vote for the next leader if a reconfiguration has replaced this leader. The
+        caller must then end the role."""
+        state, learners = self._state, self._learners
+        point = joint_point(learners.with_oracle(state.verifiers), learners.acks)
+        point = min(point, self.proposed)
+        reconfiguration = state.last_seen.version
+        if not state.committed.version < reconfiguration <= point:
+            self._commit_up_to(point)
+            return None
+        self._commit_up_to(reconfiguration - 1)
+        successor = self._commit_reconfiguration(reconfiguration)
+        return self.commit() if successor is None else successor  # by the new configuration alone
+
+    def _commit_up_to(self, point: int) -> None:
+        if point <= self.committed:
+            return
+        self._followed = point
+        # A learner's sync is answered before later commits: its client may have written after it.
+        stops = [sync.zxid for sync in self.syncs if sync.conn is not None and sync.zxid < point]
+        if stops:
+            self._answer_syncs()
+            for stop in sorted(stops):
+                if stop > self.committed:
+                    self._send_commits(stop)
+        self._send_commits(point)
+        self._state.commit(point)
+        self.deliver()
+
+    def _send_commits(self, last: int) -> None:
+        first, self.committed = self.committed + 1, last
+        out = self._state.out
+        followers = self._learners.forwarding(observers=False)
+        if followers:
+            out.append(SendCommits([handler.conn for handler in followers], first, last))
+        observers = self._learners.forwarding(observers=True)
+        if observers:
+            bodies = self.bodies
+            txns = [(zxid, bodies[zxid]) for zxid in range(first, last + 1)]
+            out.append(SendInforms([handler.conn for handler in observers], txns))
+        if self.syncs:
+            self._answer_syncs()
+
+    def _commit_reconfiguration(self, zxid: int) -> Vote | None:
+        """Commit and activate a configuration. Returns the same as `commit`."""
+        state, learners = self._state, self._learners
+        before, after = state.committed, state.last_seen
+        leader = next_leader(state.sid, before, after, learners.acks)
+        data = leader.to_bytes(8, "big")
+        for handler in learners.forwarding(observers=False):
+            handler.send((Kind.COMMIT_AND_ACTIVATE, zxid, data, None))
+        data += self.bodies[zxid]
+        for handler in learners.forwarding(observers=True):
+            handler.send((Kind.INFORM_AND_ACTIVATE, zxid, data, None))
+        self.committed = self._followed = zxid
+        state.activate()
+        state.commit(zxid)
+        self.deliver()
+        if stays_leader(state.sid, before, after):
+            return None
+        return Vote(leader, zxid, 0, self._epoch)
+
+    def deliver(self) -> None:
+        """Deliver the transactions that are committed and durable here, and answer their syncs."""
+        self._state.deliver()
+        delivered, bodies = self._state.positions.delivered, self.bodies
+        if delivered >= self.proposed:
+            bodies.clear()
+        else:
+            for zxid in range(self.proposed - len(bodies) + 1, delivered + 1):
+                del bodies[zxid]
+        if self.syncs:
+            self._answer_syncs()
+
+    # ---- syncs and reports
+
+    def sync(self, conn: int | None, tag: int) -> None:
+        """Answer a sync when all present proposals are committed, and a quorum still follows."""
+        self.syncs.append(AwaitingQuorum(self.proposed, self._question + 1, conn, tag))
+        self.ask_quorum()
+
+    def report(self, side: int | None, tag: int) -> None:
+        """Confirm a report of sessions when a quorum still follows."""
+        self._reports.append(AwaitingQuorum(self.proposed, self._question + 1, side, tag))
+        self.ask_quorum()
+
+    def ask_quorum(self) -> None:
+        """Answer the syncs and reports that have their proof, and ask a question for the others.
+        One question is open at a time, so requests that arrive meanwhile share the next one."""
+        if not self.syncs and not self._reports:
+            return
+        wanted = self.syncs[-1].question if self.syncs else 0
+        if self._reports:
+            wanted = max(wanted, self._reports[-1].question)
+        if wanted > self._question == self._quorum_answered():
+            self._question += 1
+            packet = (Kind.QUESTION, self._question, None, None)
+            for handler in self._learners.in_phase(HandlerPhase.LIVE):
+                if handler.observer:
+                    continue
+                if handler.side is None:
+                    self._ping(handler)
+                else:
+                    self._state.out.append(SendPackets(handler.side, (packet,)))
+        if self.syncs:
+            self._answer_syncs()
+        if self._reports:
+            self._confirm_reports(self._quorum_answered())
+
+    def _quorum_answered(self) -> int:
+        """The number of the last question that a quorum has answered."""
+        learners = self._learners
+        answers = {
+            handler.sid: min(handler.answered, self._question)
+            for handler in learners.in_phase(HandlerPhase.LIVE)
+            if handler.sid is not None and not handler.observer
+        }
+        answers[self._state.sid] = self._question
+        return max(0, joint_point(learners.with_oracle(self._state.verifiers), answers))
+
+    def _answer_syncs(self) -> None:
+        delivered = max(self._state.positions.delivered, start_of(self._epoch))
+        answered = self._quorum_answered()
+        waiting: list[AwaitingQuorum] = []
+        for sync in self.syncs:
+            committed = sync.zxid <= (delivered if sync.conn is None else self.committed)
+            proven = sync.question <= answered or sync.zxid < self._followed
+            if not committed or not proven:
+                waiting.append(sync)
+            elif sync.conn is None:
+                self._state.out.append(Synced(sync.tag, sync.zxid))
+            else:
+                self._learners.send(sync.conn, (Kind.SYNC, 0, None, None))
+        self.syncs = waiting
+
+    def _confirm_reports(self, answered: int) -> None:
+        out, reports = self._state.out, self._reports
+        while reports and reports[0].question <= answered:
+            report = reports.popleft()
+            if report.conn is None:
+                out.append(Confirmed(report.tag))
+            elif report.conn in self._learners.sides:
+                out.append(SendPackets(report.conn, ((Kind.SYNC, report.tag, None, None),)))
+
+    # ---- signs of life
+
+    def beat_if_due(self) -> None:
+        if self._state.now_ms >= self._learners.next_beat_ms:
+            self._learners.beat(busy=self._busy)
+
+    def tick_heartbeats(self) -> None:
+        for handler in self._learners.handlers.values():
+            if handler.heartbeats is not None:
+                handler.heartbeats.tick(self._state.now_ms)
+        self._busy = False
+        self._learners.beat(busy=False)
+
+    def announce_long_work(self, zxid: int) -> None:
+        """Warn the learners that they may hear nothing while transaction `zxid` is prepared."""
+        self._long_zxid = zxid
+        if not self._busy:
+            self._busy = True
+            self._learners.beat(busy=True)
+
+    def has_long_work(self) -> bool:
+        """Whether the followers may be silent because they apply an announced transaction."""
+        return self.committed < self._long_zxid
+
+    def is_cut_off(self) -> bool:
+        """Whether the followers whose heartbeats have stopped could elect another leader."""
+        state = self._state
+        silent = {
+            handler.sid
+            for handler in self._learners.handlers.values()
+            if handler.sid is not None
+            and not handler.observer
+            and handler.heartbeats is not None
+            and handler.heartbeats.overdue(state.now_ms, CUT_OFF_TIMEOUTS)
+        }
+        if not silent or self.has_long_work():
+            return False
+        return all(verifier.contains_quorum(silent) for verifier in state.verifiers)
+
+    def quorum_heard_ms(self) -> int:
+        """The latest time at or after which every member of some quorum has been heard."""
+        state, learners = self._state, self._learners
+        heard = {
+            handler.sid: handler.heard_ms
+            for handler in learners.handlers.values()
+            if handler.sid is not None and handler.heard_ms is not None and not handler.observer
+        }
+        heard[state.sid] = state.now_ms
+        return joint_point(learners.with_oracle(state.verifiers), heard)
+
+    def tick_pings(self) -> None:
+        """Update the age of this server's data. Twice a tick, send PING and the last commit."""
+        state, now_ms = self._state, self._state.now_ms
+        heard_ms = self.quorum_heard_ms()
+        if heard_ms + state.settings.sync_ms >= now_ms:
+            state.mark(0, heard_ms)
+        if now_ms < self._next_ping_ms:
+            return
+        self._next_ping_ms = now_ms + state.settings.tick_ms // 2
+        for handler in list(self._learners.handlers.values()):
+            if handler.phase in FORWARDING:
+                self._ping(handler)
+        fresh_ms = state.freshness.fresh_ms(state.positions.delivered)
+        self._learners.announce_commit(self.committed, 0 if fresh_ms is None else now_ms - fresh_ms)
+
+    def _ping(self, handler: LearnerHandler) -> None:
+        if handler.is_slow():
+            reason = "a proposal was not acknowledged within syncLimit"
+            self._learners.drop(handler, reason, dead=True)
+        else:
+            handler.ping(self.proposed, self._question, self.committed)

@@ -1,0 +1,317 @@
+"""The learners of one leader or observer master taken together: connections and quorums.
+
+A learner that runs zkd has a second, *side* connection for the packets that must not wait behind
+transactions. UPTODATE offers it in its data, which other learners ignore. The learner repeats the
+offer in SIDE, the first packet of the new connection.
+
+    from the learner                            to the learner
+    PING(number, touch table)                   SYNC(number): confirmed; not for the number 0
+    QUESTION(number): it still follows          QUESTION(number)
+    ACK(the last zxid received)                 COMMIT(the last zxid committed), twice a tick
+    BEAT (`heartbeats.py`)                      BEAT, from a leader or a relay
+    FEEDS(its observers), from a relay
+
+The end of a side connection does not end the main connection, whose last packets may still arrive.
+The learner's end is in `learning/reports.py`.
+
+Source: `Leader.java`, `LearnerSyncThrottler.java`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from zkd.base.jute.codec import Malformed
+from zkd.base.jute.neighbors import delay, read_feeds
+from zkd.base.jute.quorum import Kind, Packet, name, read_touches
+from zkd.zab.electing.lists import moved
+from zkd.zab.electing.votes import awaited_voters
+from zkd.zab.faults import PeerFault
+from zkd.zab.heartbeats import Heartbeats
+from zkd.zab.identities import NO_SHARED_ZXID
+from zkd.zab.leading.learner_handler import FORWARDING, HandlerPhase, LearnerHandler
+from zkd.zab.outputs import Close, SendPackets, Touched
+from zkd.zab.quorum import Majority, OracleMajority, Tracker, Verifier, verifier_of
+from zkd.zab.reconfiguration import is_participant
+from zkd.zab.state import PeerState
+
+Confirm = Callable[[int, int], None]
+"""Asks for the confirmation of a report, given its side connection and its number."""
+
+
+class Learners:
+    """The connections of all learners to this server; writes to `state.out`."""
+
+    def __init__(self, state: PeerState) -> None:
+        self._state = state
+        self.handlers: dict[int, LearnerHandler] = {}
+        """By main connection. A side connection is here only until its first packet."""
+        self.sides: dict[int, LearnerHandler] = {}
+        """By side connection."""
+        self.acks: dict[int, int] = {}
+        """The last zxid acknowledged by the leader and by each follower in LIVE. An entry ends with
+        its connection, because a follower that returns may have to truncate its log."""
+        self.departed: set[int] = set()
+        """The voters whose connection has ended, and that have not connected again."""
+        self.next_beat_ms = 0
+        """When heartbeats are due. A long series of steps delays the tick that would send them."""
+
+    def in_phase(self, phase: HandlerPhase) -> list[LearnerHandler]:
+        return [handler for handler in self.handlers.values() if handler.phase is phase]
+
+    def forwarding(self, *, observers: bool) -> list[LearnerHandler]:
+        """The followers that get proposals, or the observers that get commits."""
+        return [
+            handler
+            for handler in self.handlers.values()
+            if handler.observer is observers and handler.phase in FORWARDING
+        ]
+
+    def with_oracle(self, verifiers: tuple[Verifier, ...]) -> tuple[Verifier, ...]:
+        """The verifiers, each majority with the oracle's answer if `oraclePath` is set."""
+        answer = self._state.oracle
+        if answer is None:
+            return verifiers
+        alone = not self.forwarding(observers=False)
+        return tuple(
+            OracleMajority(verifier, answer, alone) if isinstance(verifier, Majority) else verifier
+            for verifier in verifiers
+        )
+
+    # ---- main connections
+
+    def accepted(self, conn: int) -> None:
+        self.handlers[conn] = LearnerHandler(self._state, conn)
+
+    def all_sent(self, conn: int) -> None:
+        if conn in self.handlers:
+            self.handlers[conn].all_sent()
+
+    def send(self, conn: int, packet: Packet) -> None:
+        """Send a packet on a main connection, unless that connection has ended."""
+        if conn in self.handlers:
+            self._state.out.append(SendPackets(conn, (packet,)))
+
+    def disconnected(self, conn: int) -> None:
+        """Forget a main or a side connection that has ended."""
+        self._forget_side(conn)
+        if conn in self.handlers:
+            self._forget(self.handlers[conn])
+
+    def drop(self, handler: LearnerHandler, reason: str, *, dead: bool = False) -> None:
+        """Close a learner's main connection. `Close` explains `dead`."""
+        self._forget(handler)
+        self._state.out.append(Close(handler.conn, reason, dead))
+
+    def drop_all(self, reason: str, *, dead: bool = False) -> None:
+        for handler in list(self.handlers.values()):
+            self.drop(handler, reason, dead=dead)
+
+    def drop_overdue(self) -> None:
+        for handler in list(self.handlers.values()):
+            if handler.is_overdue():
+                self.drop(handler, f"timed out in phase {handler.phase.name}", dead=True)
+
+    def reconnected(self, sid: int, *, dead: bool) -> None:
+        """Close the earlier connection of a server that is introducing itself, if it has one."""
+        for handler in list(self.handlers.values()):
+            if handler.sid == sid:
+                self.drop(handler, f"server {sid} has reconnected", dead=dead)
+        self.departed.discard(sid)
+
+    def _forget(self, handler: LearnerHandler) -> None:
+        del self.handlers[handler.conn]
+        sid = handler.sid
+        if sid is not None and sid in self._state.committed_verifier.voters:
+            self.departed.add(sid)
+        if sid is not None and handler.phase is HandlerPhase.LIVE and not handler.observer:
+            self.acks.pop(sid, None)
+
+    # ---- synchronization
+
+    def is_throttled(self, transfer: int) -> bool:
+        """Whether the maximum number of learners are receiving a Kind.SNAP, or a Kind.DIFF."""
+        settings = self._state.settings
+        limit = settings.snap_syncs_max if transfer == Kind.SNAP else settings.diff_syncs_max
+        return self._receiving(transfer) >= limit
+
+    def check_throttle(self, transfer: int) -> None:
+        """Raise PeerFault if `is_throttled`. Only observers are checked."""
+        if self.is_throttled(transfer):
+            count = self._receiving(transfer)
+            raise PeerFault(f"{count} learners are already receiving a {name(transfer)}")
+
+    def _receiving(self, transfer: int) -> int:
+        return sum(handler.sync == transfer for handler in self.handlers.values())
+
+    def announce_identity(self) -> None:
+        """Send this server's changed identity to the learners that have its earlier identity."""
+        for handler in self.handlers.values():
+            if handler.identity is not None and handler.phase in FORWARDING:
+                handler.send_identity(NO_SHARED_ZXID)
+
+    # ---- side connections
+
+    def received_on_side(self, conn: int, packets: Sequence[Packet], confirm: Confirm) -> bool:
+        """Handle packets that belong to a side connection or begin one. False for other packets."""
+        if conn not in self.sides:
+            if not packets or packets[0][0] != Kind.SIDE:
+                return False
+            if conn not in self.handlers or self.handlers[conn].phase is not HandlerPhase.INFO:
+                return False
+            _, _, offer, _ = packets[0]
+            self._open_side(conn, offer)
+        handler = self.sides.get(conn)
+        if handler is not None and handler.conn in self.handlers:
+            try:
+                for packet in packets:
+                    self._side_packet(conn, handler, packet, confirm)
+            except Malformed as fault:
+                self._close_side(conn, str(fault))
+        return True
+
+    def _open_side(self, conn: int, offer: bytes | None) -> None:
+        del self.handlers[conn]
+        for handler in self.in_phase(HandlerPhase.LIVE):
+            if handler.side is None and offer and offer == handler.side_offer():
+                handler.side = conn
+                self.sides[conn] = handler
+                return
+        self._close_side(conn, "a side connection that was not offered")
+
+    def _side_packet(
+        self, conn: int, handler: LearnerHandler, packet: Packet, confirm: Confirm
+    ) -> None:
+        state = self._state
+        kind, zxid, data, _ = packet
+        if kind == Kind.PING:
+            self.touch_sessions(handler, data)
+            if zxid:
+                confirm(conn, zxid)
+        elif kind == Kind.QUESTION:
+            handler.answered = max(handler.answered, zxid)
+        elif kind == Kind.ACK:
+            handler.read = max(handler.read, zxid)
+        elif kind == Kind.FEEDS:
+            handler.feeds = read_feeds(data)
+        elif kind == Kind.BEAT and state.settings.heartbeat_timeout_ms:
+            if handler.heartbeats is None:
+                handler.heartbeats = Heartbeats(state.settings, state.now_ms)
+            handler.heartbeats.received(packet, state.now_ms)
+
+    def touch_sessions(self, handler: LearnerHandler, data: bytes | None) -> None:
+        """Pass the touch table in a learner's PING to the driver. Raises Malformed."""
+        touches = read_touches(data)
+        if touches:
+            self._state.out.append(Touched(handler.conn, touches))
+
+    def beat(self, *, busy: bool, relayed_only: bool = False) -> None:
+        """Send a heartbeat to each learner that has asked for heartbeats."""
+        state = self._state
+        self.next_beat_ms = state.now_ms + state.settings.period_ms
+        for conn, handler in self.sides.items():
+            wanted = handler.relayed or not relayed_only
+            if wanted and handler.heartbeats is not None and handler.conn in self.handlers:
+                packet = handler.heartbeats.packet(state.now_ms, busy=busy)
+                state.out.append(SendPackets(conn, (packet,)))
+
+    def announce_commit(self, committed: int, age_ms: int) -> None:
+        """Send the zxid that was the last committed zxid `age_ms` ago on the side connections.
+        Close the side connections of learners that have left."""
+        packet = (Kind.COMMIT, committed, delay(age_ms), None)
+        for conn, handler in list(self.sides.items()):
+            if handler.conn in self.handlers:
+                self._state.out.append(SendPackets(conn, (packet,)))
+            else:
+                self._close_side(conn, "its learner has disconnected")
+
+    def _forget_side(self, conn: int) -> None:
+        if conn in self.sides:
+            self.sides.pop(conn).side = None
+
+    def _close_side(self, conn: int, reason: str) -> None:
+        self._forget_side(conn)
+        self._state.out.append(Close(conn, reason))
+
+
+class PhaseQuorum:
+    """The voters that have answered in the present phase of a leader that does not serve yet."""
+
+    def __init__(self, state: PeerState, learners: Learners) -> None:
+        self._state = state
+        self._learners = learners
+        self.tracker = Tracker(state.verifiers, (state.sid,))
+        self._empty: set[int] = set()
+        """The voters counted in any phase that have never taken part in an epoch."""
+
+    def restart(self) -> None:
+        """Begin the count of the next phase with the leader alone."""
+        self.tracker = Tracker(self._state.verifiers, (self._state.sid,))
+
+    def count(self, handler: LearnerHandler) -> None:
+        """Count a learner's answer if the learner has a vote.
+
+        An observer counts if a proposed configuration or a kept list gives it a vote: it stores
+        what it acknowledges, as followers do. An empty server on another machine does not stand in
+        for the previous owner of its server ID, which may still serve."""
+        state, sid = self._state, handler.sid
+        if sid is None:
+            return
+        if handler.empty and moved(sid, state.last_seen, state.lists):
+            handler.warn(
+                "it is empty and has moved to another machine, so it does not count toward the "
+                "quorum yet"
+            )
+            return
+        lists = [served.membership for served in state.lists]
+        if state.last_seen.version > state.committed.version:
+            lists.append(state.last_seen)
+        if not handler.observer or any(is_participant(sid, members) for members in lists):
+            self.tracker.add(sid)
+            if handler.empty:
+                self._empty.add(sid)
+
+    def is_complete(self) -> bool:
+        """Whether the counted voters are a quorum of every configuration."""
+        verifiers = self._learners.with_oracle(self.tracker.verifiers)
+        return all(verifier.contains_quorum(self.tracker.acked) for verifier in verifiers)
+
+    def awaited(self) -> frozenset[int]:
+        """The absent voters without which the empty voters do not count (`awaited_voters`)."""
+        state = self._state
+        lists = [served.membership for served in state.lists] or [state.committed]
+        if state.last_seen.version > state.committed.version:
+            lists.append(state.last_seen)
+        return awaited_voters(map(verifier_of, lists), self.tracker.acked, self._empty)
+
+
+class Disputes:
+    """The digest mismatches that followers have reported to one leader.
+
+    A follower compares the digest of its tree with the digest in each proposal. If they differ, it
+    does not log the proposal, sends DIFFERS and leaves. One of two things then becomes known:
+
+        a quorum reports one digest, which is not the leader's => the leader's tree is wrong
+        a quorum has logged the proposal => the follower's tree is wrong; it may get a snapshot
+
+    Until then the follower is refused, because it might be given the wrong tree. Apache ZooKeeper
+    followers log every proposal, so they count for the leader.
+    """
+
+    def __init__(self) -> None:
+        self._zxids: dict[int, int] = {}
+        self._digests: dict[int, int] = {}
+
+    def record(self, sid: int, zxid: int, digest: int) -> None:
+        """Record the digest that the tree of voter `sid` has at `zxid`."""
+        self._zxids[sid], self._digests[sid] = zxid, digest
+
+    def has_quorum(self, sid: int, verifiers: tuple[Verifier, ...]) -> bool:
+        """Whether a quorum has reported the same zxid and digest as voter `sid`."""
+        zxids, digests = self._zxids, self._digests
+        alike = {n for n in zxids if zxids[n] == zxids[sid] and digests[n] == digests[sid]}
+        return all(verifier.contains_quorum(alike) for verifier in verifiers)
+
+    def is_open(self, sid: int, committed: int) -> bool:
+        """Whether voter `sid` has reported a mismatch at a zxid that is not committed yet."""
+        return sid in self._zxids and self._zxids[sid] > committed
