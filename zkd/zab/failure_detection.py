@@ -24,20 +24,20 @@ from zkd.zab.zxid import is_new_epoch
 
 REASON: Final = "a quorum of voters does not hear the leader"
 DOUBLINGS: Final = 6
-"""How often the least timeout doubles. syncLimit bounds it too."""
+"""The maximum number of times that the roll call's minimum timeout doubles, up to syncLimit."""
 
 
 class Called:
-    """What one server has answered in the present role."""
+    """The answers of one server to the roll call of the present role."""
 
     def __init__(self, silence: Heartbeats, now_ms: int) -> None:
         self.silence = silence
-        """Each answer is a heartbeat."""
+        """The measurement of the server's silence, in which each answer counts as a heartbeat."""
         self.answered = False
         self.absent = False
-        """It has answered ABSENT to the calls of half a timeout."""
+        """The server has answered ABSENT to all calls of half a timeout."""
         self._since_ms = now_ms
-        """Answers to earlier calls are outdated."""
+        """The time of the last answered call. Answers to earlier calls are ignored."""
         self._absent_ms: int | None = None
 
     def present(self, now_ms: int) -> None:
@@ -45,7 +45,8 @@ class Called:
         self.answered, self.absent, self._absent_ms = True, False, None
 
     def take(self, answer: Doubt, now_ms: int, span_ms: int) -> None:
-        """The times of the calls count, so the length of the line does not matter."""
+        """Take PRESENT or ABSENT. The server is absent once it has denied the calls of `span_ms`.
+        The times of the calls count, so the delay of the line does not matter."""
         if not self._since_ms <= answer.asked_ms <= now_ms:
             return
         self._since_ms = answer.asked_ms
@@ -60,7 +61,12 @@ class Called:
 
 
 class RollCall:
-    """This server's calls and answers; writes to `state.out`."""
+    """Signs of life between a leader and its learners while they have no heartbeats.
+
+    With each tick, a role sends CALL to the servers that it needs and whose heartbeats are missing.
+    The answer is PRESENT if the called server has the caller's leader, and otherwise ABSENT. A slow
+    disk or a long transfer does not delay it. Only servers whose notifications announce the roll
+    call are called. Writes to `state.out`."""
 
     def __init__(self, state: PeerState, election: Election) -> None:
         self._state = state
@@ -69,7 +75,7 @@ class RollCall:
         self._heard_ms = 0
         """The learner's `heard_ms` at the last tick."""
         self._failures = 0
-        """How many roles in a row have ended with a server that was silent or absent."""
+        """The number of consecutive roles that have ended with a silent or absent server."""
 
     @property
     def _timeout_ms(self) -> int:
@@ -78,18 +84,18 @@ class RollCall:
         return min(settings.heartbeat_timeout_ms << doublings, settings.sync_ms)
 
     def role_over(self, *, silent: bool) -> None:
-        """Servers that are given up again and again may be merely slow: they get more time.
-        `silent`: the leader of the role was overdue."""
-        if silent or any(one.absent for one in self._called.values()):
+        """Forget the calls of the role that has ended. If roles keep ending like this, the servers
+        may merely be slow, so the timeout grows. `silent`: the role's leader was overdue."""
+        if silent or any(called.absent for called in self._called.values()):
             self._failures += 1
         self._called = {}
 
     def tick(self, role: Leader | Learner) -> None:
-        """Call this after the role's own tick. It may end the role."""
+        """Send the calls, and perhaps end the role. Call this after the role's own tick."""
         if not self._state.settings.heartbeat_timeout_ms or role.over is not None:
             return
-        for one in self._called.values():
-            one.silence.tick(self._state.now_ms)
+        for called in self._called.values():
+            called.silence.tick(self._state.now_ms)
         if isinstance(role, Leader):
             self._call_voters(role)
         else:
@@ -130,21 +136,22 @@ class RollCall:
             self._called = {}
 
     def silence(self) -> Heartbeats | None:
-        """For a learner: the measurement of its leader's answers, if they are overdue."""
-        for one in self._called.values():
-            if one.silence.overdue(self._state.now_ms):
-                return one.silence
+        """The measurement of the leader's silence if its answers to this learner are overdue; else
+        None."""
+        for called in self._called.values():
+            if called.silence.overdue(self._state.now_ms):
+                return called.silence
         return None
 
     # ---- a leader
 
     def _call_voters(self, role: Leader) -> None:
-        """Leave if the voters that are present are no quorum, but those that answer are one."""
+        """Call the voters, and end the role if only the absent voters would complete its quorum."""
         state, stated, now_ms = self._state, self._election.identities, self._state.now_ms
         handlers = {handler.sid: handler for handler in role.handlers.values()}
         awaits_all = role.phase is LeaderPhase.DISCOVERY
         present = {state.sid}
-        unsure: dict[int, bool] = {}  # whether each counts before its first answer
+        unsure: dict[int, bool] = {}  # by voter: whether it counts before its first answer
         for sid in sorted(self._election.electorate.voters - present):
             handler = handlers.get(sid)
             heartbeats = None if handler is None else handler.heartbeats
@@ -157,7 +164,7 @@ class RollCall:
             elif stated.takes_calls(sid):
                 unsure[sid] = expected
             elif expected and (handler is not None or stated.has_heard(frozenset((sid,)))):
-                present.add(sid)  # only the limits in ticks apply to it
+                present.add(sid)  # only initLimit and syncLimit apply to this voter
         if role.is_quorum(present) or role.broadcast.has_long_work():
             if role.phase is LeaderPhase.BROADCAST:
                 self._rest()
@@ -192,7 +199,8 @@ class RollCall:
     def _answer(
         self, sid: int, call: Doubt, role: Leader | Learner | None, appointed: int | None
     ) -> int | None:
-        """None: this server could not help to elect another leader."""
+        """The answer to a CALL: PRESENT or ABSENT. None if this server could not help to elect
+        another leader."""
         election = self._election
         if isinstance(role, Leader):
             broken = call.epoch and sid in role.learners.departed  # only this end has got a reset
@@ -205,7 +213,16 @@ class RollCall:
 
 
 class Suspicion:
-    """This server's part in the agreement; writes to `state.out`."""
+    """The agreement of the voters that a leader is silent; writes to `state.out`.
+
+    A learner leaves before syncLimit only if a quorum of voters does not hear the leader. While the
+    leader's heartbeats are overdue, the learner keeps its role and sends QUESTION to the voters
+    with each tick. Until heartbeats begin, the answers to the roll call replace them. Before
+    LEADERINFO the learner's epoch is 0.
+
+    A voter answers SILENT if it does not hear that leader either, OVER if it serves in a later
+    epoch, and otherwise nothing. A voter that learns of the end of its epoch repeats OVER to all
+    members, once. Only servers that have stated an identity get these messages."""
 
     def __init__(
         self,
@@ -227,12 +244,13 @@ class Suspicion:
         """The last epoch whose end this server has announced since it began to serve."""
 
     def begin(self) -> None:
-        """This server serves in a new role."""
+        """Forget the last suspicion, because this server serves in a new role."""
         self._since_ms = None
         self._announced = 0
 
     def tick(self, role: Leader | Learner | None) -> None:
-        """Call this after the role's own tick."""
+        """Question the voters, or end a cut-off leader's role. Call this after the role's own
+        tick."""
         state = self._state
         if isinstance(role, Leader) and role.over is None and role.broadcast.is_cut_off():
             self._end(role, state.sid, "a quorum of voters has stopped sending heartbeats")
@@ -293,13 +311,14 @@ class Suspicion:
             self._send((sid,), Doubt(OVER, doubt.leader, doubt.epoch, doubt.asked_ms))
 
     def _count(self, sid: int, asked_ms: int, role: Learner) -> None:
-        """An answer counts for one timeout, and only during the silence in which it was asked."""
+        """Count a SILENT, and leave if a quorum agrees. An answer counts for one timeout, and only
+        during the silence in which it was asked for."""
         state, since_ms, silence = self._state, self._since_ms, self._silence(role)
         if since_ms is None or not since_ms <= asked_ms <= state.now_ms or silence is None:
             return
         self._agreed[sid] = asked_ms
         fresh_ms = state.now_ms - silence.timeout_ms
-        agreed = {one for one, at_ms in self._agreed.items() if at_ms >= fresh_ms}
+        agreed = {voter for voter, at_ms in self._agreed.items() if at_ms >= fresh_ms}
         if not role.observer:
             agreed.add(state.sid)
         if all(verifier.contains_quorum(agreed) for verifier in state.verifiers):
@@ -310,7 +329,8 @@ class Suspicion:
         role.abandon(reason)
 
     def _announce(self, leader: int, epoch: int) -> None:
-        """The others get OVER before this server's first vote, so they do not ignore the vote."""
+        """Send OVER to all members, once for each epoch. It precedes this server's first vote, so
+        the others do not ignore that vote."""
         election = self._election
         if epoch not in (0, self._announced) and self._state.sid in election.electorate.voters:
             self._announced = epoch
@@ -323,6 +343,6 @@ class Suspicion:
                 self._state.out.append(SendDoubt(sid, doubt))
 
     def _runs_zkd(self, sid: int) -> bool:
-        """Whether this is another zkd server of the same ensemble."""
+        """Whether server `sid` runs zkd and belongs to this server's ensemble."""
         own, theirs = self._state.identity, self._election.identities.of(sid)
         return own is not None and theirs is not None and not own.excludes(theirs)

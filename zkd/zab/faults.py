@@ -1,18 +1,14 @@
-"""The errors of the core, by the party at fault.
-
-`PeerFault`: another server broke the protocol; its connection is closed, nothing else happens.
-`DriverFault`: our own process used the core wrongly; it must not go on.
-"""
+"""The errors of the core, by the party at fault."""
 
 from __future__ import annotations
 
 
 class PeerFault(Exception):
-    """What a peer sent has no meaning in its phase. The text is for the log."""
+    """Another server has broken the protocol. The core closes that connection and logs the text."""
 
 
 class DriverFault(AssertionError):
-    """The driver handed in what its duties (docs/development/zab.md) rule out."""
+    """The driver has violated its duties (docs/development/zab.md). The process must end."""
 
 
 class Diverged(PeerFault):

@@ -1,4 +1,4 @@
-"""Heartbeats between a leader and one learner, and the silence that is too long for them.
+"""Heartbeats between a leader and one learner, and their adaptive timeout.
 
     timeout = max(the configured minimum, MARGIN x the longest recent gap or round trip)
     timeout <= syncLimit
@@ -20,16 +20,19 @@ from zkd.base.jute.quorum import Kind, Packet, beat, read_beat
 from zkd.zab.settings import ZabSettings
 
 MARGIN: Final = 4
+"""The timeout as a multiple of the longest recent gap or round trip."""
 REMEMBERED_MS: Final = 30_000
-"""A gap or a round trip counts for at least this long, and for at most twice as long."""
+"""The length of a window of measurements. A measurement counts in its window and in the next
+one."""
 TIME_MAX: Final = 1 << 61
-"""A later time might not fit into a long when it is echoed."""
+"""The limit for the time in a BEAT. A later time might overflow a long when it is echoed."""
 OPENING: Final[Packet] = (Kind.BEAT, 0, None, None)
-"""A learner asks for heartbeats. A leader without heartbeats ignores the packet."""
+"""The packet by which a learner asks for heartbeats. A leader without heartbeats ignores it."""
 
 
 class Heartbeats:
-    """One end of the heartbeats. It exists from the first BEAT of the other end."""
+    """One end of the heartbeats: it measures the other end's silence, and makes the BEAT
+    packets."""
 
     def __init__(self, settings: ZabSettings, now_ms: int) -> None:
         self._settings = settings
@@ -44,7 +47,7 @@ class Heartbeats:
         self._offset_ms: int | None = None
         """The other end's last time, minus `now_ms` at its arrival."""
         self.busy = False
-        """The other end has announced a silence."""
+        """The other end has announced long work, so its silence is not suspicious."""
 
     def _running_ms(self, now_ms: int) -> int:
         return self._ran_ms + min(now_ms - self._ticked_ms, self._period_ms)
@@ -61,7 +64,7 @@ class Heartbeats:
         return (Kind.BEAT, self._running_ms(now_ms), beat(echo_ms, busy), None)
 
     def heard(self, now_ms: int) -> None:
-        """Something has arrived from the other end, on either connection."""
+        """End the silence, because data has arrived from the other end on either connection."""
         running_ms = self._running_ms(now_ms)
         self._measured(running_ms - self._heard_ms)
         self._heard_ms = running_ms
@@ -80,7 +83,8 @@ class Heartbeats:
         self._offset_ms, self.busy = sent_ms - now_ms, busy
 
     def _measured(self, took_ms: int) -> None:
-        """One measurement at most doubles the timeout: an outage says little about the line."""
+        """Record a gap or a round trip. One measurement at most doubles the timeout, because an
+        outage says little about the line."""
         if took_ms > self._longest_ms and not self.busy:
             self._longest_ms = max(self._longest_ms, min(took_ms, 2 * self.timeout_ms // MARGIN))
 
@@ -92,7 +96,7 @@ class Heartbeats:
         return min(max(settings.heartbeat_timeout_ms, measured_ms), settings.sync_ms)
 
     def silent_ms(self, now_ms: int) -> int:
-        """For how long nothing has arrived."""
+        """The running time since data last arrived from the other end."""
         return self._running_ms(now_ms) - self._heard_ms
 
     def overdue(self, now_ms: int, timeouts: int = 1) -> bool:

@@ -2,12 +2,13 @@
 
     acked <= logged <= received        delivered = min(committed, logged)
 
-`received` is what was handed to the disk, `logged` what the disk says is durable, `committed` what
-the protocol says can never be undone. `committed` may run ahead of `logged`: a quorum can do
-without this disk. `delivered` is what the clients of this server may see. Truncation lowers
-`received` and `logged`, never below `committed`. Only a snapshot moves all four elsewhere.
+Each position is a zxid. The log up to `received` was handed to the disk, and up to `logged` it is
+durable. Up to `committed` the protocol guarantees that it is never undone. `committed` may be ahead
+of `logged`, because a quorum does not need this disk. Clients of this server may see the log up to
+`delivered`. Truncation lowers `received` and `logged`, but never below `committed`. Only a snapshot
+resets all four.
 
-Nothing here knows roles; who may move what is decided by leader and learner.
+Nothing here knows roles: the leader and the learner decide when a position moves.
 """
 
 from __future__ import annotations
@@ -19,10 +20,8 @@ from zkd.zab.zxid import text
 
 
 class LoggedHistory(Protocol):
-    """The rows of the log on disk, read when a learner is brought up to date.
-
-    Answers for what is durable. zxids of one epoch have no gap between them, as ever.
-    """
+    """The durable rows of the log, as the core needs them to synchronize a learner. Within an epoch
+    the zxids have no gaps."""
 
     def first(self) -> int | None:
         """The lowest zxid; None for an empty log."""
@@ -31,21 +30,23 @@ class LoggedHistory(Protocol):
     def last(self) -> int | None: ...
 
     def floor(self, zxid: int) -> int | None:
-        """The highest zxid that is not above this one."""
+        """The highest zxid in the log that is not above `zxid`; None if all are above it."""
         ...
 
     def has(self, zxid: int) -> bool: ...
 
     def row_bytes(self, after: int, upto: int) -> int:
-        """What one row above `after` up to `upto` takes, about."""
+        """The approximate mean size of the rows above `after` up to `upto`."""
         ...
 
     def tree_bytes(self) -> int:
-        """What the tree takes on disk, about."""
+        """The approximate size of the tree on disk."""
         ...
 
 
 class Positions:
+    """The four positions of one server's log."""
+
     __slots__ = ("committed", "delivered", "logged", "received")
 
     def __init__(self, logged: int, committed: int) -> None:
@@ -78,7 +79,7 @@ class Positions:
         self.logged = min(self.logged, zxid)
 
     def reset(self, zxid: int) -> None:
-        """A snapshot takes the place of everything: nothing is reported before it is durable."""
+        """Move all positions to the zxid of a snapshot that replaces the log and the tree."""
         self.received = self.logged = self.committed = self.delivered = zxid
 
     def deliver(self) -> bool:

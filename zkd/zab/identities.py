@@ -32,30 +32,32 @@ _NONE: Final = EnsembleIdentity()
 
 
 def best(identities: Iterable[EnsembleIdentity]) -> EnsembleIdentity:
-    """The identity that wins among identities that do not exclude each other, with their highest
-    floor."""
-    found = list(identities)
-    return replace(max(found, key=rank), floor=max(one.floor for one in found))
+    """The identity of the highest `rank`, with the highest floor of all. The identities must not
+    exclude each other."""
+    candidates = list(identities)
+    return replace(max(candidates, key=rank), floor=max(identity.floor for identity in candidates))
 
 
 def rank(identity: EnsembleIdentity) -> tuple[bool, int, str, int]:
-    """A settled ID comes first, then the ID that the latest leader has proposed."""
+    """The sort key of identities: a settled ID wins, then the ID that the latest leader
+    proposed."""
     return identity.settled, identity.epoch, identity.id, identity.floor
 
 
 class StatedIdentities:
-    """The last notification of each server, for the identity in it."""
+    """The last notification of each server, kept for the ensemble identity that it states."""
 
     def __init__(self) -> None:
         self._said: dict[int, Notification] = {}
         self._outnumbered = False
+        """`exclude` has seen a quorum of another ensemble, and strangers are still present."""
 
     def hear(self, sid: int, said: Notification) -> None:
-        """Remember a notification."""
         self._said[sid] = said
 
     def keep(self, sids: frozenset[int]) -> None:
-        """Forget all other servers: any host that reaches the election port can send a claim."""
+        """Forget all servers except `sids`: any host that reaches the election port can state an
+        identity."""
         self._said = {sid: said for sid, said in self._said.items() if sid in sids}
 
     def of(self, sid: int) -> EnsembleIdentity | None:
@@ -69,34 +71,41 @@ class StatedIdentities:
         return said is not None and said.roll_call
 
     def strangers(self, own: EnsembleIdentity) -> dict[int, EnsembleIdentity]:
-        """The servers of other ensembles."""
-        found = {sid: self.of(sid) for sid in self._said}
-        return {sid: one for sid, one in found.items() if one is not None and own.excludes(one)}
+        """The servers whose data belongs to another ensemble than `own`, with their identities."""
+        stated = {sid: self.of(sid) for sid in self._said}
+        return {
+            sid: theirs
+            for sid, theirs in stated.items()
+            if theirs is not None and own.excludes(theirs)
+        }
 
     def successor(self, own: EnsembleIdentity) -> int | None:
-        """A server of an ensemble that has replaced this one by a recovery, and has a leader."""
+        """A server of an ensemble that has replaced `own` by a recovery and has a leader; None if
+        no such server is known."""
         for sid, theirs in self.strangers(own).items():
             if own.id in theirs.former and self._said[sid].state is not ServerState.LOOKING:
                 return sid
         return None
 
     def exclude(self, own: EnsembleIdentity, verifier: Verifier) -> bool:
-        """Whether this server's data is the wrong ones: a successor has a leader, or a quorum
-        with a stranger and without this server's ID has had one. The latter holds while any
-        stranger is left, because servers that know no identities would elect this server when that
-        leader stops."""
+        """Whether this server's data is foreign to the ensemble, so that it must not vote.
+
+        That is so if a `successor` has a leader. It is also so if a quorum that includes a
+        stranger, and no server with this server's settled ID, has had a leader. The second
+        condition lasts while any stranger is left, because servers that know no identities would
+        elect this server when that leader stops."""
         strangers = self.strangers(own)
         led: dict[tuple[int, int], set[int]] = {}
         for sid, said in self._said.items() if strangers else ():
             if said.state is not ServerState.LOOKING:
                 led.setdefault((said.leader, said.peer_epoch), set()).add(sid)
-        found = any(
+        has_led = any(
             verifier.contains_quorum(group)
             and not group.isdisjoint(strangers)
             and not any((self.of(sid) or _NONE).settled for sid in group - strangers.keys())
             for group in led.values()
         )
-        self._outnumbered = found or (self._outnumbered and bool(strangers))
+        self._outnumbered = has_led or (self._outnumbered and bool(strangers))
         return self._outnumbered or self.successor(own) is not None
 
     def has_heard(self, sids: frozenset[int]) -> bool:
@@ -104,7 +113,7 @@ class StatedIdentities:
         return sids <= self._said.keys()
 
     def has_data(self, sids: Iterable[int]) -> bool:
-        """Whether one of these servers has shown that an ensemble exists, by whatever vote."""
+        """Whether the vote of any of these servers shows that an ensemble has a history."""
         return any(
             said.zxid not in (0, LOWEST)
             or (said.state is not ServerState.LOOKING and said.peer_epoch > 0)
@@ -112,23 +121,33 @@ class StatedIdentities:
         )
 
     def under(self, leader: int, own: EnsembleIdentity) -> dict[int, EnsembleIdentity]:
-        """The servers that follow or vote for this leader, except strangers."""
-        found = {sid: said.identity for sid, said in self._said.items() if said.leader == leader}
-        return {sid: one for sid, one in found.items() if one is not None and not own.excludes(one)}
+        """The identities of the servers that follow or vote for `leader`, except strangers."""
+        stated = {sid: said.identity for sid, said in self._said.items() if said.leader == leader}
+        return {
+            sid: theirs
+            for sid, theirs in stated.items()
+            if theirs is not None and not own.excludes(theirs)
+        }
 
 
 class Abstention:
-    """The refusals by leaders whose epoch is below this server's current epoch."""
+    """Abstention from elections by a server whose data seems to belong to another ensemble.
+
+    If a server or its leader has no identity, one sign is left: the server's current epoch is above
+    the epoch of a leader with a quorum. Such a server would win the next election and replace the
+    data of the others. A deposed leader gives the same sign, but only briefly. So one refusal
+    counts for initLimit, and lasting refusals count until the server serves or restarts."""
 
     def __init__(self, init_ms: int, sync_ms: int) -> None:
         self._lapse_ms = init_ms
         self._proof_ms = 2 * init_ms + sync_ms
-        """No deposed leader stays in its role for longer."""
+        """The maximum time for which a deposed leader stays in its role."""
         self._by: tuple[int, int] | None = None
+        """The server ID and the epoch of the leader that has refused this server."""
         self._first_ms = self._last_ms = 0
 
     def refused(self, leader: int, epoch: int, now_ms: int) -> None:
-        """A leader's epoch is below this server's current epoch."""
+        """Record that the epoch of `leader` is below this server's current epoch."""
         if self._by != (leader, epoch) and not self._is_proven:
             self._by, self._first_ms = (leader, epoch), now_ms
         self._last_ms = now_ms
@@ -138,7 +157,7 @@ class Abstention:
         return self._by is not None and (self._is_proven or now_ms < self._last_ms + self._lapse_ms)
 
     def end(self) -> None:
-        """This server serves."""
+        """Forget the refusals, because this server serves."""
         self._by = None
 
     @property
@@ -150,7 +169,7 @@ class Abstention:
 
 
 def read_identity(data: bytes | None) -> EnsembleIdentity:
-    """The identity in a packet. Raises PeerFault."""
+    """Parse the identity in a packet. Raises PeerFault."""
     try:
         return EnsembleIdentity.parse(data or b"")
     except ValueError as fault:
@@ -158,8 +177,8 @@ def read_identity(data: bytes | None) -> EnsembleIdentity:
 
 
 def before(config: str, identity: EnsembleIdentity | None, *, roll_call: bool = False) -> str:
-    """The configuration of a notification with the sender's identity as a comment in its first
-    line. Servers that know no identities skip it, and release 1.0.0 skips `roll_call`."""
+    """Put the sender's identity before the configuration of a notification, as a comment line.
+    Servers that know no identities skip the line, and release 1.0.0 skips `roll_call`."""
     if identity is None:
         return config
     fields = identity.fields() | ({_ROLL_CALL: True} if roll_call else {})
@@ -167,7 +186,7 @@ def before(config: str, identity: EnsembleIdentity | None, *, roll_call: bool = 
 
 
 def announces_roll_call(text: str) -> bool:
-    """Whether the configuration of a notification that `split` accepts announces the roll call."""
+    """Whether the sender of a configuration answers the roll call. `split` must accept `text`."""
     line = text.partition("\n")[0]
     return is_stated(line) and json.loads(line.removeprefix(_MARK)).get(_ROLL_CALL) is True
 
@@ -178,7 +197,7 @@ def is_stated(text: str) -> bool:
 
 
 def split(text: str) -> tuple[str, EnsembleIdentity | None]:
-    """The reverse of `before`. Raises ValueError."""
+    """Separate the configuration and the identity that `before` has joined. Raises ValueError."""
     if not is_stated(text):
         return text, None
     line, _, config = text.partition("\n")

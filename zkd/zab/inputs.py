@@ -1,8 +1,8 @@
-"""The inputs from the driver to the core. Each goes through `Peer.step(input, now_ms)`.
+"""The inputs from the driver to the core. Each goes through `QuorumPeer.step(input, now_ms)`.
 
-`conn` is a number that the driver gives to each quorum connection, of a learner here or of this
-learner to its leader, and never gives again. What comes for a connection that the core has closed,
-or that belonged to an earlier role, is ignored: it was on its way.
+`conn` is a number that the driver gives to each quorum connection, incoming or outgoing, and never
+uses again. The core ignores inputs for a connection that it has closed, or that belonged to an
+earlier role, because they may have been under way.
 
 The classes that every write uses have their own `__init__`: a generated one is not compiled.
 """
@@ -18,15 +18,15 @@ from zkd.base.jute.quorum import Packet
 from zkd.zab.electing.votes import Notification
 
 Txn = tuple[int, bytes]
-"""zxid, and the bytes of its PROPOSAL: TxnHeader, record, optional digest."""
+"""A zxid and the data of its PROPOSAL: TxnHeader, record and optional digest. A tuple, because it
+is made for every transaction."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """Time has passed: at least every `Settings.period_ms`, and when `Peer.deadline_ms` has come.
+    """Time has passed. Due every `ZabSettings.period_ms`, and at `QuorumPeer.deadline_ms`.
 
-    `delivered`: of the election's messages, those to one server at least have been sent.
-    """
+    `delivered`: the queue of notifications to at least one server is empty."""
 
     delivered: bool = True
 
@@ -36,7 +36,7 @@ class Tick:
 
 @dataclass(frozen=True, slots=True)
 class Notified:
-    """A notification of the election port."""
+    """A notification has arrived on the election port."""
 
     from_sid: int
     notification: Notification
@@ -44,7 +44,7 @@ class Notified:
 
 @dataclass(frozen=True, slots=True)
 class Doubted:
-    """A message of the election port about a silent leader."""
+    """A message of `failure_detection.py` has arrived on the election port."""
 
     from_sid: int
     doubt: Doubt
@@ -52,29 +52,29 @@ class Doubted:
 
 @dataclass(frozen=True, slots=True)
 class Connected:
-    """The connection that `Connect` or `ConnectSide` asked for stands; TLS and SASL are done."""
+    """The connection that `Connect` or `ConnectSide` asked for is open, with TLS and SASL done."""
 
     conn: int
 
 
 @dataclass(frozen=True, slots=True)
 class ConnectFailed:
-    """`Connect` has failed after all tries. Means nothing after a change of roles."""
+    """`Connect` or `ConnectSide` has failed after all attempts. Ignored after a change of role."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """A learner has connected to this leader."""
+    """A learner has connected to this leader or observer master."""
 
     conn: int
 
 
 @dataclass(init=False, slots=True)
 class Received:
-    """Packets of one connection, in their order. What follows a SNAP and its stream is handed in
-    after `SnapshotReceived`."""
+    """Packets have arrived on one connection. After SNAP, the driver must hold back further packets
+    until it has passed in `SnapshotReceived`."""
 
     conn: int
     packets: Sequence[Packet]
@@ -86,24 +86,26 @@ class Received:
 
 @dataclass(frozen=True, slots=True)
 class Receiving:
-    """Part of a packet has come, or a learner has taken more of its snapshot or history: the other
-    side is not silent."""
+    """A connection is making progress: part of a packet has arrived, or a learner has read more of
+    its snapshot or history."""
 
     conn: int
 
 
 @dataclass(frozen=True, slots=True)
 class Disconnected:
+    """A quorum connection has ended that the core did not close."""
+
     conn: int
     reason: str = ""
 
 
-# ---- the disk: answers in the order of what was asked
+# ---- the disk: answers come in the order of the outputs
 
 
 @dataclass(init=False, slots=True)
 class Appended:
-    """All that `Append` brought up to this zxid is durable."""
+    """The rows of all `Append` outputs up to zxid `upto` are durable."""
 
     upto: int
 
@@ -113,34 +115,37 @@ class Appended:
 
 @dataclass(frozen=True, slots=True)
 class EpochsSaved:
+    """The epochs of `SaveEpochs` are durable, and so are all rows appended before."""
+
     accepted: int
     current: int
 
 
 @dataclass(frozen=True, slots=True)
 class Truncated:
-    """The log ends at this zxid."""
+    """`Truncate` is done: the log ends at this zxid."""
 
     zxid: int
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotReceived:
-    """The snapshot is complete, good and durable beside log and tree, which are what they were."""
+    """The snapshot of `ReceiveSnapshot` is complete, valid and durable. The log and the tree are
+    still unchanged."""
 
     zxid: int
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotFailed:
-    """The stream broke off or was no snapshot."""
+    """The stream of `ReceiveSnapshot` broke off or was not a valid snapshot."""
 
     reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotInstalled:
-    """The snapshot is in the place of log and tree, with all that `InstallSnapshot` names."""
+    """`InstallSnapshot` is done: its tree, rows and epochs are durable."""
 
     zxid: int
 
@@ -150,7 +155,8 @@ class SnapshotInstalled:
 
 @dataclass(init=False, slots=True)
 class Propose:
-    """Transactions prepared, in order, the first of them at `Peer.next_zxid`."""
+    """Propose prepared transactions. Their zxids must be consecutive from
+    `QuorumPeer.next_zxid`."""
 
     txns: Sequence[Txn]
 
@@ -160,15 +166,15 @@ class Propose:
 
 @dataclass(frozen=True, slots=True)
 class Busy:
-    """Preparing the transaction at this zxid may take longer than the heartbeats allow."""
+    """The leader is about to prepare transaction `zxid`, which may delay its heartbeats."""
 
     zxid: int
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotStarted:
-    """SNAP with this zxid and the snapshot's stream have been queued on the connection, as
-    `SendSnapshot` asked. The zxid is delivered here, and no row above it has left the log."""
+    """The driver has queued SNAP and the stream that `SendSnapshot` asked for. `zxid` must be
+    delivered here, and the log must still hold every row above it."""
 
     conn: int
     zxid: int
@@ -176,16 +182,16 @@ class SnapshotStarted:
 
 @dataclass(frozen=True, slots=True)
 class AllSent:
-    """All that was queued on the connection is written: the time for its answer begins.
-
-    Given at least after a snapshot and after a history."""
+    """All data queued on the connection is written, so the time for the learner's answer begins.
+    Required after `SendSnapshot` and after `SendHistory`."""
 
     conn: int
 
 
 @dataclass(frozen=True, slots=True)
 class LearnerSync:
-    """`LearnerRequest` of a sync, given back when all that came before it is proposed."""
+    """A learner's sync (`LearnerRequest`) has reached its turn: all earlier requests are
+    proposed."""
 
     conn: int
 
@@ -204,8 +210,8 @@ class RevalidateAnswer:
 
 @dataclass(init=False, slots=True)
 class Forward:
-    """Requests of this server's clients for the leader, each the data of a REQUEST
-    (`zkd.base.jute.quorum.request`) and the client's identities. Not the syncs."""
+    """Send requests of this server's clients to the leader; syncs use `Sync`. Each request is the
+    data of a REQUEST (`zkd.base.jute.quorum.request`) and the client's identities."""
 
     requests: Sequence[tuple[bytes, tuple[tuple[str, str], ...] | None]]
 
@@ -217,18 +223,19 @@ class Forward:
 
 @dataclass(frozen=True, slots=True)
 class Revalidate:
-    """A client has come with a session that another server had."""
+    """Ask the leader whether a reconnecting client's session is valid. `Revalidated` answers."""
 
     session: int
     timeout_ms: int
 
 
-# ---- either
+# ---- any role
 
 
 @dataclass(frozen=True, slots=True)
 class Sync:
-    """A client of this server syncs; `Synced(tag)` answers. `data` comes from its REQUEST."""
+    """A client of this server has sent a sync; `Synced(tag)` answers. A learner forwards `data` and
+    `authinfo` as a REQUEST."""
 
     tag: int
     data: bytes = b""
@@ -237,16 +244,19 @@ class Sync:
 
 @dataclass(frozen=True, slots=True)
 class ReportSessions:
-    """Have the leader confirm all sessions that this server has heard of by now: `Confirmed(tag)`
-    answers. They are in the touch table, or in the tracker if this server leads."""
+    """Ask the leader to confirm the sessions that were touched at this server until now;
+    `Confirmed(tag)` answers. The touches must be in the touch table, or in the tracker if this
+    server leads."""
 
     tag: int
 
 
 @dataclass(frozen=True, slots=True)
 class HandOver:
-    """Let server `to` lead; None: any other. `HandOverRefused` or a change of roles follows; at a
-    server that follows the leader is asked, and says nothing. `stays`: follow it then."""
+    """Transfer the leadership to server `to`, or to any other server if `to` is None.
+
+    At the leader, `HandOverRefused` or a change of role follows. A learner passes the request on,
+    and gets no answer. `stays`: the leader will follow its successor; False if it is stopping."""
 
     to: int | None = None
     stays: bool = True
@@ -254,7 +264,7 @@ class HandOver:
 
 @dataclass(frozen=True, slots=True)
 class NeighborAsks:
-    """A member of the region has sent its status, in any role: `AnswerNeighbor` with this tag."""
+    """Another member has sent its status to the quorum port. `AnswerNeighbor(tag)` answers."""
 
     tag: int
     status: Status
@@ -262,7 +272,8 @@ class NeighborAsks:
 
 @dataclass(frozen=True, slots=True)
 class NeighborAnswered:
-    """The answer to an `AskNeighbor` of the present role; None if the question has failed."""
+    """The answer to an `AskNeighbor` of the present role. `status` is None if the question
+    failed."""
 
     sid: int
     status: Status | None
@@ -270,9 +281,8 @@ class NeighborAnswered:
 
 @dataclass(frozen=True, slots=True)
 class Oracle:
-    """What the file of `oraclePath` says; None: it is not set. Matters with two voters only.
-
-    Handed in when the server starts and when it changes. A file that cannot be read says ""."""
+    """The content of the file at `oraclePath`: None if that key is not set, and empty if the file
+    cannot be read. Due at startup and after each change. It matters only with two voters."""
 
     said: str | None
 

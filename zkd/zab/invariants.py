@@ -1,12 +1,12 @@
 """The invariants of one server, which are checked after every step, also in production.
 
     committed, logged <= received; delivered <= min(committed, logged)
-    current <= accepted; neither goes back
-    a learner acknowledges nothing that is not durable, and not before NEWLEADER's own ack
-    a leader's committed point is covered by a quorum of acks, and by what it proposed
+    current <= accepted; neither epoch decreases
+    a learner acknowledges only durable proposals, and only after it has acknowledged NEWLEADER
+    a leader commits only what it has proposed, and nothing before it serves
 
-Cheap: comparisons of numbers alone. What a group must keep (one history, one leader an epoch) the
-simulator checks from outside.
+The checks only compare numbers, so they are cheap. The simulation checks the invariants of a whole
+ensemble: one history, and one leader in each epoch.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from zkd.zab.zxid import start_of
 
 
 def check(state: PeerState, role: Leader | Learner | None, accepted: int, current: int) -> None:
-    """AssertionError if the core has gone wrong: the process must not go on with it."""
+    """Raise AssertionError if an invariant is broken; the process must then end. `accepted` and
+    `current`: the epochs before the step."""
     positions = state.positions
     assert positions.logged <= positions.received, "logged <= received"
     assert positions.committed <= positions.received, "committed <= received"

@@ -1,9 +1,9 @@
-"""The outputs from the core to its driver, which executes them in order.
+"""The outputs from the core to its driver, which carries them out in order.
 
-Those for the disk go to the one writer in order, and are answered in order by the input named
-beside each. What the core waits for before it tells others, it waits for itself: a `Send...` may
-leave at once. Those for a connection are queued on it in order, behind a history or a snapshot that
-is still being sent; what is for a connection that is gone is dropped.
+Outputs for the disk go to one writer, and are answered in order by the input that each names. The
+core itself waits for the disk where the protocol requires it, so every `Send...` may leave at once.
+Outputs for a connection are queued in order, behind a history or a snapshot that is still being
+sent. Outputs for a connection that has ended are dropped.
 
 The classes that every write uses have their own `__init__`: a generated one is not compiled.
 """
@@ -27,7 +27,7 @@ from zkd.zab.inputs import Txn
 
 @dataclass(init=False, slots=True)
 class Append:
-    """Write rows to the log: `Appended`."""
+    """Write rows to the log, and answer with `Appended`."""
 
     txns: Sequence[Txn]
 
@@ -37,7 +37,7 @@ class Append:
 
 @dataclass(frozen=True, slots=True)
 class SaveEpochs:
-    """Write both epochs, not before what was appended: `EpochsSaved`."""
+    """Write both epochs after all appended rows, and answer with `EpochsSaved`."""
 
     accepted: int
     current: int
@@ -45,17 +45,18 @@ class SaveEpochs:
 
 @dataclass(frozen=True, slots=True)
 class Truncate:
-    """Drop the rows above `zxid`: `Truncated`."""
+    """Drop the rows above `zxid`, and answer with `Truncated`."""
 
     zxid: int
 
 
 @dataclass(frozen=True, slots=True)
 class ReceiveSnapshot:
-    """Read the stream that follows SNAP on the connection, and keep it beside log and tree:
-    `SnapshotReceived` or `SnapshotFailed`. Asked once, answered once, also when the connection has
-    ended meanwhile. A snapshot that was received and is not installed is dropped at
-    `RoleChanged`."""
+    """Read the stream that follows SNAP on the connection, and store it beside the log and the
+    tree.
+
+    Answer exactly once, with `SnapshotReceived` or `SnapshotFailed`, even if the connection has
+    ended. At `RoleChanged`, drop a snapshot that is not installed."""
 
     conn: int
     zxid: int
@@ -63,15 +64,14 @@ class ReceiveSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class InstallSnapshot:
-    """In one step: the snapshot received takes the place of the tree, `txns` replace the whole
-    log, and the epochs are written: `SnapshotInstalled`.
+    """Replace the tree by the received snapshot and the whole log by `txns`, write the epochs, and
+    answer with `SnapshotInstalled`.
 
-    All or nothing, because the rows it replaces may be among those that were acknowledged and
-    are above the snapshot's zxid: with the snapshot alone they would be lost.
+    The step must be atomic: acknowledged rows may be above the snapshot's zxid, and would be lost
+    with the snapshot alone.
 
-    Apache ZooKeeper writes a snapshot while its tree goes on: the nodes may come from any
-    transaction up to `fuzzy_upto`, the last that the leader called committed before it was through.
-    """
+    Apache ZooKeeper writes a snapshot while its tree changes. So the znodes may include the changes
+    of any transaction up to `fuzzy_upto`, the last commit before NEWLEADER."""
 
     zxid: int
     txns: Sequence[Txn]
@@ -82,15 +82,15 @@ class InstallSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class SaveLists:
-    """Keep these in the place of those kept before, durable before the next output is carried out:
-    `served` of the next `Peer`. Asked only when they are others than before."""
+    """Replace the stored member lists, durably before the next output. They are the argument
+    `served` of the next `QuorumPeer`."""
 
     lists: tuple[Served, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class SaveIdentity:
-    """Keep this identity, durable before the next output is carried out: `Standing.identity`."""
+    """Store the identity, durably before the next output. It is the next `StoredState.identity`."""
 
     identity: EnsembleIdentity
 
@@ -109,7 +109,7 @@ class PutAside:
 
 @dataclass(frozen=True, slots=True)
 class Notify:
-    """Send on the election port; replaces what still waits for the same server."""
+    """Send a notification on the election port. It replaces an unsent one for the same server."""
 
     to_sid: int
     notification: Notification
@@ -126,32 +126,33 @@ class SendDoubt:
 
 @dataclass(frozen=True, slots=True)
 class ConnectAll:
-    """Open a connection for elections to every voter to whom there is none."""
+    """Open an election connection to every voter that has none."""
 
 
 @dataclass(frozen=True, slots=True)
 class Connect:
-    """Connect to the quorum port of a server: `Connected` or `ConnectFailed`."""
+    """Connect to the quorum port of server `sid`, and answer with `Connected` or
+    `ConnectFailed`."""
 
     sid: int
     line: ServerLine | None = None
-    """Where it is, if this server's own configuration does not name it."""
+    """The server's address, if this server's own configuration does not name the server."""
     relay: bool = False
     """The server is a relay. Otherwise it is the leader, and an observer master may stand in."""
 
 
 @dataclass(frozen=True, slots=True)
 class OpenQuorumPort:
-    """Listen on the quorum port in every role, so that `AskNeighbor` of others is answered."""
+    """Listen on the quorum port in any role, so that the `AskNeighbor` of others is answered."""
 
     for_ms: int
-    """At least this long."""
+    """The minimum time for which the port stays open."""
 
 
 @dataclass(frozen=True, slots=True)
 class AskNeighbor:
     """Send this server's status to the quorum port of a member of its region, or of the successor
-    in a handover: one `NeighborAnswered`."""
+    in a handover. Answer with exactly one `NeighborAnswered`."""
 
     sid: int
     status: Status
@@ -159,7 +160,7 @@ class AskNeighbor:
 
 @dataclass(frozen=True, slots=True)
 class AnswerNeighbor:
-    """The answer to `NeighborAsks`."""
+    """Send this server's status as the answer to `NeighborAsks(tag)`."""
 
     tag: int
     status: Status
@@ -167,7 +168,8 @@ class AnswerNeighbor:
 
 @dataclass(frozen=True, slots=True)
 class Moved:
-    """A relay has refused a forwarded request: its session has moved to a neighbor."""
+    """A relay has refused a forwarded request, because its session has moved to a neighbor. Answer
+    the client with SESSIONMOVED."""
 
     session: int
     cxid: int
@@ -175,23 +177,27 @@ class Moved:
 
 @dataclass(frozen=True, slots=True)
 class ConnectSide:
-    """Open a second connection to where `conn` leads: `Connected` or `ConnectFailed`."""
+    """Open a second connection to the server of `conn`, and answer with `Connected` or
+    `ConnectFailed`."""
 
     conn: int
 
 
 @dataclass(frozen=True, slots=True)
 class Close:
-    """Close a quorum connection. Nothing of it is heard any more."""
+    """Close a quorum connection, and pass in nothing more from it."""
 
     conn: int
     reason: str
     dead: bool = False
-    """The other side is given up: what has not been sent yet must not arrive later."""
+    """The other server is taken for dead. Reset the connection, so that unsent data never
+    arrives."""
 
 
 @dataclass(init=False, slots=True)
 class SendPackets:
+    """Queue packets on a connection."""
+
     conn: int
     packets: Sequence[Packet]
 
@@ -202,7 +208,7 @@ class SendPackets:
 
 @dataclass(init=False, slots=True)
 class SendProposals:
-    """PROPOSAL of each transaction to each of the connections."""
+    """Queue a PROPOSAL of each transaction on each of the connections."""
 
     conns: Sequence[int]
     txns: Sequence[Txn]
@@ -214,7 +220,7 @@ class SendProposals:
 
 @dataclass(init=False, slots=True)
 class SendInforms:
-    """INFORM of each transaction to each of the connections."""
+    """Queue an INFORM of each transaction on each of the connections."""
 
     conns: Sequence[int]
     txns: Sequence[Txn]
@@ -226,7 +232,7 @@ class SendInforms:
 
 @dataclass(init=False, slots=True)
 class SendCommits:
-    """COMMIT of every zxid from `first` to `last`, both included and of one epoch."""
+    """Queue a COMMIT of every zxid from `first` to `last`, inclusive, on each connection."""
 
     conns: Sequence[int]
     first: int
@@ -240,7 +246,7 @@ class SendCommits:
 
 @dataclass(init=False, slots=True)
 class SendAcks:
-    """ACK of every zxid from `first` to `last`, both included and of one epoch."""
+    """Queue an ACK of every zxid from `first` to `last`, inclusive. Both are of one epoch."""
 
     conn: int
     first: int
@@ -254,7 +260,8 @@ class SendAcks:
 
 @dataclass(frozen=True, slots=True)
 class SendHistory:
-    """PROPOSAL and COMMIT of every row of the log above `after` up to `upto`, then `Sent`."""
+    """Queue PROPOSAL and COMMIT of every row of the log above `after` up to `upto`. Answer with
+    `AllSent` when they are written."""
 
     conn: int
     after: int
@@ -263,7 +270,8 @@ class SendHistory:
 
 @dataclass(frozen=True, slots=True)
 class SendSnapshot:
-    """Queue SNAP and the snapshot's stream: `SnapshotStarted`; at its end `Sent`."""
+    """Queue SNAP and a snapshot's stream. Answer with `SnapshotStarted`, and with `AllSent` at the
+    end of the stream."""
 
     conn: int
 
@@ -276,13 +284,15 @@ class SendPing:
     zxid: int
 
 
-# ---- what happened
+# ---- events
 
 
 @dataclass(frozen=True, slots=True)
 class RoleChanged:
-    """Nothing is served before `Serving`. LOOKING: all quorum connections end, requests without
-    an answer are lost. LEADING: learners are accepted from now on."""
+    """A role has begun or ended. No client may be served before `Serving`.
+
+    At LOOKING, close all quorum connections; unanswered requests are lost. At LEADING, accept
+    learners."""
 
     role: ServerState
     leader: int | None = None
@@ -290,7 +300,8 @@ class RoleChanged:
 
 @dataclass(frozen=True, slots=True)
 class Serving:
-    """The epoch stands. A leader may propose from `Peer.next_zxid` on."""
+    """The epoch is established: serve clients. A leader may propose from `QuorumPeer.next_zxid`
+    on."""
 
     role: ServerState
     epoch: int
@@ -310,7 +321,8 @@ class Committed:
 
 @dataclass(init=False, slots=True)
 class LearnerRequest:
-    """A request of a learner's client. A sync is given back as `LearnerSync`."""
+    """A learner has forwarded a client's request. Prepare it, or pass a sync in as
+    `LearnerSync`."""
 
     conn: int
     sid: int
@@ -334,7 +346,8 @@ class LearnerRequest:
 
 @dataclass(frozen=True, slots=True)
 class RevalidateAsked:
-    """A learner asks for a session: touch it, make the learner its owner: `RevalidateAnswer`."""
+    """A learner asks whether a session is valid. Touch the session, make the learner its owner, and
+    answer with `RevalidateAnswer`."""
 
     conn: int
     session: int
@@ -343,7 +356,8 @@ class RevalidateAsked:
 
 @dataclass(frozen=True, slots=True)
 class Touched:
-    """Sessions that a learner has heard of, with their timeouts in ms."""
+    """A learner's clients have shown signs of life. `sessions`: each session ID and its timeout in
+    ms."""
 
     conn: int
     sessions: Sequence[tuple[int, int]]
@@ -351,8 +365,8 @@ class Touched:
 
 @dataclass(frozen=True, slots=True)
 class Synced:
-    """All that was committed when `Sync` was asked is in `Committed`: it ended at `zxid`. What its
-    client has asked later is above that, though it may be committed at the same moment."""
+    """Answer `Sync(tag)`: all transactions committed before it, up to `zxid`, are delivered. The
+    client's later writes have higher zxids, although the same step may deliver them."""
 
     tag: int
     zxid: int
@@ -360,36 +374,39 @@ class Synced:
 
 @dataclass(frozen=True, slots=True)
 class Confirmed:
-    """The leader has the sessions of this `Report`, and a quorum has followed it since."""
+    """The leader has the touches of `ReportSessions(tag)`, and a quorum has followed it since."""
 
     tag: int
     late_ms: int = 0
-    """Not 0: it only has the reports that are older than this one by so much."""
+    """The leader is only known to have the reports that are at least this much older."""
 
 
 @dataclass(frozen=True, slots=True)
 class Revalidated:
+    """The leader's answer to `Revalidate`."""
+
     session: int
     valid: bool
 
 
 @dataclass(frozen=True, slots=True)
 class ConfigurationSeen:
-    """Proposed and not committed yet, or what the leader saw last: keep it (`.dynamic.next`)."""
+    """Store a configuration that is proposed and not committed, or that the leader has seen last
+    (`.dynamic.next`). It is the argument `last_seen` of the next `QuorumPeer`."""
 
     membership: Membership
 
 
 @dataclass(frozen=True, slots=True)
 class ConfigurationActivated:
-    """Committed: write it down, and show it as /zookeeper/config."""
+    """A configuration is committed: store it, and show it as /zookeeper/config."""
 
     membership: Membership
 
 
 @dataclass(frozen=True, slots=True)
 class ReconfigCommitted:
-    """The transaction at `zxid`, a reconfiguration, is committed; who leads from now on."""
+    """The reconfiguration at `zxid` is committed, and `leader` leads from now on."""
 
     zxid: int
     leader: int
@@ -397,11 +414,12 @@ class ReconfigCommitted:
 
 @dataclass(frozen=True, slots=True)
 class Warned:
-    """For the log: somebody else's mistake, or one that was got over."""
+    """Log a warning about another server's mistake, or about a problem that the core has
+    handled."""
 
     text: str
     role_over: str | None = None
-    """If the warning reports the end of this server's role: the reason."""
+    """The reason, if the warning reports the end of this server's role."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -414,8 +432,8 @@ class Suspected:
 
 @dataclass(frozen=True, slots=True)
 class LeaderBelow:
-    """This server has accepted a higher epoch than the leader's epoch: it cannot follow.
-    It leaves, looks again, and is sent to the same leader again."""
+    """This server cannot follow `leader`, because it has accepted a higher epoch. It leaves, and
+    the next election will send it to the same leader."""
 
     leader: int
     epoch: int
@@ -442,16 +460,15 @@ class HandOverAsked:
 
 @dataclass(frozen=True, slots=True)
 class HandOverRefused:
-    """This server goes on leading. Success is a `RoleChanged`."""
+    """A `HandOver` has failed, and the roles are unchanged. Success is shown by `RoleChanged`."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class Halt:
-    """The core goes no further. The driver starts it again with `trusted=False`, or with
-    `sound=False` if only the tree is wrong, so that a snapshot of the leader takes the place of
-    this server's state."""
+    """The core has stopped. The driver must make a new core with `trusted=False`, or with
+    `sound=False` if `log_is_good`, so that a snapshot of the leader replaces this server's data."""
 
     reason: str
     log_is_good: bool = False

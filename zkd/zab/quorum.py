@@ -1,13 +1,11 @@
 """Quorum verifiers: majority, weighted groups, and a pair of servers with an oracle.
 
     any two quorums of one verifier share a voter (an oracle that says 1 to both servers breaks it)
-    what is not a voter counts for nothing: `contains_quorum(s) == contains_quorum(s & voters)`
+    only voters count: `contains_quorum(s) == contains_quorum(s & voters)`
 
-Verifiers are values: they never change, a reconfiguration makes another one. `quorum_point` says
-for a batch of acknowledgements at once what asking `contains_quorum` for every zxid would say.
-
-During a reconfiguration two verifiers hold at once, the committed configuration and the one last
-seen; then both must have their quorum (`Tracker`, `joint_point`). `tracked` tells which hold.
+Verifiers are immutable: a reconfiguration makes a new one. During a reconfiguration two verifiers
+apply, for the committed and for the last seen configuration (`tracked`), and both need their quorum
+(`Tracker`, `joint_point`).
 
 Source: `QuorumMaj.java`, `QuorumHierarchical.java`, `QuorumOracleMaj.java`,
 `SyncedLearnerTracker.java` of Apache ZooKeeper; docs/development/quorum-protocol.md 12 and 13.
@@ -26,7 +24,7 @@ from zkd.zab.zxid import LOWEST
 
 
 class Verifier(Protocol):
-    """What a configuration says about quorums."""
+    """The rule of one configuration for which sets of servers are a quorum."""
 
     @property
     def voters(self) -> frozenset[int]: ...
@@ -36,11 +34,11 @@ class Verifier(Protocol):
 
     @property
     def version(self) -> int:
-        """The zxid of the reconfiguration that made it; 0 for one that files alone have named."""
+        """The zxid of the reconfiguration that made the configuration; 0 if it comes from files."""
         ...
 
     def weight(self, sid: int) -> int:
-        """The server's weight; with 0 it votes, but is never elected."""
+        """The weight of server `sid`. A server of weight 0 votes, but is never elected."""
         ...
 
     def contains_quorum(self, acked: AbstractSet[int]) -> bool: ...
@@ -56,7 +54,7 @@ class Verifier(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Majority:
-    """More than half of the voters."""
+    """A quorum is more than half of the voters."""
 
     voters: frozenset[int]
     observers: frozenset[int] = frozenset()
@@ -77,11 +75,10 @@ class Majority:
 
 @dataclass(frozen=True, slots=True)
 class OracleMajority:
-    """A majority, but of two servers one is enough when an oracle outside says so.
+    """A majority, except that one of two servers is a quorum if an external oracle permits it.
 
-    The oracle is a file that something else keeps; `said` is what it contained when last read. It
-    is heard only while `needed`: there are two voters, and no follower is with the leader.
-    """
+    The oracle is a file that another program maintains, and `said` is its last content. The oracle
+    counts only while it is `needed`: there are two voters, and the leader has no follower."""
 
     majority: Majority
     said: str = ""
@@ -105,12 +102,12 @@ class OracleMajority:
 
     @property
     def grants(self) -> bool:
-        """May one server go on alone?"""
+        """Whether the oracle lets one server continue alone."""
         return self.needed and self.said.startswith("1")
 
     @property
     def refuses(self) -> bool:
-        """Must this server follow whoever leads?"""
+        """Whether the oracle requires this server to follow any server that leads."""
         return self.needed and not self.said.startswith("1")
 
     def weight(self, sid: int) -> int:
@@ -129,11 +126,10 @@ class OracleMajority:
 
 @dataclass(frozen=True, slots=True)
 class Hierarchical:
-    """More than half of the groups that weigh anything, each by more than half of its weight.
+    """A quorum has more than half of the weight in more than half of the groups that have weight.
 
-    `group_of` and `weights` name every voter. A group may also name a server that is no voter but
-    has a weight line: that weight counts for the total, and nobody ever adds it (as in Apache's).
-    """
+    `group_of` and `weights` name every voter. A group may also name a server that has a weight and
+    no vote. As in Apache ZooKeeper, that weight counts for the total and is never reached."""
 
     voters: frozenset[int]
     observers: frozenset[int]
@@ -143,7 +139,7 @@ class Hierarchical:
     totals: Mapping[int, int]  # by group; groups with total 0 are left out
 
     def weight(self, sid: int) -> int:
-        """0 for a server that this configuration does not know: it is not electable by it."""
+        """The weight of server `sid`; 0 if the configuration does not name it."""
         return self.weights.get(sid, 0)
 
     def contains_quorum(self, acked: AbstractSet[int]) -> bool:
@@ -155,7 +151,8 @@ class Hierarchical:
         return LOWEST if last is None else acked[last]
 
     def _last_of_quorum(self, voters: Iterable[int]) -> int | None:
-        """The first of `voters` with whom they are a quorum, counted in the order given."""
+        """The voter that completes a quorum if `voters` are counted in order; None without a
+        quorum."""
         won, gathered = 0, dict.fromkeys(self.totals, 0)
         for sid in voters:
             group = self.group_of[sid]
@@ -172,7 +169,7 @@ class Hierarchical:
 
 
 def verifier_of(membership: Membership) -> Majority | Hierarchical:
-    """The verifier of a configuration; ValueError with all its faults in one sentence."""
+    """Make the verifier of a configuration. Raises ValueError with all faults of its groups."""
     faults = group_faults(membership)
     if faults:
         raise ValueError("; ".join(faults))
@@ -196,7 +193,8 @@ def verifier_of(membership: Membership) -> Majority | Hierarchical:
 
 
 def same_configuration(one: Membership, other: Membership) -> bool:
-    """Apache's equality: the same version, or the same servers, groups and weights."""
+    """Whether two configurations are equal by Apache ZooKeeper's rule: they have the same version,
+    or the same servers, groups and weights."""
     if one.version == other.version:
         return True
     return _content(one) == _content(other)
@@ -212,7 +210,7 @@ def _content(membership: Membership) -> object:
 
 
 def counts_alike(one: Verifier, other: Verifier) -> bool:
-    """Do both call the same sets of servers a quorum, whatever their versions and observers?"""
+    """Whether two verifiers have the same quorums, whatever their versions and observers."""
     return _counted(one) == _counted(other)
 
 
@@ -223,14 +221,14 @@ def _counted(verifier: Verifier) -> object:
 
 
 def tracked(committed: Verifier, last_seen: Verifier | None = None) -> tuple[Verifier, ...]:
-    """The verifiers that must all have their quorum: the last seen one counts if it is newer."""
+    """The verifiers that all need their quorum: `committed`, and `last_seen` if it is newer."""
     if last_seen is not None and last_seen.version > committed.version:
         return committed, last_seen
     return (committed,)
 
 
 def voters_of(verifiers: Iterable[Verifier]) -> frozenset[int]:
-    """Whoever votes in one of them at least."""
+    """The servers that vote in at least one of the verifiers."""
     return frozenset().union(*(verifier.voters for verifier in verifiers))
 
 
@@ -240,10 +238,8 @@ def joint_point(verifiers: Iterable[Verifier], acked: Mapping[int, int]) -> int:
 
 
 class Tracker:
-    """Who has acknowledged one thing (an epoch, NEWLEADER, a vote), by one or two verifiers.
-
-    `acked` holds voters only, and only grows.
-    """
+    """The voters that have acknowledged one thing (an epoch, NEWLEADER or a vote), counted by one
+    or more verifiers. Apache ZooKeeper's SyncedLearnerTracker."""
 
     __slots__ = ("acked", "verifiers", "voters")
 
@@ -254,14 +250,14 @@ class Tracker:
         self.acked = self.voters.intersection(acked)
 
     def add(self, sid: int) -> bool:
-        """Is it a voter of any of the verifiers? Nobody else is counted."""
+        """Count server `sid`. False if it votes in none of the verifiers, and so is not counted."""
         if sid not in self.voters:
             return False
         self.acked |= {sid}
         return True
 
     def has_sid(self, sid: int) -> bool:
-        """Is it a voter of all of the verifiers?"""
+        """Whether server `sid` votes in all of the verifiers."""
         return all(sid in verifier.voters for verifier in self.verifiers)
 
     def has_all_quorums(self) -> bool:

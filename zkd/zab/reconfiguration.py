@@ -22,7 +22,7 @@ from zkd.zab.inputs import Txn
 from zkd.zab.quorum import verifier_of
 
 _TYPE: Final = txn.HEADER_BYTES - 4
-"""Where the type stands in a transaction."""
+"""The offset of the type in a serialized transaction."""
 _RECONFIG: Final = Op.RECONFIG.to_bytes(4, "big")
 
 
@@ -50,8 +50,8 @@ def _configuration(zxid: int, body: bytes) -> Membership:
 
 
 def role_of(sid: int, membership: Membership) -> str:
-    """`observer`, or `participant` also for a server that the configuration does not name: it
-    follows without a vote."""
+    """The role of server `sid`: OBSERVER or PARTICIPANT. A server that the configuration does not
+    name is a participant that follows without a vote."""
     line = membership.servers.get(sid)
     return OBSERVER if line is not None and line.role == OBSERVER else PARTICIPANT
 
@@ -63,8 +63,8 @@ def is_participant(sid: int, membership: Membership) -> bool:
 
 
 def stays_leader(sid: int, before: Membership, after: Membership) -> bool:
-    """Whether a leader can lead under the next configuration: as a participant whose quorum port
-    has the same address, or was on a wildcard address and gets a host."""
+    """Whether leader `sid` can also lead under configuration `after`. It must be a participant
+    whose quorum port keeps its address, or changes from a wildcard address to a host."""
     line, old = after.servers.get(sid), before.servers.get(sid)
     if line is None or line.role != PARTICIPANT:
         return False
@@ -78,12 +78,12 @@ def _quorum_ports(line: ServerLine) -> set[tuple[str, int]]:
 def next_leader(
     sid: int, before: Membership, after: Membership, acknowledged: Mapping[int, int]
 ) -> int:
-    """Who leads under the next configuration: the present leader `sid` if it can, otherwise the
-    voter that has acknowledged most. `acknowledged`: the last zxid of each server."""
+    """The leader under configuration `after`: the present leader `sid` if it can stay, otherwise
+    the voter that has acknowledged most. `acknowledged`: the last zxid of each server."""
     if stays_leader(sid, before, after):
         return sid
     verifier = verifier_of(after)
-    able = [one for one in verifier.voters.intersection(acknowledged) if one != sid]
+    able = [voter for voter in verifier.voters.intersection(acknowledged) if voter != sid]
     if not able:
         return sid  # it is the only voter, at another address
-    return max(able, key=lambda one: (verifier.weight(one) > 0, acknowledged[one], one))
+    return max(able, key=lambda voter: (verifier.weight(voter) > 0, acknowledged[voter], voter))

@@ -16,33 +16,42 @@ BEAT_MS = 200
 
 @dataclass(frozen=True, slots=True)
 class ElectionSettings:
-    min_interval_ms: int = 200  # the first poll; doubled by each that stays empty
+    """The times and options of the leader election."""
+
+    min_interval_ms: int = 200
+    """The interval of the first poll. It doubles after each poll without a decision."""
     max_interval_ms: int = 60_000
-    finalize_ms: int = 200  # silence after a quorum agreed
-    brief_ms: int | None = None  # the same if only the lost leader is absent; None: no shortcuts
+    finalize_ms: int = 200
+    """The time to wait for a better vote after a quorum has agreed."""
+    brief_ms: int | None = None
+    """`finalize_ms` if no better vote is expected. None turns all shortcuts off."""
     reconfig_enabled: bool = False
-    founding_ms: int = 0  # after its start an empty server waits so long for voters that it misses
+    founding_ms: int = 0
+    """The time after its start for which an empty server waits for voters that it has not heard."""
 
 
 @dataclass(frozen=True, slots=True)
 class ZabSettings:
+    """The configuration values that the core uses."""
+
     tick_ms: int = 2000
     init_limit: int = 10
     sync_limit: int = 5
     reconfig_enabled: bool = False
     sync_limits: DiffLimits = field(default_factory=DiffLimits)
-    """When a learner gets a snapshot though the log would do (`zookeeper.commitLogCount`,
-    `zookeeper.snapshotSizeFactor`)."""
+    """The limits beyond which a learner gets a snapshot in place of rows of the log
+    (`zookeeper.commitLogCount`, `zookeeper.snapshotSizeFactor`)."""
     snap_syncs_max: int = 10
-    """Observers that come while this many learners get a snapshot are sent away
+    """The number of concurrent snapshot transfers at which observers are refused
     (`zookeeper.leader.maxConcurrentSnapSyncs`)."""
     diff_syncs_max: int = 100
-    """The same for those who get DIFF or TRUNC (`zookeeper.leader.maxConcurrentDiffSyncs`)."""
+    """The number of concurrent DIFF or TRUNC transfers at which observers are refused
+    (`zookeeper.leader.maxConcurrentDiffSyncs`)."""
     epoch_wait_ms: int | None = None
-    """A leader that has waited so long for its epoch gives up when it sees a voter that looks for
-    a leader (`zookeeper.leader.maxTimeToWaitForEpoch`); None: not before initLimit."""
+    """The time in DISCOVERY after which a leader gives up if it sees a looking voter
+    (`zookeeper.leader.maxTimeToWaitForEpoch`). None: it waits for initLimit."""
     force_snapshot: bool = False
-    """`zookeeper.forceSnapshotSync`: no learner gets less."""
+    """Send every learner a snapshot (`zookeeper.forceSnapshotSync`)."""
     observer_master: bool = False
     """Serve observers while following (`observerMasterPort`)."""
     behind_master: bool = False
@@ -50,12 +59,13 @@ class ZabSettings:
     region: frozenset[int] = frozenset()
     """The servers of this server's region, itself included; empty if it has no region."""
     side_connections: bool = False
-    """Offer and open side connections (`sides.py`); the driver carries out `ConnectSide`."""
+    """Offer and open side connections (`leading/learners.py`). The driver must support
+    `ConnectSide`."""
     heartbeat_timeout_ms: int = 0
     """The shortest silence that is suspicious (`heartbeats.py`); 0: no heartbeats."""
     observer_delay_ms: int = 0
-    """An observer that has lost its leader waits up to so long before it looks for another, each
-    observer another time (`zookeeper.observer.election.DelayMs`)."""
+    """The maximum pause of an observer that has lost its leader, before it looks for another leader
+    (`zookeeper.observer.election.DelayMs`)."""
     election: ElectionSettings = field(default_factory=ElectionSettings)
 
     @property
@@ -75,7 +85,7 @@ class ZabSettings:
 
 @dataclass(frozen=True, slots=True)
 class StoredState:
-    """What the disk says at start."""
+    """The state of this server's disk when the core starts."""
 
     sid: int
     accepted_epoch: int
@@ -83,18 +93,18 @@ class StoredState:
     logged: int
     """The last zxid of the log; the tree's zxid if the log is empty."""
     committed: int
-    """The zxid of the tree: the rows above it are pending."""
+    """The zxid of the tree. The rows above it are not known to be committed."""
     trusted: bool = True
-    """False: the log has lost its end or its tree. The server does not vote and asks for a
-    snapshot."""
+    """False if the end of the log or the tree is lost. The server then does not vote, and asks for
+    a snapshot."""
     sound: bool = True
-    """False: the log is whole, but the tree is not what the others make of it. The server votes,
-    never for itself, and asks for a snapshot."""
+    """False if the log is complete, but the tree differs from the tree of a quorum. The server then
+    votes only for others, and asks for a snapshot."""
     doubts: int | None = None
-    """A leader whose tree was another than this server's. If it is followed again, others have
-    agreed with it: then a snapshot of it is wanted."""
+    """The leader whose tree differed from this server's tree, if any. If that leader is followed
+    again, a quorum has agreed with it, so this server asks it for a snapshot."""
     identity: EnsembleIdentity | None = None
-    """Whose data these are. None: the server behaves as Apache ZooKeeper, which knows no identities
-    and lets empty servers vote."""
+    """The ensemble to which the data belongs. With None the server behaves like Apache ZooKeeper,
+    which knows no identities and lets empty servers vote."""
     new_id: str = ""
     """A random ensemble ID, in case this server has to name the ensemble."""

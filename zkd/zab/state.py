@@ -1,11 +1,11 @@
 """The state that all roles of a server share: epochs, log, configurations and outputs.
 
-    current <= accepted; neither ever goes back
-    `accepted`, `current`: durable; `wanted`: the pair handed to the disk last
+    current <= accepted; neither epoch decreases
+    `accepted` and `current` are durable; `wanted` is the pair that was handed to the disk last
 
-A role writes through here, so that what is under way at the disk is known: a server looks for a
-leader again only when everything it handed to the disk has been answered (`settled`), because its
-vote must name what it really holds.
+Every write of a role goes through `PeerState`, so the outstanding writes are known. A server looks
+for a leader only when the disk has answered all of them (`settled`), because its vote must name
+durable data. `DiskWatch` notices a disk that does not answer.
 """
 
 from __future__ import annotations
@@ -40,58 +40,64 @@ from zkd.zab.zxid import epoch_of, is_new_epoch
 
 
 class PeerState:
+    """The state of one server that outlasts its roles. `StoredState` explains the stored fields."""
+
     def __init__(
         self,
-        standing: StoredState,
+        stored: StoredState,
         settings: ZabSettings,
         history: LoggedHistory,
         committed: Membership,
         last_seen: Membership | None,
         served: Sequence[Served] = (),
     ) -> None:
-        if standing.current_epoch > standing.accepted_epoch:
+        if stored.current_epoch > stored.accepted_epoch:
             raise DriverFault("the current epoch is above the accepted one")
-        self.sid = standing.sid
+        self.sid = stored.sid
         self.settings = settings
         self.history = history
-        self.positions = Positions(standing.logged, standing.committed)
-        self.accepted = standing.accepted_epoch
-        self.current = standing.current_epoch
+        self.positions = Positions(stored.logged, stored.committed)
+        self.accepted = stored.accepted_epoch
+        self.current = stored.current_epoch
         self.wanted = (self.accepted, self.current)
         self._saving = False
-        """`wanted` is on its way to the disk, also if nothing changes by it: its answer says that
-        what was appended before is durable."""
-        self.trusted = standing.trusted
-        self.sound = standing.sound
-        self.doubts = standing.doubts
-        self.identity = standing.identity
-        self.new_id = standing.new_id
+        """`wanted` is being written. It is written even if unchanged, because the answer shows that
+        the rows appended before are durable."""
+        self.trusted = stored.trusted
+        self.sound = stored.sound
+        self.doubts = stored.doubts
+        self.identity = stored.identity
+        self.new_id = stored.new_id
         self.abstention = Abstention(settings.init_ms, settings.sync_ms)
         self.freshness = Freshness()
         self.now_ms = 0
         self.side_stalls = 0
-        """How many roles in a row have ended with a silent side connection."""
+        """The number of consecutive roles that have ended with a silent side connection."""
         self.disloyal = 0
-        """How often leading was given up because a voter looked elsewhere."""
+        """The number of times that this server has stopped leading because a voter looked
+        elsewhere."""
         self.oracle: str | None = None
-        """What the oracle's file said last; None: there is none."""
+        """The last content of the oracle's file; None if `oraclePath` is not set."""
         self.out: list[Output] = []
+        """The outputs of the present step."""
         self.installing: int | None = None
-        """The zxid of a snapshot that takes the place of log and tree."""
+        """The zxid of the snapshot that is being installed, if any."""
         self.receiving: int | None = None
-        """The zxid of a snapshot that is being read."""
+        """The zxid of the snapshot that is being received, if any."""
         self._installed_upto = 0
         self.truncating: int | None = None
         self.lists = tuple(served)
-        """By which majorities were counted last (`lists.py`)."""
+        """The kept lists: the member lists by which the last leaders counted majorities."""
         self.configured = 0
-        """How often the configurations have been set."""
+        """The number of calls of `configure`, by which a change is noticed."""
         self.configure(committed, last_seen if self._counts(committed, last_seen) else None)
 
     def _counts(self, committed: Membership, last_seen: Membership | None) -> bool:
-        """Does the configuration seen last count after a restart? It was kept before its
-        transaction went to the log, which a crash may have prevented. One without a transaction
-        gives way to what an operator has written since; its quorum is among the lists kept."""
+        """Whether the stored `last_seen` counts after a restart.
+
+        It was stored before its transaction was logged, and a crash may have come in between. A
+        configuration without a transaction yields to a list that an operator has written since; its
+        quorum is among the kept lists."""
         if last_seen is None or not is_new_epoch(last_seen.version):
             return last_seen is not None and self.history.has(last_seen.version)
         first = self.lists[0].membership if self.lists else committed
@@ -107,20 +113,23 @@ class PeerState:
         self.committed_verifier: Verifier = verifier_of(committed)
         both = tracked(self.committed_verifier, verifier_of(self.last_seen))
         self.verifiers: tuple[Verifier, ...] = (*both, *others(both, self.lists))
-        self.edited = any(one.version == committed.version for one in self.verifiers[len(both) :])
-        """An operator's list has not served yet."""
+        """The verifiers that all need their quorum: committed, last seen if newer, and kept
+        lists."""
+        self.edited = any(kept.version == committed.version for kept in self.verifiers[len(both) :])
+        """An operator has edited the list in the files, and no epoch is established by it yet."""
 
     def see(self, membership: Membership) -> None:
-        """A configuration is proposed, or is the last one that the leader has seen."""
+        """Record a proposed configuration, or the leader's last seen configuration, as
+        `last_seen`."""
         if membership.version != self.last_seen.version:
             dropped = self._is_reconfiguring() and membership.version <= self.committed.version
             self.configure(self.committed, membership)
-            if not dropped:  # the stored one counts after a crash that leaves it in the log
+            if not dropped:  # the stored configuration counts if a crash leaves it in the log
                 self.out.append(ConfigurationSeen(membership))
 
     def see_next(self, membership: Membership) -> None:
-        """The same, from a history that continues this server's log. A leader proposes one
-        reconfiguration at a time, so a later one proves that the one before it is committed."""
+        """Like `see`, for a history that continues this server's log. A leader proposes one
+        reconfiguration at a time, so a later one proves that the previous one is committed."""
         later = membership.version > self.last_seen.version and not is_new_epoch(membership.version)
         if later and self._is_reconfiguring():
             self.activate()
@@ -131,14 +140,14 @@ class PeerState:
         return seen > self.committed.version and not is_new_epoch(seen)
 
     def forget_unreceived(self) -> None:
-        """A role has ended. NEWLEADER may have named a proposed configuration whose transaction has
-        not come; as after a restart, that configuration does not count."""
+        """Forget a `last_seen` whose transaction is not in the log; call this when a role ends.
+        NEWLEADER may have named such a configuration. As after a restart, it does not count."""
         seen = self.last_seen.version
         if seen > max(self.positions.received, self.committed.version) and not is_new_epoch(seen):
             self.configure(self.committed, None)
 
     def activate(self) -> None:
-        """The last configuration that was seen is committed."""
+        """Make `last_seen` the committed configuration."""
         self.serve_by(self.last_seen, self.current)
         self.configure(self.last_seen, self.last_seen)
         self.out.append(ConfigurationActivated(self.committed))
@@ -146,58 +155,64 @@ class PeerState:
     # ---- the identity
 
     def identify(self, identity: EnsembleIdentity) -> None:
-        """Take over an identity. A settled identity never changes."""
+        """Adopt and store an identity, unless this server's identity is already settled."""
         own = self.identity
         if own is not None and not own.settled and identity != own:
             self.identity = identity
             self.out.append(SaveIdentity(identity))
 
     def forget_identity(self) -> None:
-        """The data that the identity names are about to be replaced by another ensemble's."""
+        """Drop the identity, because the data of another ensemble is about to replace this data."""
         self.identity = EnsembleIdentity()
         self.out.append(SaveIdentity(self.identity))
 
     @property
     def highest_epoch(self) -> int:
-        """A new leader needs an epoch above this one."""
+        """The epoch that a new leader's epoch must exceed."""
         return self.accepted if self.identity is None else max(self.accepted, self.identity.floor)
 
-    # ---- the lists that count
+    # ---- the kept lists (`electing/lists.py`)
 
     def begin_by(self, membership: Membership, epoch: int, lists: Sequence[Served]) -> None:
-        """An epoch begins by a list, after `lists`. To be called before the epoch is saved."""
+        """Keep `lists` and `membership`, by which `epoch` begins. Call this before saving the
+        epoch."""
         self.keep(begun(lists, self._as_here(membership), epoch))
 
     def serve_by(self, membership: Membership, epoch: int) -> None:
-        """An epoch is established by a list."""
+        """Keep only `membership`, by which `epoch` is established."""
         self.keep(established(self.lists, self._as_here(membership), epoch))
 
     def take_over(self, membership: Membership, lists: Sequence[Served]) -> None:
-        """Another server has sent its committed configuration, which is newer, and its lists."""
+        """Adopt the newer committed configuration of another server, and the lists that it
+        keeps."""
         epoch = epoch_of(membership.version)
         self.keep(tuple(lists) or (Served(membership, epoch),))
         self.configure(membership, self.last_seen)
 
     def _as_here(self, membership: Membership) -> Membership:
-        """With the addresses that this server knows, if its own list counts alike."""
+        """`last_seen` if it has the same quorums as `membership`, because it has the addresses that
+        this server knows. Otherwise `membership`."""
         own = self.last_seen
         return own if counts_alike(verifier_of(own), verifier_of(membership)) else membership
 
     def keep(self, lists: tuple[Served, ...]) -> None:
-        """Count by these lists, besides the configurations, until another leader serves."""
-        if [one.membership.text() for one in lists] != [s.membership.text() for s in self.lists]:
+        """Store `lists` as the kept lists, and count by them in addition to the configurations."""
+        if [kept.membership.text() for kept in lists] != [
+            kept.membership.text() for kept in self.lists
+        ]:
             self.lists = lists
             self.out.append(SaveLists(lists))
             self.configure(self.committed, self.last_seen)
 
     def list_to_send(self) -> str:
-        """What a learner hears of the list by which the leader counts, and of those before it."""
+        """The text for NEWLEADER: the list by which the leader counts, and the earlier kept
+        lists."""
         seen = self.last_seen
         if self.lists and self.lists[-1].membership.version == seen.version:
             seen = self.lists[-1].membership
         verifier = verifier_of(seen)
         before = [
-            one for one in self.lists if not counts_alike(verifier, verifier_of(one.membership))
+            kept for kept in self.lists if not counts_alike(verifier, verifier_of(kept.membership))
         ]
         return text_with(seen, before)
 
@@ -205,7 +220,7 @@ class PeerState:
 
     @property
     def settled(self) -> bool:
-        """Has the disk answered everything?"""
+        """Whether the disk has answered every write."""
         positions = self.positions
         return (
             positions.logged == positions.received
@@ -217,7 +232,7 @@ class PeerState:
 
     @property
     def last_zxid(self) -> int:
-        """For votes and ACKEPOCH: -1 if the log cannot be trusted."""
+        """The last zxid for votes and ACKEPOCH; -1 if the log cannot be trusted."""
         return self.positions.received if self.trusted else -1
 
     def append(self, txns: list[Txn]) -> None:
@@ -227,7 +242,8 @@ class PeerState:
         self.out.append(Append(txns))
 
     def see_in(self, txns: Sequence[Txn]) -> None:
-        """Look for a reconfiguration in what goes to the log: its configuration is kept first."""
+        """Record the reconfigurations among `txns`. A configuration is stored before its
+        transaction."""
         membership = last_configuration(txns)
         if membership is not None and membership.version > self.last_seen.version:
             before = last_configuration([txn for txn in txns if txn[0] < membership.version])
@@ -267,7 +283,7 @@ class PeerState:
         self.out.append(ReceiveSnapshot(conn, zxid))
 
     def snapshot_received(self, zxid: int | None) -> None:
-        """None: it was not."""
+        """Take the answer to `ReceiveSnapshot`. `zxid` is None if the transfer has failed."""
         if self.receiving is None or zxid not in (None, self.receiving):
             raise DriverFault("a snapshot that nobody asked for")
         self.receiving = None
@@ -294,14 +310,14 @@ class PeerState:
         self.positions.log(self._installed_upto)
         self.epochs_saved(*self.wanted)
 
-    # ---- what clients may see
+    # ---- commits
 
     def commit(self, upto: int) -> None:
         self.positions.commit(upto)
         self.deliver()
 
     def mark(self, zxid: int, at_ms: int) -> None:
-        """At that time the leader had committed nothing above this zxid."""
+        """Record that the leader had committed nothing above `zxid` at `at_ms` (`Freshness`)."""
         self.freshness.mark(0 if is_new_epoch(zxid) else zxid, at_ms, self.positions.delivered)
 
     def deliver(self) -> None:
@@ -313,20 +329,26 @@ DISK_STALLED = "a write has waited for the disk of this server for longer than s
 
 
 class DiskWatch:
-    """How long this server has waited for its disk."""
+    """Detection of a stalled local disk.
+
+    The disk is *stalled* if a committed transaction, or the server's role, has waited for it for
+    longer than syncLimit. A quorum can commit without this disk; the server would then show old
+    data, and hold the unwritten rows in memory. One transaction is timed at a time, so a disk that
+    hangs is noticed after syncLimit, and a disk that falls ever further behind after at most twice
+    that time. A time in which the process did not run counts as one tickTime."""
 
     def __init__(self) -> None:
         self.stalled = False
         self._timed: int | None = None
-        """What was committed when the wait began; None: there is no wait."""
+        """The committed zxid when the wait began; None if the server does not wait."""
         self._waited_ms = 0
-        self._looked_ms = 0
+        self._ticked_ms = 0
 
     def tick(self, state: PeerState, *, blocked: bool) -> None:
-        """`blocked`: the server does not serve, and only an answer of its disk can change that."""
+        """Update `stalled`. `blocked`: the server does not serve, and waits only for its disk."""
         positions, settings = state.positions, state.settings
-        elapsed_ms = min(state.now_ms - self._looked_ms, settings.tick_ms)
-        self._looked_ms = state.now_ms
+        elapsed_ms = min(state.now_ms - self._ticked_ms, settings.tick_ms)
+        self._ticked_ms = state.now_ms
         behind = positions.logged < positions.committed
         if self._timed is not None and (blocked or (behind and positions.logged < self._timed)):
             self._waited_ms += elapsed_ms
@@ -337,7 +359,7 @@ class DiskWatch:
             self._timed = positions.committed
 
     def answered(self) -> None:
-        """The wait is over."""
+        """End the wait, because the disk has answered."""
         self.stalled = False
         self._timed = None
         self._waited_ms = 0

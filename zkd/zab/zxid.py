@@ -34,10 +34,10 @@ def start_of(epoch: int) -> int:
 
 
 def is_new_epoch(zxid: int) -> bool:
-    """Does it stand for the beginning of an epoch, and for no transaction?"""
+    """Whether `zxid` stands for the beginning of an epoch, and not for a transaction."""
     return zxid & COUNTER_MAX == 0
 
 
 def text(zxid: int) -> str:
-    """As Apache ZooKeeper logs it: hexadecimal, negative ones in two's complement."""
+    """Format a zxid as Apache ZooKeeper logs it: hexadecimal, in two's complement if negative."""
     return f"0x{zxid & 0xFFFFFFFFFFFFFFFF:x}"

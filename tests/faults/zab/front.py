@@ -6,7 +6,7 @@
     delivered here
     all of it ends with the role
 
-Sessions are followed by the real tracker (`zkd.zab.sessions.tracker`): owners, touches, expiry.
+Sessions are followed by the real tracker (`zkd.zab.sessions.tracker`): touches and expiry.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from tests.faults.zab.bodies import Body, Kind, read_body, write_body
 from tests.faults.zab.checks import Violation
-from zkd.base.jute.protocol import Op
+from zkd.base.jute.protocol import Err, Op
 from zkd.base.jute.quorum import request, touches
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
@@ -54,6 +54,7 @@ class Front:
         """Sessions of the tree, with their timeouts."""
         self.grace_ms = 0
         self._tracker: SessionTracker | None = None
+        self._owners: dict[int, object] = {}
         self._batch: list[Txn] = []
         self._next: list[i.Input] = []
         self._waiting: deque[tuple[int, int]] = deque()
@@ -69,6 +70,7 @@ class Front:
             node = self.node
             tick = node.group.settings.tick_ms
             self._tracker = SessionTracker(tick, dict(self.known), node.clock_ms)
+            self._owners = {}
 
     def ends(self) -> None:
         """The role, or this life of the server."""
@@ -151,8 +153,16 @@ class Front:
         assert self._tracker is not None
         if not self._tracker.touch(session, self.node.clock_ms):
             return False
-        self._tracker.create(session, self._tracker.timeout_of(session), self.node.clock_ms, owner)
+        self._tracker.create(session, self._tracker.timeout_of(session), self.node.clock_ms)
+        self._owners[session] = owner
         return True
+
+    def _check(self, session: int, owner: object) -> int:
+        """The error for a write from `owner`, or 0. The first write names a session's owner."""
+        assert self._tracker is not None
+        if session not in self._tracker or self._tracker.is_closing(session):
+            return Err.SESSION_EXPIRED
+        return 0 if self._owners.setdefault(session, owner) == owner else Err.SESSION_MOVED
 
     def _prepare(self, owner: object, session: int, cxid: int, op: int, data: bytes) -> None:
         """A request becomes a transaction: of the session, or an error."""
@@ -163,8 +173,9 @@ class Front:
         assert (body.session, body.cxid) == (session, cxid), "a request arrives as it was sent"
         kind = body.kind
         if op == Op.CREATE_SESSION:
-            tracker.create(session, body.timeout_ms, self.node.clock_ms, owner)
-        elif tracker.check(session, owner):
+            tracker.create(session, body.timeout_ms, self.node.clock_ms)
+            self._owners[session] = owner
+        elif self._check(session, owner):
             kind = Kind.ERROR
             self.node.group.count("refused")
         elif op == Op.CLOSE_SESSION:

@@ -21,7 +21,7 @@ from zkd.base.jute.quorum import read_request, request
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.inputs import Txn
-from zkd.zab.leading.observer_master import HERE
+from zkd.zab.leading import observer_master
 from zkd.zab.learning.learner import Learner
 from zkd.zab.sessions.leases import GRACE_MS
 
@@ -112,7 +112,7 @@ class ResumingFront(LeasedFront):
         own, so the core cannot know that it is an observer's."""
         master = self.node.peer.role.master
         session = read_request(late.requests[0][0])[0]
-        return master is not None and master.owners.known.get(session) == HERE
+        return master is not None and master.owners.known.get(session) == observer_master.HERE
 
     def _prepare(self, owner: object, session: int, cxid: int, op: int, data: bytes) -> None:
         body, tracker = read_body(data), self._tracker
@@ -121,7 +121,7 @@ class ResumingFront(LeasedFront):
             return
         if op == Op.CLOSE_SESSION:
             tracker.close(session)
-        elif not session & LOCAL and (error := tracker.check(session, owner)):
+        elif not session & LOCAL and (error := self._check(session, owner)):
             body = replace(body, kind=Kind.MOVED if error == Err.SESSION_MOVED else Kind.ERROR)
         before = len(self._batch)
         self._propose(body)

@@ -172,7 +172,7 @@ class Notification(NamedTuple):
 
 
 class Doubt(NamedTuple):
-    """zkd's message about a silent leader (`zkd/zab/electing/suspicion.py`, `roll_call.py`). It is
+    """zkd's message about a silent leader (`zkd/zab/failure_detection.py`). It is
     shorter than any notification, so servers that do not know it drop it."""
 
     kind: int

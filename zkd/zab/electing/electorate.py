@@ -1,15 +1,15 @@
 """The voters and candidates that a server knows of while it looks for a leader.
 
-Majorities are counted by more than one list of members while an ensemble changes:
+While an ensemble changes, majorities are counted by more than one member list:
 
     the committed configuration, which is the list in the server's files
     the next configuration, if a reconfiguration to it is in the server's log
-    the lists kept, by which its last leaders counted (`lists.py`)
+    the kept lists, by which the server's last leaders counted (`lists.py`)
 
-A server leads only with a majority of each (`verifiers`). It also counts votes for servers that are
-in no such list, if a voter has said that it counts by one that names them (`hearsay.py`).
+A server leads only with a majority of each (`verifiers`). It also counts votes for a server outside
+these lists, if a voter has reported a list that names that server (`ReportedLists`).
 
-A pair of servers may have an oracle, whose word stands for the vote of the other one.
+A pair of servers may have an oracle, whose answer replaces the vote of the other server.
 """
 
 from __future__ import annotations
@@ -42,37 +42,42 @@ from zkd.zab.quorum import (
 )
 
 REPORTS_MAX: Final = 100
-"""This many lists of others are reported: whoever reaches the election port can send any."""
+"""The maximum number of differing lists that are logged. Any host can send one to the election
+port."""
 
 
 @dataclass(frozen=True, slots=True)
 class Heard:
-    """The lists of one server: the list in its files first, then those that it keeps."""
+    """The member lists in one server's notification: first the list in its files, then its kept
+    lists."""
 
     text: str
     memberships: tuple[Membership, ...] = ()
     verifiers: tuple[Verifier, ...] = ()
     kept: tuple[Served, ...] = ()
     proposed: Membership | None = None
-    """The configuration of a reconfiguration that it has logged and does not know to be committed.
-    It needs a majority of that one, too."""
+    """The configuration of a reconfiguration that the server has logged and does not know to be
+    committed. The server also needs a majority of it."""
 
 
 class ReportedLists:
-    """What this server has heard, by who said it."""
+    """The member lists by which other servers count majorities, according to their notifications.
+
+    Only lists of this server's version are recorded; they differ because operators have edited
+    them. Other versions come from reconfigurations, which the election handles."""
 
     def __init__(self) -> None:
         self._heard: dict[int, Heard] = {}
         self._warned: set[tuple[int, str]] = set()
 
     def is_news(self, sid: int, text: str, own: str) -> bool:
-        """Does a server say something else than before? At first: than this one says (`own`)."""
+        """Whether `text` differs from the last text of server `sid`, or at first from `own`."""
         before = self._heard.get(sid)
         return bool(text) and text != (own if before is None else before.text)
 
     def hear(self, sid: int, text: str, ours: Membership, known: AbstractSet[int]) -> bool:
-        """Whether the list of a server's files is another than ours, and was not reported before.
-        It is remembered if the server is among the `known`."""
+        """Record the lists of server `sid` if it is among the `known`. True if the list in its
+        files differs from `ours`, and that difference has not been logged before."""
         if sid not in known and len(self._warned) >= REPORTS_MAX:
             return False
         heard = _read(text, ours.version)
@@ -87,34 +92,34 @@ class ReportedLists:
         return True
 
     def forget(self) -> None:
-        """The configuration has another version."""
+        """Forget all lists, because the version of the configuration has changed."""
         self._heard.clear()
 
     def of(self, sid: int) -> tuple[Verifier, ...]:
-        """By what a server counts; nothing if it has not said."""
+        """The verifiers by which server `sid` counts; empty if it has reported none."""
         heard = self._heard.get(sid)
         return heard.verifiers if heard is not None else ()
 
     def kept_by(self, sid: int) -> tuple[Served, ...]:
-        """The lists that a server keeps, if it has said so."""
+        """The kept lists of server `sid`; empty if it has reported none."""
         heard = self._heard.get(sid)
         return heard.kept if heard is not None else ()
 
     def next_of(self, sids: Iterable[int]) -> list[Verifier]:
-        """By what any of these servers counts because of a reconfiguration under way."""
-        heard = [self._heard[sid].proposed for sid in sids if sid in self._heard]
-        return [verifier_of(one) for one in heard if one is not None]
+        """The verifiers of the uncommitted reconfigurations that these servers have logged."""
+        proposed = [self._heard[sid].proposed for sid in sids if sid in self._heard]
+        return [verifier_of(membership) for membership in proposed if membership is not None]
 
     def of_all(self, sids: Iterable[int]) -> list[Verifier]:
-        """By what any of these servers counts."""
-        return [one for sid in sids for one in self.of(sid)]
+        """The verifiers by which any of these servers counts."""
+        return [verifier for sid in sids for verifier in self.of(sid)]
 
     def sids(self) -> AbstractSet[int]:
-        """Who has said anything."""
+        """The servers that have reported lists."""
         return self._heard.keys()
 
     def memberships(self) -> Iterator[Membership]:
-        """All lists that were heard."""
+        """All reported lists."""
         for heard in self._heard.values():
             yield from heard.memberships
             if heard.proposed is not None:
@@ -127,16 +132,16 @@ def _read(text: str, version: int) -> Heard:
         if membership.version != version or not membership.voters():
             return Heard(text)
         kept = lists_in(text)
-        lists = (membership, *(one.membership for one in kept))
-        verifiers = tuple(verifier_of(one) for one in lists)
+        lists = (membership, *(served.membership for served in kept))
+        verifiers = tuple(verifier_of(membership) for membership in lists)
         return Heard(text, lists, verifiers, kept, proposed_in(text))
     except ValueError:
-        return Heard(text)  # it counts by no list that this server could look at
+        return Heard(text)  # the server counts by no list that this server can read
 
 
 class Electorate:
-    """What server `sid` knows of the members. It changes with the server's configurations
-    (`configured`), with what others say of theirs (`hear`) and with the oracle's word."""
+    """The members as server `sid` knows them: from its own configurations (`configured`), from the
+    lists of others (`hear`), and from the oracle."""
 
     def __init__(
         self,
@@ -150,12 +155,13 @@ class Electorate:
         self._reported = ReportedLists()
         self._use(committed, last_seen, lists)
 
-    # ---- what changes it
+    # ---- changes
 
     def configured(
         self, committed: Membership, last_seen: Membership | None, lists: tuple[Served, ...]
     ) -> bool:
-        """Count by these from now on. True: the committed configuration has another content."""
+        """Count by these configurations and kept lists from now on. True if the content of the
+        committed configuration has changed."""
         changed = not same_configuration(committed, self.committed)
         if committed.version != self.committed.version:
             self._reported.forget()
@@ -163,19 +169,19 @@ class Electorate:
         return changed
 
     def hear_oracle(self, said: str | None) -> None:
-        """`said`: the present content of the oracle's file, or None if there is no such file."""
+        """Take the content of the oracle's file; None if `oraclePath` is not set."""
         self._oracle = said
         self._use(self.committed, self.last_seen, self.lists)
 
     def is_news(self, from_sid: int, text: str) -> bool:
-        """Does a server say something else of its lists than before?"""
+        """Whether a server reports other lists than it did before."""
         return self._reported.is_news(from_sid, text, self.text)
 
     def hear(self, from_sid: int, text: str) -> Membership | None:
-        """A server has said by which lists it counts. The list of its files, if that is another one
-        than this server's and is to be reported."""
+        """Record the lists by which a server counts. Returns the list in its files if that list
+        differs from this server's list and is to be logged."""
         reported = self._reported.hear(from_sid, text, self.committed, self.known)
-        self._meet()
+        self._find_known()
         return parse_membership(text) if reported else None
 
     def _use(
@@ -185,17 +191,17 @@ class Electorate:
         self.last_seen = last_seen
         self.lists = lists
         self.verifier = self._verifier_of(committed)
-        """Of the committed configuration."""
+        """The verifier of the committed configuration."""
         seen = self._verifier_of(last_seen) if last_seen is not None else None
         both = tracked(self.verifier, seen)
         self._next: tuple[Verifier, ...] = () if counts_alike(both[0], both[-1]) else both[1:]
-        """Of the next configuration, if it counts otherwise."""
+        """The verifier of the next configuration, if its quorums differ."""
         self.kept = others(both, lists)
-        """Of the lists kept that count otherwise."""
+        """The verifiers of the kept lists whose quorums differ."""
         self.verifiers: tuple[Verifier, ...] = (*both, *self.kept)
-        """Of all whose majorities this server needs before it leads."""
+        """All verifiers whose quorums this server needs before it leads."""
         self.voters = voters_of(self.verifiers)
-        self._meet()
+        self._find_known()
 
     def _verifier_of(self, membership: Membership) -> Verifier:
         verifier = verifier_of(membership)
@@ -203,16 +209,16 @@ class Electorate:
             return OracleMajority(verifier, self._oracle)
         return verifier
 
-    def _meet(self) -> None:
-        """Who votes and who can lead by a list of this server, or of a voter in one, whose voters
-        may count by further lists. A server that has not logged a reconfiguration has to know its
-        new voters, too: one of them may be the only server with the whole log."""
+    def _find_known(self) -> None:
+        """Compute who votes and who can lead: by this server's lists, by the lists of their voters,
+        and so on. A server that has not logged a reconfiguration must know its new voters too,
+        because one of them may be the only server with the whole log."""
         differ = any(self.unlike(sid) for sid in self.voters)
-        told = self.lists if self.kept or differ else ()
-        own = others((self.verifier,), told)  # as others hear them, so that all rank votes alike
+        named = self.lists if self.kept or differ else ()
+        own = others((self.verifier,), named)  # as others hear them, so that all rank votes alike
         known: frozenset[int] = frozenset()
         self.known = self.voters
-        """Whose votes are counted, and for whom."""
+        """The servers whose votes are counted, and for which votes are counted."""
         while known != self.known:
             known = self.known
             lists = (*own, *self._reported.of_all(known))
@@ -220,12 +226,12 @@ class Electorate:
             self.known = known | voters_of(lists) | voters_of(upcoming)
         self._can_lead = _electable(lists)
         self._can_lead_next = _electable(upcoming)
-        self.text = text_with(self.committed, told, self.last_seen if self._next else None)
-        """What others hear of all this. Where lists differ each server says which ones it keeps,
-        also if that is the one of its files."""
+        self.text = text_with(self.committed, named, self.last_seen if self._next else None)
+        """The configuration for this server's notifications. If lists differ between servers, it
+        also names the kept lists, even one that equals the list in the files."""
 
     def needed(self) -> tuple[Served, ...]:
-        """The lists kept, without those that other voters know to be superseded."""
+        """The kept lists, without those that other voters know to be obsolete."""
         lists = self.lists
         for sid in self.voters:
             lists = without_superseded(lists, self._reported.kept_by(sid))
@@ -235,40 +241,44 @@ class Electorate:
 
     @property
     def observes(self) -> bool:
-        """Is this server an observer? One in no configuration counts as a participant that does not
-        vote; an observer that a reconfiguration under way makes a voter votes already."""
+        """Whether this server is an observer. A server in no configuration is a participant without
+        a vote. An observer already votes if an uncommitted reconfiguration makes it a voter."""
         return self.sid in self.verifier.observers and self.sid not in self.voters
 
     def is_to_vote_for(self, leader: int) -> bool:
-        """Does a leader count by the list of its files, or by a next configuration, in which this
-        server votes? It may need this server's vote, and acknowledgements of what it proposes."""
+        """Whether this server votes by the files or by the next configuration of `leader`, which
+        may then need its acks."""
         lists = (*self._reported.of(leader)[:1], *self._reported.next_of([leader]))
         return self.sid in voters_of(lists)
 
     def heirs(self) -> frozenset[int]:
-        """Who can lead by the files of this server and by its own ones, as far as they were heard;
-        rather those who vote by the files of all."""
+        """The servers to which this server can hand over for good: they can lead by its files and,
+        as far as known, by their own. If some of them vote by the files of all servers, only
+        those."""
         files = {
             sid: lists[:1] for sid in self._reported.sids() if (lists := self._reported.of(sid))
         }
         own = _electable([self.verifier])
-        found = frozenset(sid for sid in own if sid not in files or sid in _electable(files[sid]))
-        return found.intersection(*(one.voters for (one,) in files.values())) or found
+        able = frozenset(sid for sid in own if sid not in files or sid in _electable(files[sid]))
+        return able.intersection(*(verifier.voters for (verifier,) in files.values())) or able
 
     def is_eligible(self, sid: int) -> bool:
-        """Can it lead by any list by which this server counts?"""
-        return any(sid in one.voters and one.weight(sid) > 0 for one in self.verifiers)
+        """Whether server `sid` can lead by any list by which this server counts."""
+        return any(
+            sid in verifier.voters and verifier.weight(sid) > 0 for verifier in self.verifiers
+        )
 
     def can_lead(self, sid: int) -> bool:
-        """By any list that is known here."""
+        """Whether server `sid` can lead by any list that this server has, or has heard of."""
         weighs = sid in self.known and self.verifier.weight(sid) > 0
         return weighs or sid in self._can_lead or sid in self._can_lead_next
 
     def line_of(self, sid: int) -> ServerLine | None:
-        """Where a server is that the committed configuration does not name."""
+        """The address of a server that only a kept or reported list names; None for other
+        servers."""
         if sid in self.committed.servers:
             return None
-        kept = (one.membership for one in self.lists)
+        kept = (served.membership for served in self.lists)
         for membership in (*kept, *self._reported.memberships()):
             line = membership.servers.get(sid)
             if line is not None:
@@ -278,59 +288,66 @@ class Electorate:
     # ---- votes
 
     def is_better(self, one: Notification | Vote, other: Vote) -> bool:
-        """Does `one` win over `other`?"""
+        """Whether vote `one` wins over `other`."""
         return is_better(one, other, self.verifier, self._can_lead, self._can_lead_next)
 
     def supporters(self, votes: Mapping[int, Vote], vote: Vote) -> Tracker:
-        """Who votes the same. A leader needs a majority of its own lists as well: without that it
-        would not lead."""
+        """The voters whose vote equals `vote`, counted by this server's lists and by the lists of
+        the proposed leader, which would not lead without their majorities."""
         return tally(votes, vote, (*self.verifiers, *self.unlike(vote.leader)))
 
     def followers(self, votes: Mapping[int, Vote], vote: Vote) -> Tracker | None:
-        """Who leads or follows in the ensemble of this leader; None if that is no majority.
+        """The servers that lead or follow by `vote`; None if they are not a majority.
 
-        To join an ensemble decides nothing, so a majority of any list will do by which this server
-        or the leader counts. The next configuration has no say: it may have been lost. If the
-        others follow this very server, it needs a majority of all its lists."""
+        Joining an ensemble decides nothing, so a majority of any list of this server or of the
+        leader is enough. The next configuration does not count, because it may have been lost. If
+        the others follow this very server, it needs a majority of all its lists."""
         if vote.leader == self.sid:
             return _sufficient(tally(votes, vote, (self.verifier, *self.kept)))
-        for one in (self.verifier, *self.kept, *self._reported.of(vote.leader)):
-            found = _sufficient(tally(votes, vote, (one,)))
-            if found is not None:
-                return found
+        for verifier in (self.verifier, *self.kept, *self._reported.of(vote.leader)):
+            tracker = _sufficient(tally(votes, vote, (verifier,)))
+            if tracker is not None:
+                return tracker
         return None
 
     def could_lead_instead(self, votes: Mapping[int, Vote], vote: Vote) -> bool:
-        """Is there a voter for whom those who vote so would be a majority by its own lists?"""
+        """Whether the supporters of `vote` would be a majority by the lists of some other voter."""
         lists = [
             self._reported.of(sid) for sid in votes if sid in voters_of(self._reported.of(sid))
         ]
-        return any(tally(votes, vote, one).has_all_quorums() for one in lists)
+        return any(tally(votes, vote, verifiers).has_all_quorums() for verifiers in lists)
 
     def served_by(self, leader: int, *, heard: bool) -> list[Verifier]:
-        """The lists by which the history of a candidate may have been continued. `heard`: the
-        candidate has sent a notification. A report of the same lists is not kept."""
+        """The verifiers by which transactions after the history of candidate `leader` may have been
+        committed. `heard`: the candidate has voted, so without a report its lists are this
+        server's."""
         if leader != self.sid and leader in self._reported.sids():
             kept, upcoming = self._reported.kept_by(leader), self._reported.next_of([leader])
         elif heard:
             kept, upcoming = self.lists, list(self._next)
         else:
             return list(self.verifiers)
-        found = [verifier_of(one.membership) for one in kept] or [verifier_of(self.committed)]
-        return found + upcoming
+        verifiers = [verifier_of(served.membership) for served in kept] or [
+            verifier_of(self.committed)
+        ]
+        return verifiers + upcoming
 
     def unlike(self, sid: int) -> tuple[Verifier, ...]:
-        """What another server counts by, and this one does not."""
+        """The verifiers by which server `sid` counts, and this server does not."""
         theirs = (*self._reported.of(sid), *self._reported.next_of([sid]))
         return tuple(
-            one for one in theirs if not any(counts_alike(one, own) for own in self.verifiers)
+            verifier
+            for verifier in theirs
+            if not any(counts_alike(verifier, own) for own in self.verifiers)
         )
 
 
 def _electable(verifiers: Iterable[Verifier]) -> frozenset[int]:
-    """Who can lead by one of them."""
-    return frozenset(sid for one in verifiers for sid in one.voters if one.weight(sid))
+    """The servers that can lead by at least one of the verifiers."""
+    return frozenset(
+        sid for verifier in verifiers for sid in verifier.voters if verifier.weight(sid)
+    )
 
 
-def _sufficient(found: Tracker) -> Tracker | None:
-    return found if found.has_all_quorums() else None
+def _sufficient(tracker: Tracker) -> Tracker | None:
+    return tracker if tracker.has_all_quorums() else None

@@ -1,20 +1,20 @@
 """The member lists that were last used for majorities, and their exchange between servers.
 
-An operator changes an ensemble by its files, and restarts the members one after the other. Until
-all of them have the new list, some count majorities by the one and some by the other. So every
-server keeps the list by which its last leader counted, whatever its own files say, and needs a
-majority of that one, too, before it leads by another one:
+An operator may change an ensemble by editing its files and restarting the members one by one. Until
+all members have the new list, they count majorities by different lists. So every server *keeps* the
+list by which its last leader counted, whatever its own files say. Before it leads by another list,
+it also needs a majority of the kept list:
 
-    an epoch has begun by a list => whoever keeps the epoch keeps the list
-    it is established by a majority of every list kept => that list is kept alone
+    an epoch has begun by a list => every server that stores the epoch keeps the list
+    the epoch is established by a majority of every kept list => only the epoch's list is kept
 
-A leader that knows less than a majority of such a list is behind it, and is refused by it. So no
-list is ever forgotten that a majority may still count by.
+A leader whose history is older than that of a majority of a kept list is refused by that majority.
+So no list is forgotten while a majority may still count by it.
 
-Other servers read a configuration as a Java properties file, which skips comments. The lists kept
-stand behind it as comments: each begins with `#served` and its epoch, and every line of it has a
-`#` in front. The configuration of a reconfiguration that is in the log, and perhaps not committed,
-precedes them in the same form. It begins with `#proposed`.
+Other servers read a configuration as a Java properties file, and skip comments. The kept lists
+follow the configuration as comments: each begins with `#served` and its epoch, and each of its
+lines begins with `#`. The configuration of a logged and perhaps uncommitted reconfiguration
+precedes them in the same form, and begins with `#proposed`.
 """
 
 from __future__ import annotations
@@ -33,22 +33,22 @@ _PROPOSED: Final = "#proposed"
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """A list by which a leader has counted, and the epoch that began with it."""
+    """A member list by which a leader has counted majorities, and the first epoch that used it."""
 
     membership: Membership
     epoch: int
 
 
 def begun(lists: Sequence[Served], membership: Membership, epoch: int) -> tuple[Served, ...]:
-    """The lists to be kept when an epoch begins by this one, which becomes the last of them."""
+    """The lists to keep when `epoch` begins by `membership`, which becomes the last of them."""
     verifier = verifier_of(membership)
-    before = [one for one in lists if not counts_alike(verifier, verifier_of(one.membership))]
+    before = [kept for kept in lists if not counts_alike(verifier, verifier_of(kept.membership))]
     return (*before, *established(lists, membership, epoch))
 
 
 def established(lists: Sequence[Served], membership: Membership, epoch: int) -> tuple[Served, ...]:
-    """The lists to be kept when an epoch is established by this one: it alone, since when it has
-    been in force."""
+    """The lists to keep when `epoch` is established by `membership`: only that list, with the first
+    epoch that used it."""
     if len(lists) == 1:
         (before,) = lists
         if counts_alike(verifier_of(membership), verifier_of(before.membership)):
@@ -57,35 +57,36 @@ def established(lists: Sequence[Served], membership: Membership, epoch: int) -> 
 
 
 def without_superseded(lists: tuple[Served, ...], theirs: Sequence[Served]) -> tuple[Served, ...]:
-    """The lists that this server keeps, without those that another one has dropped, because a list
-    kept by both was established after them. A server that has missed that would wait for majorities
-    that nobody needs any more."""
+    """`lists` without the obsolete lists. If another server keeps only one list (`theirs`), and
+    this server keeps it too, the older lists are obsolete. A server that has missed their end would
+    wait for majorities that are no longer needed."""
     if len(theirs) != 1:
         return lists
     verifier, epoch = verifier_of(theirs[0].membership), theirs[0].epoch
-    alike = [counts_alike(verifier, verifier_of(one.membership)) for one in lists]
+    alike = [counts_alike(verifier, verifier_of(kept.membership)) for kept in lists]
     if not any(alike):
         return lists
     pairs = zip(lists, alike, strict=True)
-    return tuple(one for one, same in pairs if same or one.epoch >= epoch)
+    return tuple(kept for kept, same in pairs if same or kept.epoch >= epoch)
 
 
 def others(verifiers: Sequence[Verifier], lists: Iterable[Served]) -> tuple[Verifier, ...]:
-    """Verifiers of those lists that count otherwise than all of `verifiers`."""
-    found: tuple[Verifier, ...] = ()
-    for one in lists:
-        verifier = verifier_of(one.membership)
-        if not any(counts_alike(verifier, other) for other in (*verifiers, *found)):
-            found = (*found, verifier)
-    return found
+    """The verifiers of the kept `lists` whose quorums differ from the quorums of all
+    `verifiers`."""
+    differing: tuple[Verifier, ...] = ()
+    for kept in lists:
+        verifier = verifier_of(kept.membership)
+        if not any(counts_alike(verifier, other) for other in (*verifiers, *differing)):
+            differing = (*differing, verifier)
+    return differing
 
 
 def moved(sid: int, membership: Membership, lists: Iterable[Served]) -> bool:
-    """Whether the number of a voter of the lists belongs to another machine by `membership`."""
+    """Whether voter `sid` of a kept list is on another machine according to `membership`."""
     line = membership.servers.get(sid)
     here = _places(line)
-    for one in lists:
-        old = one.membership.servers.get(sid)
+    for kept in lists:
+        old = kept.membership.servers.get(sid)
         there = _places(old)
         if old is not None and old.role == PARTICIPANT and here and there and not here & there:
             return True
@@ -99,7 +100,8 @@ def share_a_server(sid: int, one: Membership, other: Membership) -> bool:
 
 
 def _places(line: ServerLine | None) -> frozenset[tuple[str, int]]:
-    """Hosts and quorum ports; none if the line does not say which host, as a server's own may."""
+    """The hosts and quorum ports of a server. Empty if a host is a wildcard, as it may be in a
+    server's own line."""
     places = [(a.host, a.quorum_port) for a in line.addresses] if line is not None else []
     return frozenset() if any(host in WILDCARDS for host, _ in places) else frozenset(places)
 
@@ -110,12 +112,12 @@ def _places(line: ServerLine | None) -> frozenset[tuple[str, int]]:
 def text_with(
     membership: Membership, lists: Iterable[Served], proposed: Membership | None = None
 ) -> str:
-    """A configuration, and behind it the one that is proposed, and the lists."""
+    """The text of a configuration, followed by `proposed` and the kept `lists` as comments."""
     lines = [membership.text()]
     if proposed is not None:
         lines += [_PROPOSED, *_commented(proposed)]
-    for one in lists:
-        lines += [f"{_MARK} {one.epoch}", *_commented(one.membership)]
+    for kept in lists:
+        lines += [f"{_MARK} {kept.epoch}", *_commented(kept.membership)]
     return "\n".join(lines)
 
 
@@ -124,7 +126,7 @@ def _commented(membership: Membership) -> list[str]:
 
 
 def _uncommented(lines: Iterable[str]) -> Membership:
-    """ValueError if majorities cannot be counted by it."""
+    """Parse a list from its comment lines. Raises ValueError if it defines no quorums."""
     membership = parse_membership("\n".join(line.removeprefix("#") for line in lines))
     if not membership.voters():
         raise ValueError("a member list without a participant")
@@ -133,15 +135,15 @@ def _uncommented(lines: Iterable[str]) -> Membership:
 
 
 def proposed_in(text: str) -> Membership | None:
-    """The configuration that is proposed. ValueError if it cannot be read."""
+    """The proposed configuration in a text of `text_with`, if any. Raises ValueError."""
     _, mark, proposed = text.split(_MARK)[0].partition(_PROPOSED)
     return _uncommented(proposed.strip("\n").split("\n")) if mark else None
 
 
 def lists_in(text: str) -> tuple[Served, ...]:
-    """The lists behind a configuration. ValueError if they cannot be read."""
-    found: list[Served] = []
+    """The kept lists in a text of `text_with`. Raises ValueError."""
+    lists: list[Served] = []
     for part in text.split(_MARK)[1:]:
         epoch, *lines = part.split("\n")
-        found.append(Served(_uncommented(lines), int(epoch)))
-    return tuple(found)
+        lists.append(Served(_uncommented(lines), int(epoch)))
+    return tuple(lists)

@@ -1,12 +1,11 @@
-"""Votes: their ordering, their equality, and which servers agree with a vote.
+"""Votes: their order, their equality, and which servers agree with a vote.
 
-    better: the larger (peer_epoch, zxid, leader), in this order; a leader of weight 0 never is
+    the better vote has the larger (peer_epoch, zxid, leader); a leader of weight 0 never wins
     peer_epoch: the current epoch of the proposed leader; round: the sender's logical clock
 
-A server that leads or follows goes on telling the vote of its election: zxid and round are those
-of then, only peer_epoch is brought up to date once the epoch is established. That is why votes of
-servers that are no longer LOOKING are the same without regard to zxid and round: members of one
-ensemble may have elected the same leader in different rounds.
+A server that leads or follows keeps answering with the vote of its election. Only peer_epoch is
+updated, once the epoch is established. Members of one ensemble may have elected the same leader in
+different rounds, so votes of servers that are not LOOKING are compared without zxid and round.
 
 Source: `Vote.java`, `FastLeaderElection.java` (`totalOrderPredicate`, `getVoteTracker`) of Apache
 ZooKeeper; docs/development/quorum-protocol.md 12.
@@ -25,14 +24,14 @@ from zkd.zab.quorum import Tracker, Verifier
 from zkd.zab.zxid import LOWEST
 
 VERSION: Final = 2
-"""Of the notifications we send: with peer epoch and configuration. 0 has no version field."""
+"""The version of this server's notifications, which have a peer epoch and a configuration."""
 
 NOBODY: Final = LOWEST
-"""The leader that a server proposes which may not vote."""
+"""The leader in the vote of a server that is not a candidate."""
 
 
 class ServerState(enum.IntEnum):
-    """The values are the numbers on the wire."""
+    """The role of a server. The values are the numbers on the wire."""
 
     LOOKING = 0
     FOLLOWING = 1
@@ -42,14 +41,17 @@ class ServerState(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Vote:
-    """What one server said. `==` compares every field; `same` is the protocol's equality."""
+    """One server's choice of a leader. `==` compares all fields; `same` is the protocol's
+    equality."""
 
     leader: int
     zxid: int
     round: int
     peer_epoch: int
-    state: ServerState = ServerState.LOOKING  # of who said it
-    version: int = 0  # of the notification that brought it, where equality asks for it
+    state: ServerState = ServerState.LOOKING
+    """The state of the server that has sent the vote."""
+    version: int = 0
+    """The version of the notification that brought the vote, where `same` needs it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,10 +63,13 @@ class Notification:
     zxid: int
     round: int
     peer_epoch: int
-    config: str = ""  # empty: a notification from before version 2, or one with an empty text
+    config: str = ""
+    """Empty before version 2."""
     version: int = VERSION
-    identity: EnsembleIdentity | None = None  # None: the sender knows no identities
-    roll_call: bool = False  # the sender answers CALL (`roll_call.py`); stated with the identity
+    identity: EnsembleIdentity | None = None
+    """None if the sender knows no identities."""
+    roll_call: bool = False
+    """The sender answers CALL (`failure_detection.py`). It states this with its identity."""
 
     def vote(self) -> Vote:
         return Vote(self.leader, self.zxid, self.round, self.peer_epoch, self.state, self.version)
@@ -77,9 +82,10 @@ def is_better(
     lists: AbstractSet[int] = frozenset(),
     proposed: AbstractSet[int] = frozenset(),
 ) -> bool:
-    """Does `one` win over `other`? Never if its leader weighs nothing. `lists`: who can lead by
-    another list of the same version, which an operator has edited. `proposed`: who can lead by the
-    configuration of a reconfiguration under way."""
+    """Whether vote `one` wins over `other` (totalOrderPredicate). A leader of weight 0 never wins.
+
+    `lists`: the servers that can lead by another list of the same version, which an operator has
+    edited. `proposed`: the servers that can lead by an uncommitted reconfiguration."""
     if verifier.weight(one.leader) == 0 and one.leader not in lists | proposed:
         return False
     without_weight = {sid for sid in proposed - lists if verifier.weight(sid) == 0}
@@ -88,13 +94,13 @@ def is_better(
 
 
 def _rank(vote: Vote | Notification, voters: AbstractSet[int]) -> tuple[int, int, bool, int]:
-    """With the same log a voter of the committed configuration wins over one that a reconfiguration
-    under way makes a voter: some servers may not know of that yet."""
+    """The sort key of a vote. Between equal logs, a voter of the committed configuration wins over
+    a voter of an uncommitted one, which some servers may not know yet."""
     return vote.peer_epoch, vote.zxid, vote.leader in voters, vote.leader
 
 
 def same(one: Vote, other: Vote) -> bool:
-    """Do the two count for the same leader?"""
+    """Whether two votes count for the same leader (`Vote.equals`)."""
     if ServerState.LOOKING in (one.state, other.state):
         return (one.leader, one.zxid, one.round, one.peer_epoch) == (
             other.leader,

@@ -1,12 +1,12 @@
-"""The choice of how to sync a learner with the leader's history: nothing, DIFF, TRUNC or SNAP.
+"""The choice of how to synchronize a learner with the leader's history: DIFF, TRUNC or SNAP.
 
-A pure decision of the learner's last zxid and the leader's log. The rows of zkd's log stay on disk
-until they are purged, so one look at it, from `first` up to `end`, stands for both of Apache
-ZooKeeper's ways: its committed log, the last `commitLogCount` rows, and its log files, which are
-read as long as that costs no more than `snapshotSizeFactor` of a snapshot. For a learner of
-Apache ZooKeeper, TRUNC within the log never crosses an epoch: its own leaders avoid that, because
-it may have no log file to cut. A learner of zkd checks that it can truncate, and asks for a
-snapshot if it cannot.
+The choice is a pure function of the learner's last zxid and the leader's log. Apache ZooKeeper has
+two sources of rows: its committed log of `commitLogCount` rows, and its log files, which it reads
+if they are no larger than `snapshotSizeFactor` of a snapshot. zkd applies both limits to its log.
+
+For a learner that runs Apache ZooKeeper, TRUNC within the log never crosses an epoch, because that
+learner may have no log file to cut. A learner that runs zkd checks that it can truncate, and asks
+for a snapshot if it cannot.
 
 Source: `LearnerHandler.java` (`syncFollower`, `queueCommittedProposals`);
 docs/development/quorum-protocol.md 6.3.
@@ -25,12 +25,14 @@ from zkd.zab.zxid import COUNTER_MAX, counter_of, epoch_of, is_new_epoch, start_
 
 @dataclass(frozen=True, slots=True)
 class Decision:
+    """How a learner is synchronized."""
+
     kind: int
     """`Kind.DIFF`, `Kind.TRUNC` or `Kind.SNAP`."""
     zxid: int
-    """Of the packet; without a meaning for SNAP, whose zxid is the tree's zxid when it begins."""
+    """The zxid of the DIFF or TRUNC packet. Unused for SNAP, which carries the zxid of the tree."""
     after: int
-    """Rows above this one up to the end follow."""
+    """The rows above this zxid follow the packet."""
 
     @property
     def transfer(self) -> int:
@@ -40,20 +42,21 @@ class Decision:
 
 @dataclass(frozen=True, slots=True)
 class DiffLimits:
-    """How much of the log a learner is sent instead of a snapshot."""
+    """The limits beyond which a learner gets a snapshot in place of rows of the log."""
 
     commit_log_count: int = 500
-    """How many rows are sent even if a snapshot were smaller."""
+    """The number of rows that are sent even if a snapshot would be smaller."""
     size_factor: float = 0.33
-    """More of them if they take no more than this share of the tree; 0: whatever they take;
-    below 0: none."""
+    """More rows are sent if their size is at most this share of the tree's size. With 0 there is no
+    limit, and with a negative value no more rows are sent."""
     least_bytes: int = 0
-    """A learner of zkd gets this many bytes of rows even if a snapshot were smaller: a snapshot
-    costs it connections (docs/development/elections.md)."""
+    """The size of rows that a zkd learner gets even if a snapshot would be smaller. A snapshot
+    costs the learner client connections (docs/development/elections.md)."""
 
 
 class WithBodies:
-    """The log and, above it, proposals of this epoch that the disk may not have written yet."""
+    """A `LoggedHistory` of the log and, above it, proposals that the disk may not have written
+    yet."""
 
     def __init__(self, log: LoggedHistory, bodies: Mapping[int, bytes]) -> None:
         self._log = log
@@ -93,19 +96,18 @@ def decide(
     force_snapshot: bool = False,
     across_epochs: bool = False,
 ) -> Decision:
-    """What a learner gets whose last zxid is `peer`.
+    """Choose the synchronization for a learner whose last zxid is `peer`.
 
-    `end`: the last zxid of the log that may go out as committed. `processed`: what Apache's calls
-    lastProcessedZxid, `end` or the beginning of the leader's epoch if that is above.
-    `across_epochs`: the learner runs zkd, so rows of a later epoch may follow a TRUNC.
-    """
+    `end`: the last zxid of the log that may be sent as committed. `processed`: Apache's
+    lastProcessedZxid, which is `end`, or the beginning of the leader's epoch if that is higher.
+    `across_epochs`: the learner runs zkd, so rows of a later epoch may follow a TRUNC."""
     if force_snapshot:
         return _SNAP
     if processed == peer:
         return Decision(Kind.DIFF, peer, peer)
     first = history.first()
     if first is None or first > end:
-        # Nothing is known but where the leader stands, and there the learner is not.
+        # The log has no usable rows, and the learner is not at the leader's zxid.
         above = peer > processed and not is_new_epoch(peer)
         return Decision(Kind.TRUNC, processed, processed) if above else _SNAP
     if peer > end and not is_new_epoch(peer):
@@ -126,7 +128,7 @@ def decide(
 def _within(
     history: LoggedHistory, after: int, upto: int, limits: DiffLimits, least_bytes: int
 ) -> bool:
-    """Is it cheap enough to send the rows in between?"""
+    """Whether the rows above `after` up to `upto` are few or small enough to be sent."""
     count, factor = limits.commit_log_count, limits.size_factor
     if count_rows(history, after, upto, count) <= count or factor == 0:
         return True
@@ -144,10 +146,8 @@ class RowIndex(Protocol):
 
 
 def count_rows(history: RowIndex, after: int, upto: int, limit: int) -> int:
-    """How many rows are above `after` up to the row `upto`; any number above `limit` if more.
-
-    Epoch by epoch: within one the counters have no gap and begin at 1.
-    """
+    """Count the rows above `after` up to the row `upto`. Counting may stop once it exceeds `limit`.
+    Within an epoch the counters begin at 1 and have no gaps."""
     rows = 0
     while epoch_of(upto) > epoch_of(after) and rows <= limit:
         rows += counter_of(upto)

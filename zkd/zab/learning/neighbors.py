@@ -17,15 +17,15 @@ from zkd.zab.outputs import AskNeighbor
 from zkd.zab.state import PeerState
 
 ANSWER_MS: Final = 250
-"""An observer waits at least this long for a neighbor that does not answer."""
+"""The minimum time for which an observer waits for a neighbor's answer."""
 ATTEMPTS: Final = 3
-"""How many attempts of a neighbor to fetch the data are awaited."""
+"""The maximum number of a neighbor's attempts to fetch the data for which an observer waits."""
 DOUBLINGS: Final = 6
-"""How often the time doubles for which a relay is avoided."""
+"""The maximum number of times that the period doubles for which a relay is avoided."""
 
 
 class NeighborFailures:
-    """The failures that one server remembers over its roles."""
+    """The failures between an observer and its neighbors, remembered from one role to the next."""
 
     def __init__(self) -> None:
         self.interrupted = False
@@ -37,7 +37,8 @@ class NeighborFailures:
         """By relay: its attempt, the number of failures, and until when it is avoided."""
 
     def may_await(self, other: Status) -> bool:
-        """Whether this attempt of a neighbor is among the first since this server last served."""
+        """Record a neighbor's attempt to fetch the data. True if it is among that neighbor's first
+        ATTEMPTS since this server last served."""
         attempts = self._attempts.setdefault(other.sid, [])
         if other.attempt not in attempts and len(attempts) < ATTEMPTS:
             attempts.append(other.attempt)
@@ -48,7 +49,8 @@ class NeighborFailures:
         self._attempts.clear()
 
     def refused(self, relay: Status, now_ms: int, pause_ms: int) -> None:
-        """A relay has not accepted this server."""
+        """Avoid a relay that has not accepted this server: for `pause_ms`, doubled by each
+        repetition."""
         attempt, times, _ = self._avoided.get(relay.sid, (relay.attempt, 0, 0))
         times = min(times, DOUBLINGS) if attempt == relay.attempt else 0
         self._avoided[relay.sid] = (relay.attempt, times + 1, now_ms + (pause_ms << times))
@@ -59,7 +61,7 @@ class NeighborFailures:
 
 
 def rank(status: Status) -> tuple[int, int, int]:
-    """The member with the highest rank is to feed the region."""
+    """The sort key of statuses. The member with the highest rank is to feed the region."""
     merit = 2 * status.voter + status.steady if status.stage == Stage.SERVING else status.zxid
     return status.stage, merit, -status.sid
 
@@ -108,7 +110,8 @@ class Neighbors:
     # ---- this server
 
     def status(self) -> Status:
-        """This server's status. `better` reads it with each tick, so a long gap is a hang."""
+        """This server's status. `better` reads it with each tick, so a long gap between two calls
+        shows that the process has hung."""
         now_ms, settings = self._state.now_ms, self._state.settings
         stood_ms, self._ran_ms = now_ms - self._ran_ms, now_ms
         timeout_ms = settings.heartbeat_timeout_ms or settings.sync_ms // 2
@@ -123,7 +126,8 @@ class Neighbors:
         return self._own.stage == Stage.ASKING
 
     def fetches(self) -> None:
-        """The leader has accepted this server. Its snapshot may take a while to begin."""
+        """Record that the leader has accepted this server. Its snapshot may take a while to
+        begin."""
         if self.relay is None:
             self._failures.interrupted = True
             self._enter(Stage.FETCHING)
@@ -136,7 +140,7 @@ class Neighbors:
             self._ask(())
 
     def refused(self) -> None:
-        """The role has ended before this observer was connected in full."""
+        """Avoid the relay, because the role has ended before this observer was fully connected."""
         state = self._state
         if self.relay is not None:
             self._failures.refused(self.relay, state.now_ms, state.settings.sync_ms)
@@ -162,7 +166,8 @@ class Neighbors:
         return sids
 
     def tick(self, fed: Collection[int | None]) -> None:
-        """Ask again. `fed`: the observers that this server feeds."""
+        """Ask the neighbors for their status when that is due, except `fed`: the observers that
+        this server feeds."""
         tick_ms = self._state.settings.tick_ms
         due_ms = self._asked_ms + (tick_ms // 2 if self.choosing else tick_ms)
         if self.relay is None and not self._own.voter and self._state.now_ms >= due_ms:
@@ -187,7 +192,8 @@ class Neighbors:
         return silence
 
     def heard(self, sid: int, status: Status | None, *, answered: bool) -> None:
-        """A neighbor has asked or answered. None: it could not be asked."""
+        """Take a neighbor's status from its question or (`answered`) from its answer. `status` is
+        None if it could not be reached."""
         if answered and self.relay is not None and sid == self.relay.sid:
             self._relay_asked = False
             if status is not None and self._relay_silence is not None:
@@ -209,19 +215,20 @@ class Neighbors:
         """The neighbors that feed the region or are about to, the highest rank first."""
         state = self._state
         since_ms = state.now_ms - state.settings.tick_ms - ANSWER_MS
-        found = [
-            one
-            for one, at_ms in self._heard.values()
+        candidates = [
+            status
+            for status, at_ms in self._heard.values()
             if at_ms >= since_ms
-            and not self._failures.avoids(one, state.now_ms)
-            and (one.stage != Stage.SERVING or one.epoch >= state.accepted)
+            and not self._failures.avoids(status, state.now_ms)
+            and (status.stage != Stage.SERVING or status.epoch >= state.accepted)
         ]
-        return sorted(found, key=rank, reverse=True)
+        return sorted(candidates, key=rank, reverse=True)
 
     # ---- decisions
 
     def choose(self) -> bool:
-        """True when the choice is made: `relay`, or the leader if that is None."""
+        """Try to choose the source of the stream. True when the choice is made: it is `relay`, or
+        the leader if `relay` is None."""
         state, own, candidates = self._state, self._own, self._candidates()
         if candidates and candidates[0].stage == Stage.SERVING:
             self.relay = candidates[0]
@@ -232,7 +239,9 @@ class Neighbors:
         is_slow = self._left_for in self._silent
         patience_ms = state.settings.sync_ms if is_slow else max(ANSWER_MS, tick_ms // 8)
         is_early = state.now_ms - self._stage_ms < patience_ms
-        fetched = any(one.zxid >= own.zxid and self._is_worth_waiting(one) for one in candidates)
+        fetched = any(
+            other.zxid >= own.zxid and self._is_worth_waiting(other) for other in candidates
+        )
         if fetched or (self._silent and is_early):
             self._waits_since_ms = state.now_ms
             return False

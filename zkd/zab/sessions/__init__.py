@@ -1,1 +1,1 @@
-"""Client sessions in an ensemble: their expiry, owners and leases."""
+"""Client sessions in an ensemble: their expiry, leases and resumption."""

@@ -27,21 +27,24 @@ from heapq import heappop, heappush
 from typing import Final
 
 SILENT_SHARE = 9 / 10
-"""Of the timeout. The rest is for clocks of different speed and for the way to the client."""
+"""The share of the timeout for which a silent client is served. The rest allows for clocks of
+different speed and for the way to the client."""
 UNCONFIRMED_SHARE = 2 / 3
-"""Of the timeout. Clients give up a server that does not answer after the same time."""
+"""The share of the timeout for which a client is served without a confirmation. Clients give up a
+server that does not answer after the same time."""
 REPLY_SHARE = 1 / 3
-"""Of the timeout. With UNCONFIRMED_SHARE it must not exceed 1."""
+"""The share of the timeout for which the owner of a lock gets replies without a confirmation. Its
+sum with UNCONFIRMED_SHARE must not exceed 1."""
 PING_LATE_MS: Final = 50
 """An idle client pings after REPLY_SHARE. A ping that is this late is still answered."""
 GRACE_MS: Final = 250
-"""A leader expires a session this long after its timeout: time for a late ping, and for a client
-whose timer is late."""
+"""The time after its timeout at which a leader expires a session. It allows for a late ping, and
+for a client whose timer is late."""
 PATIENCE_SHARE = 1 / 6
-"""Of the timeout. A confirmation is overdue after this time: one interval of ASKS, and a round
-trip of a tenth."""
+"""The share of the timeout after which a confirmation is overdue: one interval of ASKS, and a tenth
+for the round trip."""
 ASKS: Final = 16
-"""Confirmations that are asked for within the shortest timeout."""
+"""The number of confirmations that are asked for within the shortest timeout."""
 NEVER: Final = 1 << 61
 
 
@@ -71,7 +74,7 @@ class Leases:
         self._waiting: dict[int, tuple[int, int]] = {}
         """Clients that wait for a confirmation: their timeout, and the last `ask` before them."""
         self._timeouts: dict[int, int] = {}
-        """How many leases and waiting clients have each timeout."""
+        """The number of leases and waiting clients that have each timeout."""
         self._shortest_ms = 0
         self._heard: dict[int, int] = {}
         self._reported: deque[tuple[int, dict[int, int]]] = deque()
@@ -79,7 +82,7 @@ class Leases:
         self._asked_ms = -1
         self._confirmed_ms = -1
         self._expected = False
-        """The answer to the last `ask` is to come."""
+        """The answer to the last `ask` is outstanding."""
         self._role_ms = -1
         """When the present role began."""
         self._lost = False
@@ -91,13 +94,15 @@ class Leases:
     # ---- connections
 
     def wait(self, key: int, timeout_ms: int) -> None:
-        """A client has returned with a session. `confirmed` says when it may ask for it."""
+        """Let a reconnecting client wait for a confirmation. `confirmed` returns its key when its
+        session may be revalidated."""
         self._waiting[key] = (timeout_ms, self._asked_ms)
         self._count(timeout_ms, 1)
 
     def begin(self, key: int, timeout_ms: int, asked_ms: int, created_with_ms: int = 0) -> None:
-        """The leader has granted a session that was asked for at `asked_ms`. `created_with_ms`: the
-        timeout in the tree, which a new leader uses, if the client has another one now."""
+        """Begin the lease of a session that was asked for at `asked_ms`, and that the leader has
+        granted. `created_with_ms`: the timeout in the tree, which a new leader would use, if the
+        client now has another timeout."""
         self.end(key)
         shortest_ms = min(timeout_ms, created_with_ms or timeout_ms)
         self._leases[key] = Lease(timeout_ms, shortest_ms, asked_ms)
@@ -105,7 +110,7 @@ class Leases:
         heappush(self._due, (self.until(key), key))
 
     def end(self, key: int) -> None:
-        """The connection has ended."""
+        """Forget the lease or the wait of a connection."""
         if key in self._leases:
             self._count(self._leases.pop(key).shortest_ms, -1)
         elif key in self._waiting:
@@ -125,7 +130,8 @@ class Leases:
     # ---- renewal
 
     def heard(self, key: int, heard_ms: int) -> None:
-        """A sign of life of the client is on its way to the leader, before the next `ask`."""
+        """Record a client's sign of life. The caller must send it toward the leader before the next
+        `ask`."""
         if key in self._leases:
             self._heard[key] = heard_ms
 
@@ -139,17 +145,17 @@ class Leases:
         return self._asked_ms + max(1, self._shortest_ms // ASKS)
 
     def role_ended(self) -> None:
-        """The member knows that no leader hears of its clients."""
+        """Record that the member has lost its role, so that no leader hears of its clients."""
         self._lost = True
 
     def role_began(self, now_ms: int) -> None:
-        """The sessions are claimed in a new role. What was reported before may have reached no
-        leader, so only later confirmations count. The next one is due at once."""
+        """Record that the sessions are claimed in a new role. Earlier reports may have reached no
+        leader, so only later confirmations count. The next confirmation is due at once."""
         self._asked_ms = self._role_ms = max(now_ms, self._asked_ms)
         self._expected = False
 
     def ask(self, now_ms: int) -> None:
-        """A confirmation is asked for, not before `ask_ms`."""
+        """Record that the caller asks for a confirmation. It must not do so before `ask_ms`."""
         self._asked_ms, self._expected = now_ms, True
         if self._heard:
             self._reported.append((now_ms, self._heard))

@@ -1,12 +1,10 @@
 """Local sessions, which only one member knows and which appear in no transaction.
 
-    a session is local, upgrading or neither        local -> upgrading -> (committed) -> neither
-
-A local session costs the ensemble nothing, moves to no other server, and owns no ephemerals: before
-its first one it is upgraded, where that is allowed. Then the server asks the leader for a
-createSession of the same id, and from its commit on the session is one like all others. A server
-that is cut off has no other sessions to give. Times are milliseconds of a clock that never goes
-back, given by the caller.
+A local session costs the ensemble nothing, cannot move to another server, and owns no ephemerals.
+If upgrading is allowed, the session is upgraded before its first ephemeral: the server asks the
+leader for a createSession with the same ID, and after that commit the session is global. A server
+that is cut off grants only local sessions. The caller passes the time, in milliseconds of a clock
+that never goes back.
 
 Source: `LocalSessionTracker.java`, `UpgradeableSessionTracker.java`, `LearnerSessionTracker.java`,
 `QuorumZooKeeperServer.checkUpgradeSession` of Apache ZooKeeper.
@@ -29,12 +27,12 @@ _EPHEMERAL: Final = (1, 3)
 
 
 class UpgradeDecision(Enum):
-    """What a request of a session needs before it goes on."""
+    """How a request is treated with respect to local sessions."""
 
     PASS = auto()
-    """Nothing."""
+    """The request proceeds unchanged."""
     UPGRADE = auto()
-    """`upgrade`, and a createSession in front of it."""
+    """The caller must call `upgrade`, and send a createSession before the request."""
     REFUSE = auto()
     """The request is refused with EPHEMERALONLOCALSESSION."""
 
@@ -54,19 +52,18 @@ class LocalSessions:
         return len(self.tracker)
 
     def create(self, session: int, timeout_ms: int, now_ms: int) -> None:
-        """A session begins, or its client is back with another timeout."""
+        """Begin a session, or change its timeout when its client reconnects."""
         self.tracker.create(session, timeout_ms, now_ms)
 
     def touch(self, session: int, now_ms: int) -> bool:
-        """Its client was heard of; False if it is none of these."""
+        """Record a sign of life of the session's client. False if the session is not local."""
         return self.tracker.touch(session, now_ms)
 
     def close(self, session: int) -> None:
-        """A session is over."""
         self.tracker.close(session)
 
     def expired(self, now_ms: int) -> list[int]:
-        """Those whose time is over; they are forgotten."""
+        """Remove and return the sessions that have timed out."""
         expired = self.tracker.expire(now_ms)
         for session in expired:
             self.tracker.close(session)
@@ -75,24 +72,26 @@ class LocalSessions:
     # ---- upgrading
 
     def judge(self, session: int, op: int, body: bytes) -> UpgradeDecision:
-        """May this request (what follows its RequestHeader) of the session go on?"""
+        """Decide whether a request needs a global session. `body` follows the RequestHeader."""
         if session not in self.tracker or not makes_ephemeral(op, body):
             return UpgradeDecision.PASS
         return UpgradeDecision.UPGRADE if self.may_upgrade else UpgradeDecision.REFUSE
 
     def upgrade(self, session: int) -> int:
-        """It is local no more; its timeout in ms, for the createSession. KeyError if it was not."""
+        """Remove a local session, and return its timeout in ms for the createSession. Raises
+        KeyError if the session is not local."""
         timeout_ms = self.tracker.timeout_of(session)
         self.tracker.close(session)
         return timeout_ms
 
     def committed(self, session: int) -> None:
-        """A createSession was committed: the session is the ensemble's, wherever it came from."""
+        """Remove a session from the local sessions, because its createSession is committed."""
         self.close(session)
 
 
 def makes_ephemeral(op: int, body: bytes) -> bool:
-    """Does the request create an ephemeral? What cannot be read does not: that is said later."""
+    """Whether a request creates an ephemeral znode. False for a malformed request, which is refused
+    later."""
     try:
         if op == Op.MULTI:
             return any(makes_ephemeral(part, request) for part, request in multi.split(body))

@@ -16,15 +16,19 @@ from typing import Final
 from zkd.base.jute.protocol import Err, Op
 
 PRESENT_SHARE = 3 / 5
-"""Of the timeout. A client gives up a connection after 2/3 of its timeout without a reply."""
+"""The share of the timeout for which a client without a reply counts as connected. It gives up the
+connection after 2/3."""
 REASSURE_SHARE = 2 / 5
-"""Of the timeout. An idle client pings after 1/3, so it gets no reply that it did not request."""
+"""The share of the timeout after which a waiting client gets a ping reply unasked. An idle client
+pings after 1/3, so it never gets one."""
 FRESH_SHARE = 1 / 5
-"""Of the timeout. With REASSURE_SHARE it must stay below 2/3."""
+"""The share of the timeout after a request for which a client counts as connected even if replies
+are lost. Its sum with REASSURE_SHARE must stay below 2/3."""
 NO_REQUEST: Final = -1
-"""The transaction answers none of the requests."""
+"""A result of `answered`: the transaction answers none of the requests."""
 UNKNOWN: Final = -2
-"""It answers a request, but the result of an earlier write cannot be known."""
+"""A result of `answered`: the transaction answers a request, but the result of an earlier write
+cannot be known."""
 
 
 def present_until(heard_ms: int, answered_ms: int, timeout_ms: int) -> int:
@@ -70,7 +74,8 @@ def is_fenced(earlier_epoch: int, epoch: int, *, local: bool, relayed: bool) -> 
 
 
 def has_moved(err: int, results: Sequence[int] | None) -> bool:
-    """Whether a transaction is the refusal SESSIONMOVED. `results`: of a multi, or None."""
+    """Whether a transaction is the refusal SESSIONMOVED. `results`: the codes of a multi, or
+    None."""
     if results and results[-1] < 0:
         return Err.SESSION_MOVED in results
     return err == Err.SESSION_MOVED

@@ -1,13 +1,13 @@
-"""Sessions: their expiry, ownership, IDs and passwords.
+"""Sessions: their expiry, IDs and passwords.
 
     expiry = the first multiple of `tick_ms` after (last touch + timeout)
 
 so a silent session lives for its timeout and up to one tick more. Sessions are filed in buckets by
 expiry. A touch only writes the new expiry down; the session moves to its new bucket when the one
 it is filed in is due. Times are milliseconds of a clock that never goes back, given by the caller.
-Time that the server itself was stalled can be given back: it counts for nobody.
+The time for which the server itself was stalled can be given back to all sessions.
 
-Ids and timeouts are signed numbers as on the wire. Nothing here reads a clock.
+IDs and timeouts are signed numbers as on the wire. Nothing here reads a clock.
 Source: `SessionTrackerImpl.java`, `ExpiryQueue.java`, `ZooKeeperServer.generatePasswd` of Apache
 ZooKeeper; docs/development/client-protocol.md 4.2 and 4.3.
 """
@@ -20,7 +20,6 @@ from functools import lru_cache
 from typing import Any, Final
 
 from zkd.base.jute.codec import wrap_long
-from zkd.base.jute.protocol import Err
 
 PASSWORD_BYTES: Final = 16
 SHA256_BLOCK_BYTES: Final = 64
@@ -32,7 +31,7 @@ _MASK_48: Final = (1 << 48) - 1
 
 
 def clamp_timeout(requested_ms: int, min_ms: int, max_ms: int) -> int:
-    """The negotiated timeout."""
+    """The session timeout that a client gets: its request, within the server's limits."""
     return min(max(requested_ms, min_ms), max_ms)
 
 
@@ -47,7 +46,7 @@ def first_session_id(server_id: int, now_ms: int) -> int:
 
 
 def next_session_id(session: int) -> int:
-    """The id after `session`; 0 and the mark of containers are left out."""
+    """The session ID after `session`. 0 and the owner ID that marks containers are skipped."""
     following = wrap_long(session + 1)
     return following + 1 if following in (0, _CONTAINER_OWNER) else following
 
@@ -74,9 +73,8 @@ def password_of(session: int, key: bytes | None = None) -> bytes:
 
 @lru_cache(maxsize=4)
 def _keyed(key: bytes) -> tuple[Any, Any]:
-    """The two states of SHA-256 from which an HMAC under this key begins (RFC 2104). Each new
-    session needs an HMAC, and `hmac.digest` takes three times as long because it makes them again
-    each time."""
+    """The inner and outer SHA-256 states of an HMAC with this key (RFC 2104). Each new session
+    needs an HMAC, and `hmac.digest` takes three times as long because it recomputes them."""
     if len(key) > SHA256_BLOCK_BYTES:
         key = hashlib.sha256(key).digest()
     block = key.ljust(SHA256_BLOCK_BYTES, b"\0")
@@ -85,24 +83,26 @@ def _keyed(key: bytes) -> tuple[Any, Any]:
 
 
 class TrackedSession:
-    """One session. `owner` is opaque: whoever's connection the session is on, None for nobody."""
+    """The timeout and the expiry of one session."""
 
-    __slots__ = ("closing", "expiry", "filed", "id", "owner", "timeout_ms")
+    __slots__ = ("closing", "expiry", "filed", "id", "timeout_ms")
 
-    def __init__(self, id_: int, timeout_ms: int, owner: object) -> None:
+    def __init__(self, id_: int, timeout_ms: int) -> None:
         self.id = id_
         self.timeout_ms = timeout_ms
-        self.owner = owner
         self.closing = False
-        self.expiry = 0  # in the tracker's own time
-        self.filed = 0  # the bucket it is in; entries in others are void
+        self.expiry = 0
+        """The time of expiry, less `SessionTracker.given_back_ms`."""
+        self.filed = 0
+        """The bucket that holds the session. Its entries in other buckets are obsolete."""
 
 
 class SessionTracker:
     """All sessions of an ensemble, or of a standalone server."""
 
     def __init__(self, tick_ms: int, sessions: dict[int, int] | None = None, now_ms: int = 0):
-        """Begin with `sessions` (id to timeout), each with its full time from `now_ms` on."""
+        """Begin with `sessions` (timeouts by session ID), each with its full timeout from
+        `now_ms`."""
         self.tick_ms = tick_ms
         self.now_ms = now_ms
         """The latest time that was given to `create` or `expire`."""
@@ -125,48 +125,45 @@ class SessionTracker:
     def _bucket(self, own_ms: int) -> int:
         return (own_ms // self.tick_ms + 1) * self.tick_ms
 
-    # ---- life
-
-    def create(self, session: int, timeout_ms: int, now_ms: int, owner: object = None) -> None:
-        """A session begins, or begins anew: re-attached with another timeout, taken over."""
+    def create(self, session: int, timeout_ms: int, now_ms: int) -> None:
+        """Begin a session, or restart its time with a new timeout when its client reconnects."""
         self.now_ms = max(self.now_ms, now_ms)
-        found = self._sessions.get(session)
-        if found is None:
-            found = self._sessions[session] = TrackedSession(session, timeout_ms, owner)
+        tracked = self._sessions.get(session)
+        if tracked is None:
+            tracked = self._sessions[session] = TrackedSession(session, timeout_ms)
         else:
-            found.timeout_ms = timeout_ms
-            found.closing = False
-            if owner is not None:
-                found.owner = owner
-        found.expiry = self._bucket(now_ms - self.given_back_ms + timeout_ms)
-        if not found.filed or found.expiry < found.filed:
-            self._file(found)
+            tracked.timeout_ms = timeout_ms
+            tracked.closing = False
+        tracked.expiry = self._bucket(now_ms - self.given_back_ms + timeout_ms)
+        if not tracked.filed or tracked.expiry < tracked.filed:
+            self._file(tracked)
 
     def touch(self, session: int, now_ms: int, timeout_ms: int | None = None) -> bool:
-        """Its client was heard of, and has this timeout now (None: as before). False if the session
-        is unknown or closing."""
-        found = self._sessions.get(session)
-        if found is None or found.closing:
+        """Extend a session, because its client was heard. `timeout_ms` replaces its timeout unless
+        it is None. False if the session is unknown or closing."""
+        tracked = self._sessions.get(session)
+        if tracked is None or tracked.closing:
             return False
         if timeout_ms is not None:
-            found.timeout_ms = timeout_ms
+            tracked.timeout_ms = timeout_ms
         tick = self.tick_ms
-        expiry = ((now_ms - self.given_back_ms + found.timeout_ms) // tick + 1) * tick
-        if expiry > found.expiry:
-            found.expiry = expiry
+        expiry = ((now_ms - self.given_back_ms + tracked.timeout_ms) // tick + 1) * tick
+        if expiry > tracked.expiry:
+            tracked.expiry = expiry
         return True
 
     def is_closing(self, session: int) -> bool:
         """Return whether the session's time has run out; False for an unknown session."""
-        found = self._sessions.get(session)
-        return found is not None and found.closing
+        tracked = self._sessions.get(session)
+        return tracked is not None and tracked.closing
 
     def close(self, session: int) -> None:
-        """The session is over."""
+        """Forget a session, if it is known."""
         self._sessions.pop(session, None)
 
     def expire(self, now_ms: int) -> list[int]:
-        """Sessions whose time is over, the longest silent first; they are closing from now on."""
+        """Mark the sessions that have timed out as closing, and return them, the earliest first.
+        The caller must `close` them."""
         self.now_ms = max(self.now_ms, now_ms)
         own_ms = now_ms - self.given_back_ms
         if own_ms < self._next:
@@ -187,47 +184,19 @@ class SessionTracker:
         return expired
 
     def give_back(self, stall_ms: int) -> None:
-        """The server was stalled for so long: every expiry moves by as much."""
+        """Postpone every expiry by `stall_ms`, the time for which the server was stalled."""
         self.given_back_ms += stall_ms
 
     def _file(self, session: TrackedSession) -> None:
         session.filed = session.expiry
         self._buckets.setdefault(session.expiry, []).append(session)
 
-    # ---- owners
-
-    def check(self, session: int, owner: object, *, global_: bool = False) -> int:
-        """0 if `owner` may write for the session; else UNKNOWN_SESSION, SESSION_EXPIRED or
-        SESSION_MOVED. A session of nobody becomes the owner's.
-
-        `global_` is the form for ephemerals, to which an unknown session is expired.
-        """
-        found = self._sessions.get(session)
-        if found is None:
-            return Err.SESSION_EXPIRED if global_ else Err.UNKNOWN_SESSION
-        if found.closing:
-            return Err.SESSION_EXPIRED
-        if found.owner is None:
-            found.owner = owner
-        elif found.owner != owner:
-            return Err.SESSION_MOVED
-        return 0
-
-    # ---- seen from outside
-
     def timeout_of(self, session: int) -> int:
-        """The timeout in ms, also of a session that has just expired; KeyError if unknown."""
+        """A session's timeout in ms, also while it is closing. Raises KeyError if it is unknown."""
         return self._sessions[session].timeout_ms
 
     def dump(self) -> list[tuple[int, int, int]]:
-        """(session, timeout in ms, time of expiry in ms), in the order of expiry."""
-        back = self.given_back_ms
-        entries = [(one.id, one.timeout_ms, one.expiry + back) for one in self._sessions.values()]
+        """The ID, timeout and time of expiry of every session, in ms and in the order of expiry."""
+        back, sessions = self.given_back_ms, self._sessions.values()
+        entries = [(each.id, each.timeout_ms, each.expiry + back) for each in sessions]
         return sorted(entries, key=lambda entry: (entry[2], entry[0]))
-
-    def buckets(self) -> list[tuple[int, list[int]]]:
-        """(time of expiry in ms, sessions), in the order of expiry: the word `dump`."""
-        found: dict[int, list[int]] = {}
-        for session, _, expires_ms in self.dump():
-            found.setdefault(expires_ms, []).append(session)
-        return list(found.items())

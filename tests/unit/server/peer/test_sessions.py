@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pytest
 
-from zkd.base.jute.protocol import Err
 from zkd.zab.sessions.tracker import (
     SessionTracker,
     clamp_timeout,
@@ -105,7 +104,7 @@ def test_a_touch_moves_the_session() -> None:
     tracker.create(1, 4000, 0)
     tracker.create(2, 4000, 0)
     assert tracker.touch(1, 5000)
-    assert tracker.buckets() == [(6000, [2]), (10000, [1])]
+    assert tracker.dump() == [(2, 4000, 6000), (1, 4000, 10000)]
     assert tracker.expire(6000) == [2]
     assert not tracker.touch(2, 6001)
     assert tracker.expire(9999) == []
@@ -125,11 +124,10 @@ def test_expired_sessions_close_and_a_closed_one_is_unknown() -> None:
     tracker.create(1, 4000, 0)
     assert tracker.expire(60_000) == [1]
     assert tracker.timeout_of(1) == 4000
-    assert tracker.check(1, "me") == Err.SESSION_EXPIRED
+    assert tracker.is_closing(1)
     tracker.close(1)
     assert 1 not in tracker
-    assert tracker.check(1, "me") == Err.UNKNOWN_SESSION
-    assert tracker.check(1, "me", global_=True) == Err.SESSION_EXPIRED
+    assert not tracker.is_closing(1)
     assert not tracker.touch(1, 60_000)
     assert tracker.expire(90_000) == []
 
@@ -171,18 +169,6 @@ def test_a_tracker_begins_with_full_times() -> None:
     assert tracker.dump() == [(1, 4000, 106_000), (2, 10_000, 112_000)]
     assert sorted(tracker) == [1, 2]
     assert len(tracker) == 2
-
-
-def test_one_owner_at_a_time() -> None:
-    tracker = SessionTracker(TICK)
-    tracker.create(1, 4000, 0)
-    assert tracker.check(1, "first") == 0
-    assert tracker.check(1, "second") == Err.SESSION_MOVED
-    tracker.create(1, 4000, 0, "second")
-    assert tracker.check(1, "first") == Err.SESSION_MOVED
-    assert tracker.check(1, "second") == 0
-    assert tracker.expire(6000) == [1]
-    assert tracker.check(1, "second") == Err.SESSION_EXPIRED
 
 
 @pytest.mark.parametrize("seed", range(5))

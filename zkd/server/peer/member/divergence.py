@@ -3,7 +3,7 @@
 Each proposal carries the digest of the leader's tree after it. A serving learner compares it with
 its own digest before logging the proposal; before serving, it compares the digest of the last
 transaction. After a mismatch the learner stops serving, notifies the leader, and returns with a
-snapshot from a leader that a quorum agrees with (`zkd/zab/leading/disputes.py` decides who is
+snapshot from a leader that a quorum agrees with (`zkd/zab/leading/learners.py` decides who is
 wrong). The evidence is kept in dataDir: as `diverged.json` until the snapshot is installed, so that
 it survives a restart, and then as `diverged-ZXID.json`.
 
