@@ -22,7 +22,7 @@ from tests.faults.scenarios.words import (
     vote_text,
     zxid_text,
 )
-from tests.faults.zab.hand import Hand
+from tests.faults.zab.hand import Hand, queued
 from tests.faults.zab.rows import Rows
 from zkd.base.jute.quorum import Kind, Packet
 from zkd.config.servers import Membership
@@ -177,7 +177,10 @@ class Server(Hand):
                 self.votes.setdefault(output.to_sid, deque()).append(output.notification)
         elif isinstance(output, o.SendSnapshot):
             self._queue(output.conn, (Kind.SNAP, 0, None, None))
-        elif not self._carry_packets(output):
+        elif by_conn := queued(output, self.log):
+            for conn, packets in by_conn.items():
+                self._queue(conn, *packets)
+        else:
             told = self._tell(output)
             if told is not None:
                 self.told.append(told)
@@ -186,34 +189,6 @@ class Server(Hand):
         if conn in self.stage.conns:
             to = self.stage.other(conn, self.sid)
             self.outbox.setdefault(to, deque()).extend(packets)
-
-    def _carry_packets(self, output: o.Output) -> bool:
-        if isinstance(output, o.SendPackets):
-            self._queue(output.conn, *output.packets)
-        elif isinstance(output, o.SendProposals | o.SendInforms):
-            kind = Kind.PROPOSAL if isinstance(output, o.SendProposals) else Kind.INFORM
-            for conn in output.conns:
-                self._queue(conn, *[(kind, zxid, body, None) for zxid, body in output.txns])
-        elif isinstance(output, o.SendCommits):
-            for conn in output.conns:
-                self._queue(conn, *self._run(Kind.COMMIT, output))
-        elif isinstance(output, o.SendAcks):
-            self._queue(output.conn, *self._run(Kind.ACK, output))
-        elif isinstance(output, o.SendPing):
-            self._queue(output.conn, (Kind.PING, output.zxid, b"", None))
-        elif isinstance(output, o.SendHistory):
-            for zxid in self.log.zxids:
-                if output.after < zxid <= output.upto:
-                    body = b"%x" % zxid
-                    pair = ((Kind.PROPOSAL, zxid, body, None), (Kind.COMMIT, zxid, None, None))
-                    self._queue(output.conn, *pair)
-        else:
-            return False
-        return True
-
-    @staticmethod
-    def _run(kind: int, output: o.SendCommits | o.SendAcks) -> list[Packet]:
-        return [(kind, zxid, None, None) for zxid in range(output.first, output.last + 1)]
 
     def _tell(self, output: o.Output) -> str | None:
         """What is seen from outside, in the words of a file. None: it is not looked at."""

@@ -14,7 +14,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from tests.faults.simulation import interruptions, lasting_clients, regions, trials
+from tests.faults.simulation import interruptions, lasting_clients, trials
 from tests.faults.simulation.clients import Client, Holder
 from tests.faults.simulation.oracle import Oracle
 from tests.faults.simulation.plan import RESUMED, Plan, grouped, plan
@@ -168,7 +168,7 @@ class Life:
             self._grow()
         self._end()
         if the_plan.regions and not the_plan.staleness_ms:
-            regions.one_stream(group)
+            trials.one_stream(group)
         if the_plan.trial:
             self._trial()
 

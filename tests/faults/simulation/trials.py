@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tests.faults.simulation import regions
 from tests.faults.simulation.clients import Holder
 from tests.faults.simulation.plan import TIMEOUTS_MS
 from tests.faults.zab.bodies import Kind, read_body
@@ -23,6 +22,7 @@ from tests.faults.zab.group import Group
 from tests.faults.zab.network import Conn
 from tests.faults.zab.node import Node
 from zkd.zab.electing.votes import ServerState
+from zkd.zab.learning.learner import Learner
 
 STEP_BACK_MS = 3000
 """Three times syncLimit."""
@@ -173,7 +173,7 @@ def _calm_leader(group: Group) -> Node | None:
     group.run(GO_ON_MS, group.all_serve)
     group.run(500)
     if group.regions:
-        regions.one_stream(group)
+        one_stream(group)
     leader = group.leader()
     if not group.all_serve() or leader not in _dispensable(group):
         return None
@@ -221,7 +221,7 @@ def bad_link(group: Group) -> None:
 def split_region(group: Group) -> None:
     """An observer starts without reaching its neighbours. When the region has one stream again, it
     is cut off with holders of locks behind its relay."""
-    fed = regions.fed(group)
+    fed = fed_observers(group)
     if not fed:
         return
     group.count("trials:split region")
@@ -232,11 +232,62 @@ def split_region(group: Group) -> None:
     group.nodes[sid].start()
     group.run(GO_ON_MS, group.all_serve)
     group.heal()
-    regions.one_stream(group)
-    fed = [one for one in regions.fed(group) if one in region]
+    one_stream(group)
+    fed = [one for one in fed_observers(group) if one in region]
     holders = _holders(group, group.nodes[fed[0]], TIMEOUTS_MS[:2]) if fed else []
     group.log(0, "partition", sorted(region))
     group.partition(*region)
     group.run(3500)
     group.heal()
     _release(group, holders)
+
+
+# ---- regions
+#
+# at most one observer has a stream from the leader, and none if a follower is a relay
+# from then on no observer leaves its role
+
+RETURN_MS = 80_000
+"""Longer than an observer avoids a relay that has failed it."""
+STEADY_MS = 2500
+
+
+def _learners(group: Group, region: frozenset[int]) -> dict[int, Learner]:
+    """The members of a region that share a stream, and that all of them know."""
+    nodes = [group.nodes[sid] for sid in sorted(region)]
+    return {
+        node.sid: node.peer.role
+        for node in nodes
+        if node.peer is not None
+        and isinstance(node.peer.role, Learner)
+        and node.peer.role.neighbors is not None
+        and all(node.sid in other.members.servers for other in nodes)
+    }
+
+
+def _has_one_stream(group: Group, region: frozenset[int]) -> bool:
+    direct = [role for role in _learners(group, region).values() if role.relay is None]
+    return len(direct) <= 1 or not any(role.observer for role in direct)
+
+
+def one_stream(group: Group) -> None:
+    def shared() -> bool:
+        return group.all_serve() and all(_has_one_stream(group, one) for one in group.regions)
+
+    def is_steady() -> bool:
+        before = [_learners(group, region) for region in group.regions]
+        group.run(STEADY_MS)
+        return before == [_learners(group, region) for region in group.regions]
+
+    for _ in range(3):  # a connection that was cut may be found dead only now
+        what = "a region keeps several streams"
+        group.checks.demand(group.run(RETURN_MS, shared), "one stream", what)
+        if is_steady():
+            return
+    group.checks.demand(False, "one stream", "the observers of a region keep switching")
+
+
+def fed_observers(group: Group) -> list[int]:
+    """The observers that a relay feeds."""
+    roles = (one for region in group.regions for one in _learners(group, region).items())
+    return [sid for sid, role in roles if role.relay is not None]

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import TypeVar
 
 from tests.faults.zab.group import membership
-from tests.faults.zab.rows import Rows
+from tests.faults.zab.rows import Rows, rows, z
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.jute.quorum import Kind, LearnerInfo, Packet
 from zkd.config.servers import Membership
@@ -49,12 +49,10 @@ class Hand:
         end = self.log.last() or tree or 0
         committed = end if tree is None else tree
         named = (identity, f"{sid:016x}")
-        standing = StoredState(
-            sid, accepted, current, end, committed, trusted, sound, doubts, *named
-        )
+        stored = StoredState(sid, accepted, current, end, committed, trusted, sound, doubts, *named)
         if not served and current:
             served = (Served(members, current),)
-        self.peer = QuorumPeer(standing, settings, self.log, members, served=served)
+        self.peer = QuorumPeer(stored, settings, self.log, members, served=served)
         self.members = members
         self.feed(i.Tick())
 
@@ -99,9 +97,13 @@ class Hand:
         """The others already follow `leader`, or vote for this server."""
         outputs: list[o.Output] = []
         own = self.peer.election
-        assert own.current_vote is not None
-        others = sorted(own.voters - {own.sid})
-        if leader != own.sid and own.voters >= {own.sid} and len(own.voters) == 2:
+        assert own.fle.current_vote is not None
+        others = sorted(own.electorate.voters - {own.sid})
+        if (
+            leader != own.sid
+            and own.electorate.voters >= {own.sid}
+            and len(own.electorate.voters) == 2
+        ):
             best = Notification(ServerState.LOOKING, leader, 1 << 62, own.round, 1 << 30)
             return self.feed(i.Notified(leader, best)) + self.tick(200)
         if leader != own.sid:
@@ -163,6 +165,24 @@ class Hand:
         return self.feed(i.Propose([(first + n, body) for n, body in enumerate(bodies)]))
 
 
+def joined(hand: Hand, conn: int, sid: int, last: int, kind: int = Kind.FOLLOWER_INFO) -> list:
+    """A learner that comes to a leader that serves, up to UPTODATE."""
+    epoch = hand.peer.state.current
+    outputs = hand.join(conn, sid, accepted=epoch, kind=kind)
+    outputs += hand.packets(conn, ack_epoch(last, -1))
+    outputs += hand.packets(conn, bare(Kind.ACK, epoch << 32))
+    return outputs
+
+
+def leader_of_two() -> Hand:
+    """Server 3 leads 1 (connection 1) and 2 (connection 2) and has proposed 2:1."""
+    hand = Hand(3, rows("1:1-2"), accepted=1, current=1)
+    hand.serve()
+    joined(hand, 2, 2, z("1:2"))
+    hand.propose(b"a")
+    return hand
+
+
 # ---- what came of it
 
 
@@ -170,28 +190,31 @@ def of(outputs: Iterable[o.Output], kind: type[T]) -> list[T]:
     return [output for output in outputs if isinstance(output, kind)]
 
 
+def queued(output: o.Output, log: Rows | None) -> dict[int, list[Packet]]:
+    """The packets that an output queues, by connection. A row's body is its zxid."""
+    if isinstance(output, o.SendPackets):
+        return {output.conn: list(output.packets)}
+    if isinstance(output, o.SendProposals | o.SendInforms):
+        kind = Kind.PROPOSAL if isinstance(output, o.SendProposals) else Kind.INFORM
+        return {conn: [(kind, *txn, None) for txn in output.txns] for conn in output.conns}
+    if isinstance(output, o.SendCommits):
+        zxids = range(output.first, output.last + 1)
+        return {conn: [bare(Kind.COMMIT, zxid) for zxid in zxids] for conn in output.conns}
+    if isinstance(output, o.SendAcks):
+        zxids = range(output.first, output.last + 1)
+        return {output.conn: [bare(Kind.ACK, zxid) for zxid in zxids]}
+    if isinstance(output, o.SendPing):
+        return {output.conn: [(Kind.PING, output.zxid, b"", None)]}
+    if isinstance(output, o.SendHistory):
+        assert log is not None, "a history needs its log"
+        return {output.conn: list(pairs(n for n in log.zxids if output.after < n <= output.upto))}
+    return {}
+
+
 def sent(outputs: Iterable[o.Output], conn: int, log: Rows | None = None) -> list[tuple[int, int]]:
     """(kind, zxid) of everything for a connection, in order."""
-    found: list[tuple[int, int]] = []
-    for output in outputs:
-        if isinstance(output, o.SendPackets) and output.conn == conn:
-            found += [(packet[0], packet[1]) for packet in output.packets]
-        elif isinstance(output, o.SendProposals) and conn in output.conns:
-            found += [(Kind.PROPOSAL, zxid) for zxid, _ in output.txns]
-        elif isinstance(output, o.SendInforms) and conn in output.conns:
-            found += [(Kind.INFORM, zxid) for zxid, _ in output.txns]
-        elif isinstance(output, o.SendCommits) and conn in output.conns:
-            found += [(Kind.COMMIT, zxid) for zxid in range(output.first, output.last + 1)]
-        elif isinstance(output, o.SendAcks) and output.conn == conn:
-            found += [(Kind.ACK, zxid) for zxid in range(output.first, output.last + 1)]
-        elif isinstance(output, o.SendPing) and output.conn == conn:
-            found.append((Kind.PING, output.zxid))
-        elif isinstance(output, o.SendHistory) and output.conn == conn:
-            assert log is not None, "a history needs its log"
-            for zxid in log.zxids:
-                if output.after < zxid <= output.upto:
-                    found += [(Kind.PROPOSAL, zxid), (Kind.COMMIT, zxid)]
-    return found
+    mine = [output for output in outputs if getattr(output, "conn", conn) == conn]
+    return [packet[:2] for output in mine for packet in queued(output, log).get(conn, ())]
 
 
 # ---- packets

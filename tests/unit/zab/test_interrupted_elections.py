@@ -9,8 +9,8 @@ import pytest
 
 from tests.faults.zab.group import Group
 from tests.harness.variants import slow
-from tests.unit.zab import test_silent_leader
-from tests.unit.zab.test_silent_leader import SETTINGS, outputs, roles, sever
+from tests.unit.zab import timed_group
+from tests.unit.zab.timed_group import SETTINGS, outputs, roles, sever
 from zkd.base.jute.election import OVER
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
@@ -22,7 +22,7 @@ FOR_EVER_MS = 10**9
 
 
 def started(voters=3, observers=0, seed=0):
-    group = test_silent_leader.started(voters, observers, seed)
+    group = timed_group.started(voters, observers, seed)
     group.network.connect_tries = 21  # 400 ms, as long as a member dials
     return group
 

@@ -8,36 +8,17 @@ from dataclasses import replace
 import pytest
 
 from tests.faults.zab.group import Group, membership_of
+from tests.unit.zab.timed_group import SETTINGS, outputs, roles, sever, started
 from zkd.base.jute.election import OVER, SILENT, Doubt
 from zkd.base.jute.quorum import Kind
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
-from zkd.zab.settings import ElectionSettings, ZabSettings
+from zkd.zab.settings import ElectionSettings
 
-SETTINGS = ZabSettings(side_connections=True)
 SYNC_MS = SETTINGS.sync_ms
 SOON_MS = 1400
 SEEDS = range(8)
-
-
-def started(voters=3, observers=0, seed=0, *, older=(), apache=()):
-    """The last voter leads. `older` have no heartbeats; `apache` have no identities either."""
-    group = Group(voters, observers, seed, SETTINGS)
-    group.identifying = set(group.nodes) - set(apache)
-    group.beating = {sid: 1000 for sid in group.identifying if sid not in older}
-    group.network.delay_ms, group.network.dead_ms = (1, 2), 60_000
-    group.network.flushes = True
-    group.disk_ms = dict.fromkeys(group.nodes, 2)
-    group.start()
-    assert group.run(10_000, group.all_serve)
-    group.run(1000 + 37 * seed)
-    assert group.leader().sid == voters
-    return group
-
-
-def roles(group, *sids):
-    return [group.nodes[sid].peer.role for sid in sids or group.nodes]
 
 
 def until_next_epoch(group, *sids):
@@ -46,16 +27,6 @@ def until_next_epoch(group, *sids):
     nodes = [group.nodes[sid] for sid in sids]
     assert group.run(60_000, lambda: all(n.serving and n.epoch > epoch for n in nodes))
     return group.now - began
-
-
-def sever(group, *pairs):
-    for one, other in pairs:
-        group.network.cut_links |= {(one, other), (other, one)}
-
-
-def outputs(group, kind, *sids):
-    nodes = [group.nodes[sid] for sid in sids or group.nodes]
-    return [one for node in nodes for one in node.outputs if isinstance(one, kind)]
 
 
 # ---- a leader that is gone

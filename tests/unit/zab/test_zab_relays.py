@@ -93,7 +93,7 @@ def test_an_observer_that_answers_a_ping_has_not_received_what_was_only_proposed
     group.run(TICK)
     group.partition(3)
     group.run(TICK)
-    later, committed_later = group.now + 2 * lag.IN_TIME_MS, leader.proposed
+    later, committed_later = group.now + 2 * lag.IN_TIME_MS, leader.broadcast.proposed
     behind = lag.behind(leader.handlers.values(), lambda _: 0, later, committed_later)
     assert [one.txns for one in behind if one.sid == 4] == [2]
 
