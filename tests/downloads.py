@@ -5,17 +5,17 @@ A test that does not find them does the same by itself, while other tests wait f
 
 from __future__ import annotations
 
-import sys
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.compatibility.applications.kafka import cluster as kafka
 from tests.compatibility.clients import builds
 from tests.faults.nemesis import linearizability
-from tests.harness.maven import BuildFailed
+from tests.runner import CommandLine, run_program
 
 
-def main() -> None:
+def main(command: CommandLine) -> bool:
     """Go compiles while Maven waits for the network."""
+    command.parse_args()
     with ThreadPoolExecutor(1) as beside:
         go = [beside.submit(build) for build in (builds.go_client, linearizability.program)]
         for version in builds.JAVA_CLIENTS:
@@ -24,10 +24,8 @@ def main() -> None:
         kafka.install()
         for built in go:
             built.result()
+    return True
 
 
 if __name__ == "__main__":
-    try:
-        main()
-    except BuildFailed as error:
-        sys.exit(str(error))
+    run_program(main)

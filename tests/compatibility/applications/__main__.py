@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import argparse
 import logging
 import shutil
-import sys
 import time
 import traceback
 from pathlib import Path
 
 from tests.compatibility.applications import table
-from tests.compatibility.applications.catalog import RUNS
 from tests.compatibility.applications.mix import Mix
 from tests.compatibility.applications.stage import Run, perform
+from tests.compatibility.applications.table import RUNS
 from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.servers import folder_for
+from tests.runner import CommandLine, keep_logs, progress, run_program, write_report
 
 KINDS = {"zkd": ZKD, "apache": APACHE}
 
@@ -36,51 +35,37 @@ def attempt(run: Run, kind: str, label: str, output: Path, record: bool) -> tabl
             result = table.Result("", stage.times, stage.checked)
         except Exception:  # noqa: BLE001 - any failure is this run's result, and is printed
             result = table.Result(traceback.format_exc())
-            for log in (*directory.glob("*/log"), *directory.glob("ensemble/*/log")):
-                (output / label).mkdir(parents=True, exist_ok=True)
-                shutil.copy(log, output / label / f"{log.parent.name}.log")
-            print(f"{result.failure}\nThe logs are in {output / label}.", file=sys.stderr)
-    print(f"{label}, {time.monotonic() - began:.0f} s, {result}", file=sys.stderr, flush=True)
+            progress(result.failure)
+            keep_logs(directory, output / label)
+    progress(f"{label}, {time.monotonic() - began:.0f} s, {result}")
     return result
 
 
-def main() -> int:
+def main(command: CommandLine) -> bool:
     names = [run.name for run in RUNS]
-    parser = argparse.ArgumentParser(
-        prog="python -m tests.compatibility.applications", description=__doc__
-    )
-    parser.add_argument("names", nargs="*", metavar="RUN", help=f"default: {' '.join(names)}")
-    parser.add_argument("--on", choices=KINDS, help="begin only on this kind of server")
-    parser.add_argument("--output", type=Path, default=Path("build/applications"), metavar="DIR")
-    parser.add_argument(
-        "--record",
-        action="store_true",
-        help="summarize the requests to zkd in applications/RUN/mix.json; a proxy records "
-        "them, which distorts the times",
-    )
-    options = parser.parse_args()
-    if unknown := set(options.names) - set(names):
-        parser.error(f"no run is named {min(unknown)}; choose from {', '.join(names)}")
+    command.add_argument("names", nargs="*", metavar="RUN", help=f"default: {' '.join(names)}")
+    command.option("--on", None, "begin only on this kind of server", choices=KINDS)
+    command.option("--record", False, "renew RUN/mix.json through a proxy, which distorts times")
+    command.out("applications")
+    options = command.parse_args()
+    command.check_names(options.names, names)
     logging.getLogger("kazoo").setLevel(logging.CRITICAL)  # every fault drops a connection
     results = []
     for run in RUNS:
-        found = {
+        by_kind = {
             kind: attempt(
-                run, kind, f"{run.name}-{name}", options.output, options.record and kind == ZKD
+                run, kind, f"{run.name}-{name}", options.out, options.record and kind == ZKD
             )
             for name, kind in KINDS.items()
             if run.name in (options.names or names)
             and kind in run.kinds
             and options.on in (None, name)
         }
-        if found:
-            results.append((run, found))
-    text = f"{table.runs(results)}\n{table.times(results)}"
-    options.output.mkdir(parents=True, exist_ok=True)
-    (options.output / "results.md").write_text(text)
-    print(text, end="")
-    return int(any(result.failure for _, found in results for result in found.values()))
+        if by_kind:
+            results.append((run, by_kind))
+    write_report(options.out / "results.md", f"{table.runs(results)}\n{table.times(results)}")
+    return not any(result.failure for _, by_kind in results for result in by_kind.values())
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

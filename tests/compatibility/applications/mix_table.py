@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from tests.runner import markdown
+
 PAGE = Path(__file__).parents[3] / "docs" / "development" / "requests.md"
 NAMES = {
     "kafka": "Kafka", "solr": "Solr", "hbase": "HBase", "bookkeeper": "BookKeeper",
@@ -71,11 +73,10 @@ def page() -> str:
         for title, file in files.items()
         if file.exists()
     }
-    rows = [["Measure", *columns], ["---", *["---:"] * len(columns)]]
     titles = next(iter(columns.values()))
-    rows += [[title, *(cells[title] for cells in columns.values())] for title in titles]
+    rows = [[title, *(cells[title] for cells in columns.values())] for title in titles]
     text = PAGE.read_text().partition("\n|")[0]
-    return text + "".join(f"\n| {' | '.join(row)} |" for row in rows) + "\n"
+    return f"{text}\n{markdown(['Measure', *columns], rows)}\n"
 
 
 if __name__ == "__main__":

@@ -1,13 +1,18 @@
-"""The results of runs as the tables of docs/development/applications.md."""
+"""All runs, and their results as the tables of docs/development/applications.md."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from tests.compatibility.applications import bookkeeper, hadoop, hbase, helix, kafka, patroni, solr
 from tests.compatibility.applications.stage import Run
 from tests.harness import apache
 from tests.harness.ensemble import APACHE, ZKD
+from tests.runner import markdown
+
+RUNS = [run for one in (kafka, solr, hbase, bookkeeper, helix, hadoop, patroni) for run in one.RUNS]
+
 
 CONTROL = f"Apache ZooKeeper {apache.VERSION}"
 
@@ -49,7 +54,7 @@ def runs(results: Results) -> str:
             ours, control = (str(found.get(kind, "not run")) for kind in (ZKD, APACHE))
             outcome = [ours, control.partition(":")[0]]
         rows.append([title(run, "../"), run.work, run.faults, *outcome])
-    return _table(["Application", "Workload", "Faults", "zkd", CONTROL], rows)
+    return markdown(["Application", "Workload", "Faults", "zkd", CONTROL], rows, 5) + "\n"
 
 
 def times(results: Results) -> str:
@@ -62,9 +67,4 @@ def times(results: Results) -> str:
             for what, s in ours.items()
             if what in theirs
         ]
-    return _table(["Application", "Operation", "zkd", CONTROL, "Ratio"], rows)
-
-
-def _table(head: list[str], rows: Iterable[list[str]]) -> str:
-    lines = [f"| {' | '.join(row)} |" for row in (head, *rows)]
-    return "\n".join([lines[0], "|" + "---|" * len(head), *lines[1:]]) + "\n"
+    return markdown(["Application", "Operation", "zkd", CONTROL, "Ratio"], rows, 2) + "\n"

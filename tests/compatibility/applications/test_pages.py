@@ -6,8 +6,7 @@ import re
 from pathlib import Path
 
 from tests.compatibility.applications import table
-from tests.compatibility.applications.catalog import RUNS
-from tests.compatibility.applications.table import Result
+from tests.compatibility.applications.table import RUNS, Result
 from tests.harness.ensemble import APACHE, ZKD
 
 ROOT = Path(__file__).parents[3]

@@ -13,10 +13,8 @@ has none.
 
 from __future__ import annotations
 
-import argparse
 import re
 import subprocess
-import sys
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -26,6 +24,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.harness import apache
+from tests.runner import CommandLine, run_program
 from zkd.config import Config, Examination, Finding, examine, keys, properties
 from zkd.config.needs import NO_EFFECT
 from zkd.config.servers import Membership, PeerAddress, parse_membership
@@ -384,10 +383,9 @@ def compare(paths: Sequence[Path]) -> dict[Path, list[Difference]]:
         }
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
-    parser.add_argument("files", nargs="+", type=Path, metavar="FILE")
-    files = parser.parse_args().files
+def main(command: CommandLine) -> bool:
+    command.add_argument("files", nargs="+", type=Path, metavar="FILE")
+    files = command.parse_args().files
     found = compare(files)
     for path, differences in found.items():
         for difference in differences:
@@ -395,8 +393,8 @@ def main() -> int:
     unexplained = sum(not one.reason for differences in found.values() for one in differences)
     same = sum(not differences for differences in found.values())
     print(f"{len(files)} configurations, {same} without a difference, {unexplained} not explained")
-    return 1 if unexplained else 0
+    return not unexplained
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

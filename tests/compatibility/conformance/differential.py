@@ -12,7 +12,6 @@ or more, which is the default, also fails if an entry of the table of difference
 from __future__ import annotations
 
 import argparse
-import sys
 import time
 from collections import Counter
 from pathlib import Path
@@ -23,6 +22,7 @@ from tests.compatibility.conformance.generator import BATCHES, Generator
 from tests.compatibility.conformance.lockstep import Lockstep, Outcome, report
 from tests.compatibility.conformance.shrink import Script, shrink
 from tests.compatibility.conformance.steps import count_requests, dumps, loads
+from tests.runner import CommandLine, run_program
 
 REQUESTS_PER_SEED = 5000
 REQUESTS_FULL = 100_000
@@ -100,32 +100,27 @@ def shrunk(
     return shrink(script, shows), last
 
 
-def main(arguments: list[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
-    parser.add_argument(
-        "--a", default=servers.REFERENCE, choices=servers.KINDS, help="the reference"
-    )
-    parser.add_argument("--b", default="zkd", choices=servers.KINDS)
-    parser.add_argument("--seed", type=int, default=1, help="the first seed")
-    parser.add_argument("--requests", type=int, default=REQUESTS_FULL, help="in all")
-    parser.add_argument("--per-seed", type=int, default=REQUESTS_PER_SEED)
-    parser.add_argument("--no-shrink", action="store_true")
-    parser.add_argument("--go-on", action="store_true", help="do not stop at a failing seed")
-    parser.add_argument("--replay", type=Path, help="a script instead of seeds")
-    parser.add_argument("--save", type=Path, help="where a failing script goes")
-    chosen = parser.parse_args(arguments)
-    for kind in (chosen.a, chosen.b):
-        if reason := servers.missing(kind):
-            parser.error(reason)
+def main(command: CommandLine) -> bool:
+    command.option("--a", servers.REFERENCE, "the reference", choices=servers.KINDS)
+    command.option("--b", "zkd", "the server under test", choices=servers.KINDS)
+    command.option("--seed", 1, "the first seed")
+    command.option("--requests", REQUESTS_FULL, "in all")
+    command.option("--per-seed", REQUESTS_PER_SEED, "requests for each seed")
+    command.option("--no-shrink", False, "do not shorten a failing script")
+    command.option("--go-on", False, "do not stop at a failing seed")
+    command.option("--replay", None, "a script instead of seeds", type=Path)
+    command.option("--save", None, "the file for a failing script", type=Path)
+    chosen = command.parse_args()
+    command.require(servers.missing(chosen.a) or servers.missing(chosen.b))
     if chosen.replay:
         script = loads(chosen.replay.read_text())
         outcome = run_script(chosen.a, chosen.b, script, chosen.seed)
         print(report(outcome) or "no difference")
-        return 1 if outcome.found else 0
+        return not outcome.found
     return _run_seeds(chosen)
 
 
-def _run_seeds(chosen: argparse.Namespace) -> int:
+def _run_seeds(chosen: argparse.Namespace) -> bool:
     total, allowed, replies = 0, Counter[str](), Counter[tuple[str, int]]()
     begin, failed, seed = time.monotonic(), 0, chosen.seed
     while total < chosen.requests:
@@ -153,7 +148,7 @@ def _run_seeds(chosen: argparse.Namespace) -> int:
     unused = _unused(chosen, total, allowed)
     if unused and not failed:
         print("entries of the table of differences that nothing needs: " + ", ".join(unused))
-    return 1 if failed or unused else 0
+    return not (failed or unused)
 
 
 def _unused(chosen: argparse.Namespace, total: int, allowed: Counter[str]) -> list[str]:
@@ -176,4 +171,4 @@ def _print_shrunk(chosen: argparse.Namespace, outcome: Outcome, script: Script, 
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

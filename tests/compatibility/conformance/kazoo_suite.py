@@ -12,7 +12,6 @@ fetch anything.
 
 from __future__ import annotations
 
-import argparse
 import os
 import shutil
 import subprocess
@@ -22,6 +21,7 @@ from pathlib import Path
 
 from tests.harness import apache as debian
 from tests.harness import kerberos
+from tests.runner import CommandLine, run_program
 
 ROOT = Path(__file__).resolve().parents[3]
 KAZOO = "kazoo==2.11.0"
@@ -115,10 +115,9 @@ def environment(server: str, size: int, source: Path, scratch: Path) -> dict[str
     return env
 
 
-def main(arguments: list[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
-    parser.add_argument("--server", choices=("zkd", "apache"), default="zkd")
-    chosen, rest = parser.parse_known_args(arguments)
+def main(command: CommandLine) -> bool:
+    command.option("--server", "zkd", "the kind of server", choices=("zkd", "apache"))
+    chosen, rest = command.parse_known_args()
     named = [argument for argument in rest if argument.startswith("kazoo/")]
     folder = cache()
     source = checkout(folder)
@@ -137,12 +136,12 @@ def main(arguments: list[str] | None = None) -> int:
         of_realm = realm_environment(realm)
         for size, pytest_arguments in runs.items():
             env = environment(chosen.server, size, source, Path(scratch)) | of_realm
-            command = [python(folder), "-m", "pytest", *pytest_arguments]
+            pytest = [python(folder), "-m", "pytest", *pytest_arguments]
             # kazoo writes a jaas.conf; zkd does not start if all may read its secrets.
-            done = subprocess.run(command, cwd=source, env=env, umask=0o077, check=False)
+            done = subprocess.run(pytest, cwd=source, env=env, umask=0o077, check=False)
             codes.append(done.returncode)
-    return max(codes)
+    return not any(codes)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

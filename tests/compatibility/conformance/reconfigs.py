@@ -9,11 +9,9 @@ after each change, and serve again after a restart of all.
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import contextlib
 import re
-import sys
 import threading
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -35,6 +33,7 @@ from tests.harness.servers import Server, folder_for
 from tests.harness.trees import CONFIG
 from tests.harness.waiting import until
 from tests.harness.words import four_letters_async
+from tests.runner import CommandLine, run_program
 from zkd.config import load
 from zkd.testing.ports import stable_ports
 
@@ -232,15 +231,13 @@ def _lines(text: str) -> tuple[str, ...]:
     return tuple(sorted(short.split("\n")[:-1]))
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("--a", choices=("apache", "apache39"), default=servers.REFERENCE)
-    parser.add_argument("--seed", type=int, action="append", help="default: 0 to 3")
-    parser.add_argument("--requests", type=int, default=1000, help="for each seed")
-    parser.add_argument("--servers", type=int, choices=(1, 3), default=3)
-    given = parser.parse_args()
-    if reason := servers.missing(given.a):
-        parser.error(reason)
+def main(command: CommandLine) -> bool:
+    command.option("--a", servers.REFERENCE, "the reference", choices=("apache", "apache39"))
+    command.option("--seed", [], "default: 0 to 3", type=int)
+    command.option("--requests", 1000, "for each seed")
+    command.option("--servers", 3, "the size of each ensemble", choices=(1, 3))
+    given = command.parse_args()
+    command.require(servers.missing(given.a))
     failed = False
     for seed in given.seed or range(4):
         outcome = compare(given.a, seed, given.requests, given.servers)
@@ -250,8 +247,8 @@ def main() -> int:
         print(f"{given.a}, seed {seed}: {len(outcome.found)} differences", *outcome.found, sep="\n")
         print(f"  answers {dict(codes)}\n  allowed {dict(outcome.allowed)}", flush=True)
         failed = failed or bool(outcome.found)
-    return int(failed)
+    return not failed
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

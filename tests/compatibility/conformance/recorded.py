@@ -10,10 +10,8 @@ as good as a comparison with the server itself, and takes a fraction of the time
 
 from __future__ import annotations
 
-import argparse
 import json
 import lzma
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -26,6 +24,7 @@ from tests.compatibility.conformance.normal import Event, Reply, Value
 from tests.compatibility.conformance.player import Observation, Player, Seen
 from tests.compatibility.conformance.scenarios import SCENARIOS
 from tests.compatibility.conformance.steps import Step, dumps, loads
+from tests.runner import CommandLine, run_program
 
 FOLDER = Path(__file__).with_name("recorded")
 
@@ -128,31 +127,28 @@ def replay(path: Path, kind: str, timeout_s: float = 10.0) -> Outcome:
     return judge.outcome
 
 
-def main(arguments: list[str] | None = None) -> int:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
-    parser.add_argument("action", choices=("record", "replay"))
-    parser.add_argument("files", nargs="*", type=Path, help="to replay; all by default")
-    parser.add_argument("--kind", default="zkd", choices=servers.KINDS)
-    parser.add_argument("--seed", type=int, action="append", help="to record; may be repeated")
-    parser.add_argument("--scenarios", action="store_true", help="record scenarios.py")
-    parser.add_argument("--requests", type=int, default=5000)
-    chosen = parser.parse_args(arguments)
+def main(command: CommandLine) -> bool:
+    command.add_argument("action", choices=("record", "replay"))
+    command.add_argument("files", nargs="*", type=Path, help="to replay; default: all")
+    command.option("--kind", "zkd", "the kind of server", choices=servers.KINDS)
+    command.option("--seed", [], "to record; may be repeated", type=int)
+    command.option("--scenarios", False, "record scenarios.py")
+    command.option("--requests", 5000, "for each seed")
+    chosen = command.parse_args()
     if chosen.action == "record":
         for seed in chosen.seed or ():
             print(record(chosen.kind, seed, chosen.requests))
         for name in SCENARIOS if chosen.scenarios else ():
             print(record_scenario(chosen.kind, name))
-        return 0
+        return True
     failed = 0
     for path in chosen.files or sorted(FOLDER.glob("*.xz")):
         outcome = replay(path, chosen.kind)
         failed += bool(outcome.found)
         print(f"{path.name}: {outcome.requests} requests, {len(outcome.found)} differences")
         print(report(outcome), end="\n" if outcome.found else "")
-    return 1 if failed else 0
+    return not failed
 
-
-__all__ = ["read", "record", "record_scenario", "replay", "settings_of"]
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

@@ -7,7 +7,6 @@ again.
 
 from __future__ import annotations
 
-import argparse
 import os
 import re
 import subprocess
@@ -16,6 +15,8 @@ import tempfile
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+
+from tests.runner import CommandLine, run_program
 
 NAMES = (
     "stranger", "either", "client", "learner", "voter", "asker", "remote", "heartbeats", "login",
@@ -40,12 +41,11 @@ def fuzz(
         for path in FOLDER.glob(f"found/{name}-*"):
             (corpus / name / path.name).write_bytes(path.read_bytes())
     arguments = [",".join(names), str(runs), str(seconds), str(seed), str(corpus)]
-    with tempfile.TemporaryDirectory(
-        prefix="zkd-fuzz-"
-    ) as scratch:  # libFuzzer ends without a word
+    # libFuzzer exits without removing temporary files.
+    with tempfile.TemporaryDirectory(prefix="zkd-fuzz-") as scratch:
         done = subprocess.run(
             [sys.executable, "-m", "tests.faults.fuzz.one", *arguments],
-            cwd=FOLDER.parents[1],
+            cwd=FOLDER.parents[2],
             env=os.environ | {"TMPDIR": scratch},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -56,35 +56,27 @@ def fuzz(
     return done.returncode, done.stdout[-6000:]
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description="Fuzz the ports and the parsers.")
-    parser.add_argument("targets", nargs="*", choices=[*NAMES, []], help="all by default")
-    parser.add_argument(
-        "--runs", type=int, help="inputs, of all targets together; slow ones count more"
-    )
-    parser.add_argument("--seconds", type=int, default=0, help="for each target; 0: no limit")
-    parser.add_argument("--seed", type=int, default=0, help="0: another one each time")
-    parser.add_argument("--jobs", type=int, default=os.cpu_count())
-    chosen = parser.parse_args()
-    names = chosen.targets or NAMES
-    each = RUNS if chosen.runs is None else -(-chosen.runs // len(names))
-    failed = 0
-    with ThreadPoolExecutor(chosen.jobs) as pool:
-        for name, (status, told) in zip(
-            names,
-            pool.map(
-                lambda n: fuzz([n], each, chosen.seed, FOLDER / "corpus", chosen.seconds), names
-            ),
-            strict=True,
-        ):
-            failed += status != 0
-            done = re.search(r"number_of_executed_units: (\d+)", told)
-            count = done[1] if done else "some"
-            print(f"{name}: {count} inputs, {'a finding' if status else 'nothing found'}")
-            if status:
-                print(told)
-    return 1 if failed else 0
+def main(command: CommandLine) -> bool:
+    command.add_argument("targets", nargs="*", metavar="TARGET", help=f"default: {' '.join(NAMES)}")
+    command.option("--runs", None, "inputs of all targets together; slow ones count more", type=int)
+    command.option("--seconds", 0, "for each target; 0: no limit")
+    command.option("--seed", 0, "0: another one each time")
+    command.option("--jobs", os.cpu_count(), "targets at a time")
+    options = command.parse_args()
+    command.check_names(options.targets, NAMES)
+    names = options.targets or NAMES
+    runs = RUNS if options.runs is None else -(-options.runs // len(names))
+
+    def passes(name: str) -> bool:
+        status, output = fuzz([name], runs, options.seed, FOLDER / "corpus", options.seconds)
+        count = re.search(r"number_of_executed_units: (\d+)", output)
+        verdict = f"a finding\n{output}" if status else "nothing found"
+        print(f"{name}: {count[1] if count else 'some'} inputs, {verdict}", flush=True)
+        return not status
+
+    with ThreadPoolExecutor(options.jobs) as pool:
+        return all(list(pool.map(passes, names)))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

@@ -7,7 +7,7 @@ import os
 import subprocess
 import sys
 
-from click.testing import CliRunner
+import pytest
 
 from tests.faults.nemesis import errors
 from tests.faults.nemesis.__main__ import main
@@ -15,6 +15,7 @@ from tests.faults.nemesis.kinds import KINDS, NOT_FOR_APACHE
 from tests.faults.nemesis.plan import MODES_FROM, Fault, plan
 from tests.faults.nemesis.topology import APACHE, PREVIOUS, ZKD, Layout, Modes
 from tests.harness.servers import ROOT
+from tests.runner import CannotRun, CommandLine
 
 MIXED = [plan(seed) for seed in range(1, 61)]
 WITH_MODES = [plan(seed) for seed in range(MODES_FROM, MODES_FROM + 12)]
@@ -135,6 +136,5 @@ def test_a_fault_explains_only_its_own_errors_on_its_own_member() -> None:
 
 
 def test_a_run_without_a_fault_is_refused() -> None:
-    result = CliRunner().invoke(main, ["--seed", "7", "--episode", "99", "--plan"])
-    assert result.exit_code == 2
-    assert "no fault" in result.output
+    with pytest.raises(CannotRun, match="no fault"):
+        main(CommandLine(), ["--seed", "7", "--episode", "99", "--plan"])

@@ -5,11 +5,8 @@ The exit status is 1 if a scene fails.
 
 from __future__ import annotations
 
-import argparse
 import asyncio
-import resource
 import shutil
-import sys
 import tempfile
 from pathlib import Path
 
@@ -18,6 +15,7 @@ import uvloop
 from tests.faults.overload.scenes import SCENES
 from tests.faults.overload.stage import Row, Stage
 from tests.performance.bench import generator
+from tests.runner import CommandLine, positive, raise_open_file_limit, run_program
 
 SCENE_WITHIN_S = 240
 
@@ -53,19 +51,16 @@ def play(name: str, scale: float, out: Path, *, tls: bool) -> Row:
     return stage.row
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.faults.overload", description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=SCENES, default=list(SCENES))
-    parser.add_argument("--tls", action="store_true", help="with TLS and logins")
-    parser.add_argument("--scale", type=float, default=1, help="of clients, processes and seconds")
-    parser.add_argument("--out", type=Path, default=Path("build/overload"))
-    options = parser.parse_args()
-    if not 0 < options.scale <= 5:
-        parser.error("--scale must be above 0 and at most 5")
-    _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if files < (needed := round(10_000 * options.scale) + 500):
-        parser.error(f"{needed} open files are needed: raise `ulimit -Hn`, or lower --scale")
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
+def main(command: CommandLine) -> bool:
+    command.option("--only", list(SCENES), "these scenes", nargs="+", choices=SCENES)
+    command.option("--tls", False, "with TLS and logins")
+    command.option("--scale", 1.0, "of clients, processes and seconds", type=positive)
+    command.out("overload")
+    options = command.parse_args()
+    if options.scale > 5:
+        command.error("--scale must be at most 5")
+    if raise_open_file_limit() < (needed := round(10_000 * options.scale) + 500):
+        command.error(f"{needed} open files are needed: raise `ulimit -Hn`, or lower --scale")
     options.out.mkdir(parents=True, exist_ok=True)
     generator.build()
     print(Row.HEAD, flush=True)
@@ -74,8 +69,8 @@ def main() -> int:
         rows.append(play(name, options.scale, options.out, tls=options.tls))
         print(rows[-1], flush=True)
     (options.out / "table.md").write_text("\n".join([Row.HEAD, *map(str, rows), ""]))
-    return int(any(row.faults for row in rows))
+    return not any(row.faults for row in rows)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

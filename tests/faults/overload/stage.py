@@ -20,6 +20,7 @@ from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import descendants, name_of
 from tests.harness.waiting import until_async
 from tests.harness.words import four_letters, last_zxid
+from tests.integration.directories import pss_bytes
 
 DEFAULTS = {"tickTime": 2000, "initLimit": 10, "syncLimit": 5, "maxClientCnxns": 60}
 """In place of the harness's settings for quick tests."""
@@ -203,7 +204,7 @@ class Stage:
     def _watch_memory(self, over: threading.Event) -> None:
         while not over.wait(0.5):
             for root in self._supervisors:
-                used = {pid: _memory_mb(pid) for pid in [root, *descendants(root)]}
+                used = {pid: pss_bytes([pid]) / 2**20 for pid in [root, *descendants(root)]}
                 if sum(used.values()) > self.row.peak_mb:
                     self.row.peak_mb = sum(used.values())
                     self.peak = [f"{name_of(pid) or 'other'}: {used[pid]:.0f} MiB" for pid in used]
@@ -233,11 +234,3 @@ class Stage:
 
 def _is_idle(port: int) -> bool:
     return "Outstanding: 0\n" in four_letters(port, "srvr")
-
-
-def _memory_mb(pid: int) -> float:
-    """The proportional set size of a process; 0 if it has ended."""
-    try:
-        return int(Path(f"/proc/{pid}/smaps_rollup").read_text().split("Pss:")[1].split()[0]) / 1024
-    except (OSError, IndexError):
-        return 0

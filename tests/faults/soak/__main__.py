@@ -6,9 +6,6 @@ report.
 
 from __future__ import annotations
 
-import argparse
-import signal
-import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -18,6 +15,7 @@ from tests.faults.soak.load import Load
 from tests.faults.soak.operators import Operators
 from tests.faults.soak.tally import Tally
 from tests.harness.waiting import until
+from tests.runner import CannotRun, CommandLine, positive, run_program, write_report
 
 SAMPLES = "samples.csv"
 SAMPLE_EVERY_S = 10.0
@@ -44,49 +42,40 @@ def run(out: Path, minutes: float, sessions: float, settings: Sequence[str]) -> 
             tally.end()
 
 
-def report(out: Path) -> bool:
-    """Draw the plots and print the table; whether the run has passed."""
+def judge_run(out: Path) -> bool:
+    """Draw the plots and print the table. Return whether the run has passed."""
     try:
         series = samples.parse((out / SAMPLES).read_text())
     except (OSError, ValueError) as error:
-        sys.exit(f"{out / SAMPLES}: {error}; name the directory of a soak")
+        raise CannotRun(f"{out / SAMPLES}: {error}; name the directory of a soak") from None
     for figure, subjects in series.items():
         if figure in growth.LIMITS:
             (out / f"{figure}.svg").write_text(plots.plot(figure, subjects))
     rows = growth.judge(series)
-    text = growth.table(rows, samples.last_second(series))
-    (out / "report.md").write_text(text)
-    print(f"{text}The samples, plots and logs are in {out}")
+    write_report(out / "report.md", growth.table(rows, samples.last_second(series)))
+    print(f"The samples, plots and logs are in {out}")
     return growth.passes(rows)
 
 
-def positive(text: str) -> float:
-    if not 0 < float(text) < float("inf"):
-        raise argparse.ArgumentTypeError(f"{text} is not a number above 0")
-    return float(text)
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.faults.soak", description=__doc__)
-    parser.add_argument("--minutes", type=positive, default=120)
-    parser.add_argument("--sessions", type=positive, default=10, help="new sessions a second")
-    parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE")
-    parser.add_argument("--out", type=Path, default=Path(time.strftime("build/soak/%Y%m%d-%H%M%S")))
-    parser.add_argument("--report", type=Path, metavar="DIRECTORY", help="only report on this run")
-    options = parser.parse_args()
+def main(command: CommandLine) -> bool:
+    command.option("--minutes", 120, "the duration", type=positive)
+    command.option("--sessions", 10, "new sessions a second", type=positive)
+    command.settings()
+    command.out(time.strftime("soak/%Y%m%d-%H%M%S"))
+    command.option("--report", None, "only report on this run", type=Path, metavar="DIRECTORY")
+    options = command.parse_args()
     if options.report is None:
         out = options.out.resolve()
         out.mkdir(parents=True, exist_ok=True)
         if any(out.iterdir()):
-            parser.error(f"{out} is not empty; name a new directory with --out")
+            command.error(f"{out} is not empty; name a new directory with --out")
         print(f"For a report meanwhile: python -m tests.faults.soak --report {out}", flush=True)
-        signal.signal(signal.SIGTERM, signal.default_int_handler)
         try:
-            run(out, options.minutes, options.sessions, options.set)
+            run(out, options.minutes, options.sessions, list(map("=".join, options.set)))
         except KeyboardInterrupt:
             print("The run was ended early.")
-    return 0 if report(options.report or options.out) else 1
+    return judge_run(options.report or options.out)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

@@ -1,16 +1,12 @@
 """Causes faults on real servers, and compares the alerts that are sent with the expected ones.
 
-    python -m tests.integration.alerts.run [--jobs N] [FAULT...]
-
 It needs root, for tmpfs mounts and control groups. The exit status is 1 if a fault sends other
 alerts than its own.
 """
 
 from __future__ import annotations
 
-import argparse
 import os
-import sys
 import tempfile
 import time
 import traceback
@@ -19,6 +15,7 @@ from pathlib import Path
 
 from tests.integration.alerts.faults import FAULTS
 from tests.integration.alerts.lab import Lab
+from tests.runner import CommandLine, run_program
 
 
 def provoke(name: str) -> tuple[bool, str]:
@@ -40,15 +37,13 @@ def provoke(name: str) -> tuple[bool, str]:
     )
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, epilog=f"faults: {' '.join(FAULTS)}")
-    parser.add_argument("faults", nargs="*", metavar="FAULT", help="default: all")
-    parser.add_argument("--jobs", type=int, default=5, help="faults at a time; they mostly wait")
-    options = parser.parse_args()
-    if unknown := set(options.faults) - set(FAULTS):
-        parser.error(f"no such fault: {', '.join(sorted(unknown))}; --help lists them")
+def main(command: CommandLine) -> bool:
+    command.add_argument("faults", nargs="*", metavar="FAULT", help=f"default: {' '.join(FAULTS)}")
+    command.option("--jobs", 5, "faults at a time; they mostly wait")
+    options = command.parse_args()
+    command.check_names(options.faults, FAULTS)
     if os.geteuid() != 0:
-        parser.error("run it as root: each server gets a tmpfs")
+        command.error("run it as root: each server gets a tmpfs")
     wrong = 0
     for busy, jobs in ((False, options.jobs), (True, 1)):
         names = [name for name in options.faults or FAULTS if FAULTS[name].busy == busy]
@@ -57,8 +52,8 @@ def main() -> int:
                 good, line = done.result()
                 wrong += not good
                 print(line, flush=True)
-    return 1 if wrong else 0
+    return not wrong
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

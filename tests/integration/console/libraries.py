@@ -13,6 +13,8 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from tests.runner import CommandLine, run_program
+
 PINS = Path(__file__).with_name("node")
 STATIC = Path(__file__).parents[3] / "zkd/server/admin/console/static"
 VENDOR = STATIC / "vendor"
@@ -48,7 +50,8 @@ def vendor_files(modules: Path) -> dict[str, bytes]:
     return files | {"VERSIONS.txt": "\n".join([*notes, ""]).encode()}
 
 
-def main() -> None:
+def main(command: CommandLine) -> bool:
+    command.parse_args()
     lock = ["npm", "install", "--package-lock-only", "--omit-lockfile-registry-resolved", *QUIET]
     subprocess.run(lock, cwd=PINS, timeout=300, check=True)
     with tempfile.TemporaryDirectory() as folder:
@@ -58,7 +61,8 @@ def main() -> None:
         (VENDOR / name).parent.mkdir(parents=True, exist_ok=True)
         (VENDOR / name).write_bytes(content)
     print(files["VERSIONS.txt"].decode())
+    return True
 
 
 if __name__ == "__main__":
-    main()
+    run_program(main)

@@ -8,7 +8,6 @@ expiry by then. The day before in the charts is made up. For the last pictures m
 
 from __future__ import annotations
 
-import argparse
 import functools
 import logging
 import math
@@ -30,6 +29,7 @@ from tests.harness.passes import Passes
 from tests.harness.servers import free_port
 from tests.integration.console.browser import Tab, chromium
 from tests.integration.console.shop import CONFIG, Shop
+from tests.runner import CommandLine, run_program
 from zkd import testing
 from zkd.server.admin.console.samples import FIELDS, GAP_MS, MINUTE_MS, SampleFile, SampleStore
 
@@ -180,11 +180,10 @@ def other_sign_ins(browser: Browser, folder: Path) -> None:
             tab.close()
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description="Pictures of each page of the console.")
-    parser.add_argument("folder", type=Path)
-    parser.add_argument("--seconds", type=float, default=90, help="of load before the pictures")
-    arguments = parser.parse_args()
+def main(command: CommandLine) -> bool:
+    command.add_argument("folder", type=Path)
+    command.option("--seconds", 90.0, "of load before the pictures")
+    arguments = command.parse_args()
     logging.getLogger("kazoo").setLevel(logging.CRITICAL)  # its servers are killed on purpose
     with three_members() as ensemble:
         former = ensemble.leader()
@@ -226,7 +225,8 @@ def main() -> None:
             shoot("server-away")
             assert not tab.errors, tab.errors
     print(f"the pictures are in {arguments.folder}")
+    return True
 
 
 if __name__ == "__main__":
-    main()
+    run_program(main)

@@ -12,8 +12,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from tests.performance.bench import servers
-from tests.performance.bench.compare import Contender, markdown
+from tests.performance.bench.compare import Contender
 from tests.performance.bench.generator import BINARY, Case, Result, Timing, run
+from tests.runner import markdown
 
 BATCH = 1000
 AHEAD = 8
@@ -58,7 +59,7 @@ def measure(server: Contender, znodes: int) -> list[Bulk]:
     for workload, what in WORKLOADS.items():
         case = Case(workload, 1, AHEAD, keys=znodes)
         with _beside(server) as other:
-            done = run(server.servers, case, Timing(), pids=server.pids, options=options)
+            done = server.run(case, Timing(), *options)
         found.append(Bulk(server.name, what, done, other[0]))
     return found
 

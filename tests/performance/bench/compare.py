@@ -11,20 +11,18 @@ the first. Standard output is markdown; exit status 1 if any answer was wrong.
 
 from __future__ import annotations
 
+import argparse
 import json
 import os
 import statistics
-import sys
-import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
 
-import click
-
 from tests.performance.bench import warmth
 from tests.performance.bench.generator import KEYS, Case, Result, Timing, build, parse_case, run
+from tests.runner import CommandLine, markdown, progress, run_program
 
 QUICK = ("get@64x1", "get@8x100", "set@64x1", "set@8x100", "create@8x100", "mixed@64x1")
 
@@ -42,6 +40,10 @@ class Contender:
     """The longest time after a write before the server starts work that it has deferred."""
     idle_share: float = 0.0
     """The share of a core that the server's timers use when it has no clients."""
+
+    def run(self, case: Case, timing: Timing, *options: str) -> Result:
+        """Run one case against this server, with further options for zkbench."""
+        return run(self.servers, case, timing, pids=self.pids, options=(*self.options, *options))
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +107,7 @@ def compare(
         row = Row(case, {c.name: [] for c in contenders})
         for _ in range(rounds):
             for c in contenders:
-                result = run(c.servers, case, timing, pids=c.pids, options=c.options)
+                result = c.run(case, timing)
                 row.runs[c.name].append(result)
                 text = f"{case!s:26} {c.name:14} {result.ops_per_s:10.0f} ops/s"
                 say(text + (f"  {result.bad} BAD {result.bad_kinds}" if result.bad else ""))
@@ -135,12 +137,6 @@ def _cells(row: Row, base: str, other: str) -> list[str]:
         f"{share:.0%}",
         "/".join(str(sum(r.bad for r in row.runs[name])) for name in (base, other)),
     ]
-
-
-def markdown(head: Sequence[str], lines: Iterable[Sequence[str]]) -> str:
-    """A markdown table, all columns but the first to the right."""
-    rows = [list(head), ["---"] + ["---:"] * (len(head) - 1), *map(list, lines)]
-    return "\n".join("| " + " | ".join(cells) + " |" for cells in rows)
 
 
 def head(base: str, other: str) -> list[str]:
@@ -174,11 +170,39 @@ def as_json(rows: Sequence[Row], contenders: Sequence[Contender]) -> str:
     )
 
 
-def footer(timing: Timing, rounds: int, began: float) -> str:
-    return (
-        f"{rounds} rounds of {timing.seconds:g} s after {timing.warmup:g} s of warm-up, in turn; "
-        f"{os.cpu_count()} CPUs; load {os.getloadavg()[0]:.1f}; took {time.time() - began:.0f} s"
+def print_tables(rows: Sequence[Row], names: Sequence[str], timing: Timing) -> bool:
+    """Print how each server compares with the first. Return whether all answers were right."""
+    base, *others = names
+    for other in others:
+        print(table(rows, base, other), end="\n\n")
+    print(
+        f"{len(rows[0].runs[base])} rounds of {timing.seconds:g} s after {timing.warmup:g} s of "
+        f"warm-up; {os.cpu_count()} CPUs; load {os.getloadavg()[0]:.1f}\n"
     )
+    return not any(row.bad for row in rows)
+
+
+def parse_with_cases(
+    command: CommandLine, cases: Iterable[str], rounds: int, timing: Timing
+) -> argparse.Namespace:
+    """Add the options that all comparisons have, with these defaults, and parse the command line.
+
+    The result has the further attributes `cases` and `timing`.
+    """
+    command.option("--case", [], "WORKLOAD@CONNSxDEPTH[:SIZE[:KEYS]]; may be repeated")
+    command.option("--keys", KEYS, "the znodes of a case that names no number")
+    command.option("--rounds", rounds, "for each case and server")
+    command.option("--seconds", timing.seconds, "measured, in each round")
+    command.option("--warmup", timing.warmup, "unmeasured, in each round")
+    options = command.parse_args()
+    if options.rounds < 1:
+        command.error("--rounds must be at least 1")
+    try:
+        options.cases = [parse_case(text, keys=options.keys) for text in options.case or cases]
+    except ValueError as error:
+        command.error(str(error))
+    options.timing = Timing(options.seconds, options.warmup)
+    return options
 
 
 def _window(contender: Contender, case: Case) -> float:
@@ -189,45 +213,26 @@ def _named(pairs: Sequence[str]) -> dict[str, str]:
     return {name: value for name, _, value in (pair.partition("=") for pair in pairs)}
 
 
-@click.command(help=__doc__.split("\n\n", 1)[0])
-@click.argument("servers", nargs=-1, required=True, metavar="NAME=HOST:PORT[,...]...")
-@click.option("--pids", multiple=True, metavar="NAME=PID[,...]", help="For CPU and memory.")
-@click.option("--case", "cases", multiple=True, metavar="WORKLOAD@CONNSxDEPTH[:SIZE[:KEYS]]")
-@click.option("--keys", default=KEYS, show_default=True)
-@click.option("--seconds", default=2.0, show_default=True)
-@click.option("--warmup", default=0.5, show_default=True)
-@click.option("--rounds", default=3, show_default=True)
-@click.option("--json", "json_file", type=click.Path(path_type=Path), help="Every run, as JSON.")
-def main(
-    servers: tuple[str, ...],
-    pids: tuple[str, ...],
-    cases: tuple[str, ...],
-    keys: int,
-    seconds: float,
-    warmup: float,
-    rounds: int,
-    json_file: Path | None,
-) -> None:
-    build()
-    processes = _named(pids)
-    contenders = [Contender(n, s, processes.get(n, "")) for n, s in _named(servers).items()]
+def main(command: CommandLine) -> bool:
+    command.add_argument("servers", nargs="+", metavar="NAME=HOST:PORT[,...]")
+    command.option("--pids", [], "for CPU time and memory", metavar="NAME=PID[,...]")
+    command.option("--json", None, "a file for every run", type=Path)
+    options = parse_with_cases(command, QUICK, 3, Timing(2.0, 0.5))
+    pids, hosts = _named(options.pids), _named(options.servers)
+    contenders = [Contender(name, hosts[name], pids.get(name, "")) for name in hosts]
     if len(contenders) < 2:
-        raise click.UsageError("a comparison needs two servers with different names")
-    began, timing = time.time(), Timing(seconds, warmup)
-    wanted = [parse_case(text, keys=keys) for text in cases or QUICK]
+        command.error("a comparison needs two servers with different names")
+    build()
     rows = []
-    for case in wanted:
-        for c in contenders:
-            warm = warmth.warm_up(partial(_window, c, case), warmth.CASE)
-            click.echo(f"{case!s:26} {c.name:14} warm-up: {warm}", err=True)
-        rows += compare(contenders, [case], timing, rounds, say=partial(click.echo, err=True))
-    for other in contenders[1:]:
-        click.echo(table(rows, contenders[0].name, other.name) + "\n")
-    click.echo(footer(timing, rounds, began))
-    if json_file:
-        json_file.write_text(as_json(rows, contenders))
-    sys.exit(1 if any(row.bad for row in rows) else 0)
+    for case in options.cases:
+        for server in contenders:
+            warm = warmth.warm_up(partial(_window, server, case), warmth.CASE)
+            progress(f"{case!s:26} {server.name:14} warm-up: {warm}")
+        rows += compare(contenders, [case], options.timing, options.rounds, say=progress)
+    if options.json:
+        options.json.write_text(as_json(rows, contenders))
+    return print_tables(rows, list(hosts), options.timing)
 
 
 if __name__ == "__main__":
-    main()
+    run_program(main)

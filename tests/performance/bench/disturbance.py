@@ -1,4 +1,4 @@
-"""How long a set takes while the server does something else: `make bench BENCH_ARGS=--disturbance`.
+"""How long a set takes while the server does something else: `make bench ARGS=--disturbance`.
 
 A paced load of sets runs from a process of its own: so many a second are due, whatever the answers
 do, and each counts from when it was due. It runs alone and while
@@ -9,8 +9,7 @@ do, and each counts from when it was due. It runs alone and while
 - one of two front-ends is stopped (SIGSTOP): then the sets of the clients on the other one count,
   beside what the same clients had in the seconds before.
 
-Only what was due within the disturbance counts. Prints a markdown table. As a module with --load it
-is the load itself.
+Only what was due within the disturbance counts. As a program, this module is the load itself.
 """
 
 from __future__ import annotations
@@ -28,15 +27,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-import click
-
 from tests.harness import process_tree, wire
 from tests.harness.servers import ROOT
 from tests.harness.trees import zxid_on_disk
 from tests.integration import directories
 from tests.performance.bench import servers
-from tests.performance.bench.compare import markdown
 from tests.performance.bench.generator import BenchError
+from tests.runner import markdown, progress
 
 RATE = 1000
 CONNS = 16
@@ -123,7 +120,7 @@ async def _load(port: int, conns: int, rate: float) -> tuple[list[Sample], int]:
         end.set_result(time.monotonic())
 
     loop.add_reader(sys.stdin.fileno(), stop)
-    click.echo("begins")
+    print("begins", flush=True)
     out: list[Sample] = []
     stayed = await asyncio.gather(*(_client(port, i, conns, rate, end, out) for i in range(conns)))
     return out, stayed.count(False)
@@ -133,8 +130,8 @@ class Load:
     """The load in its own process; `finish` gives its samples."""
 
     def __init__(self, port: int, conns: int, rate: float) -> None:
-        command = [sys.executable, "-m", "tests.performance.bench.disturbance", "--load", str(port)]
-        command += ["--conns", str(conns), "--rate", str(rate)]
+        command = [sys.executable, "-m", "tests.performance.bench.disturbance"]
+        command += map(str, (port, conns, rate))
         self._process = subprocess.Popen(
             command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE
         )
@@ -159,6 +156,7 @@ class Load:
 
 
 def _until(true: Callable[[], bool], what: str) -> None:
+    """Poll at a fixed short interval, because the end of the wait ends a measurement."""
     end = time.monotonic() + WITHIN_S
     while not true():
         if time.monotonic() > end:
@@ -308,7 +306,6 @@ def row(server: str, what: str, samples: Sequence[Sample]) -> list[str]:
 
 def report(
     frontends: Sequence[int],
-    kinds: Sequence[str] = tuple(KINDS),
     conns: int = CONNS,
     rate: int = RATE,
     children: int = CHILDREN,
@@ -317,36 +314,15 @@ def report(
     lines = []
     for count in frontends:
         with _running(count, children) as server:
-            for kind in kinds:
+            for kind in KINDS:
                 if kind != "stopped" or count > 1:
                     for what, found in measure(server, kind, conns, rate).items():
                         lines.append(row(f"zkd F={count}", what, found))
-                        click.echo(" ".join(lines[-1]), err=True)
+                        progress(" ".join(lines[-1]))
     head = ["server", f"set, {rate:,}/s by {conns} clients", "sets", "p50 ms", "p99 ms", "max ms"]
     return markdown(head, lines)
 
 
-@click.command(help=__doc__.split("\n\n", 1)[0])
-@click.option("--frontends", default="1,2", show_default=True, help="zkd's, by comma.")
-@click.option("--kind", "kinds", multiple=True, type=click.Choice(list(KINDS)))
-@click.option("--rate", default=RATE, show_default=True, help="Sets a second, of all clients.")
-@click.option("--conns", default=CONNS, show_default=True)
-@click.option("--children", default=CHILDREN, show_default=True)
-@click.option("--load", "port", type=int, help="Be the load on this port.")
-def main(
-    frontends: str, kinds: tuple[str, ...], rate: int, conns: int, children: int, port: int | None
-) -> None:
-    if port is not None:
-        found, lost = asyncio.run(_load(port, conns, rate))
-        click.echo(json.dumps([[(s.due, s.took_s, s.conn) for s in found], lost]))
-        return
-    counts = [int(n) for n in frontends.split(",")]
-    try:
-        click.echo(report(counts, kinds or list(KINDS), conns, rate, children))
-    except BenchError as e:
-        click.echo(f"bench: {e}", err=True)
-        sys.exit(2)
-
-
 if __name__ == "__main__":
-    main()
+    samples, lost = asyncio.run(_load(int(sys.argv[1]), int(sys.argv[2]), float(sys.argv[3])))
+    print(json.dumps([[(s.due, s.took_s, s.conn) for s in samples], lost]))

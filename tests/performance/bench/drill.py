@@ -18,11 +18,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import click
-
 from tests.harness import wire
 from tests.harness.ensemble import Ensemble
 from tests.harness.moments import content, served
+from tests.runner import CommandLine, run_program
 from zkd.testing import Server
 
 BATCH = 100
@@ -74,8 +73,8 @@ def typed(*arguments: object) -> list[str]:
     lines = subprocess.run(
         command, stdout=subprocess.PIPE, text=True, check=True
     ).stdout.splitlines()
-    click.echo(f"{time.monotonic() - began:6.1f} s  zkd {' '.join(command[3:])}")
-    click.echo("".join(f"          {line}\n" for line in lines[-1:]), nl=False)
+    print(f"{time.monotonic() - began:6.1f} s  zkd {' '.join(command[3:])}")
+    print("".join(f"          {line}\n" for line in lines[-1:]), end="")
     return lines
 
 
@@ -93,35 +92,31 @@ def drill(server: Server, clients: Clients) -> bool:
     ].split()[1]
     typed("restore", "--data", data, "--path", "/shop", "--before", first, "--plan")
     typed("restore", "--data", data, "--path", "/shop", "--before", first)
-    click.echo(
-        f"{time.monotonic() - began:6.1f} s  from the first question to the restored subtree"
-    )
+    print(f"{time.monotonic() - began:6.1f} s  from the first question to the restored subtree")
     size = sum(path.stat().st_size for path in (data / "history").iterdir())
-    click.echo(
-        f"{clients.writes} writes, {size >> 20} MB of history, {len(before)} znodes restored"
-    )
-    click.echo(f"the clients' slowest {BATCH} writes meanwhile: {clients.longest_s * 1000:.0f} ms")
+    print(f"{clients.writes} writes, {size >> 20} MB of history, {len(before)} znodes restored")
+    print(f"the clients' slowest {BATCH} writes meanwhile: {clients.longest_s * 1000:.0f} ms")
     return content(served(server.port), "/shop") == before
 
 
-@click.command(help=__doc__.split("\n\n", 1)[0])
-@click.option("--minutes", default=60.0, show_default=True)
-@click.option("--rate", default=500, show_default=True, help="Writes a second.")
-@click.option("--znodes", default=10_000, show_default=True, help="In the subtree.")
-def main(minutes: float, rate: int, znodes: int) -> None:
+def main(command: CommandLine) -> bool:
+    command.option("--minutes", 60.0, "of writes before the deletion")
+    command.option("--rate", 500, "writes a second")
+    command.option("--znodes", 10_000, "in the subtree")
+    options = command.parse_args()
     with Ensemble(3, tickTime=2000) as ensemble, ThreadPoolExecutor(1) as pool:
         follower = next(one for sid, one in ensemble.servers.items() if sid != ensemble.leader())
-        clients = Clients(follower.port, znodes, rate)
+        clients = Clients(follower.port, options.znodes, options.rate)
         running = pool.submit(clients.run)
         try:
-            time.sleep(minutes * 60)
+            time.sleep(options.minutes * 60)
             equal = drill(follower, clients)
         finally:
             clients.go_on = False
         running.result()
-    click.echo("the subtree is as it was" if equal else "THE SUBTREE DIFFERS")
-    sys.exit(not equal)
+    print("the subtree is as it was" if equal else "THE SUBTREE DIFFERS")
+    return equal
 
 
 if __name__ == "__main__":
-    main()
+    run_program(main)

@@ -26,7 +26,7 @@ from pathlib import Path
 import apsw
 import click
 
-from tests.performance.bench.compare import markdown
+from tests.runner import markdown
 
 SIZES = (100, 10_000, 200_000)
 BATCHES = (1, 8, 64)
@@ -281,13 +281,3 @@ def tables(costs: Costs) -> str:
 
 def report(seconds: float = SECONDS) -> str:
     return tables(measure_all(SIZES, BATCHES, seconds))
-
-
-@click.command(help=__doc__.split("\n\n", 1)[0])
-@click.option("--seconds", default=SECONDS, show_default=True, help="For each line.")
-def main(seconds: float) -> None:
-    click.echo(report(seconds))
-
-
-if __name__ == "__main__":
-    main()

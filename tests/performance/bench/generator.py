@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.performance.bench import mixes
+from tests.runner import CannotRun
 
 FOLDER = Path(__file__).resolve().parent
 BINARY = FOLDER / "zkbench"
@@ -26,7 +27,7 @@ KEYS = 10_000
 """How many znodes a case has that names no number."""
 
 
-class BenchError(Exception):
+class BenchError(CannotRun):
     """A run could not be made; the text says why and what was tried."""
 
 

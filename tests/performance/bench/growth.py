@@ -10,15 +10,16 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 
 from tests.harness import wire
 from tests.harness.data_files import fill
 from tests.harness.servers import folder_for
 from tests.harness.wire import RAW_STAT
 from tests.performance.bench import servers
-from tests.performance.bench.compare import Contender, Row, compare, markdown, rate
-from tests.performance.bench.generator import Case, Timing, run
+from tests.performance.bench.compare import Contender, Row, compare, rate
+from tests.performance.bench.generator import Case, Timing
+from tests.performance.bench.rounds import cpu_s
+from tests.runner import markdown
 from zkd.storage.treefile.generation import NodeRow
 
 SIZE = 100
@@ -34,8 +35,8 @@ CACHE_BYTES = 256 << 20
 BESIDE_CACHE_BYTES = 150 << 20
 """What the processes of a server take beside `cache.bytes`, whatever the tree."""
 STARTS = 3
-BUSY_TICKS = 5
-"""Hundredths of a second of CPU time in each second; a server without clients uses fewer."""
+BUSY_SHARE = 0.05
+"""A server without clients uses less than this share of a core."""
 
 
 # -- the tree that zkbench expects ---------------------------------------------------------------
@@ -111,22 +112,12 @@ def started(server: servers.Contestant) -> float:
     return took_s
 
 
-def rest(server: servers.Contestant) -> None:
-    """Wait until it does nothing: after its first start it looks through the whole tree once, for
-    the highest counters."""
-    used, before = cpu_ticks(server.all_pids()), -BUSY_TICKS
-    while used - before >= BUSY_TICKS:
-        time.sleep(1.0)  # how much it does in a second
-        used, before = cpu_ticks(server.all_pids()), used
-
-
-def cpu_ticks(pids: Sequence[int]) -> int:
-    """The CPU time that these processes have used, in hundredths of a second."""
-    total = 0
-    for pid in pids:
-        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-        total += int(fields[11]) + int(fields[12])
-    return total
+def rest(server: Contender) -> None:
+    """Wait until a server is idle: after its first start, it scans the tree for high counters."""
+    used_s, before_s = cpu_s(server), -BUSY_SHARE
+    while used_s - before_s >= BUSY_SHARE:
+        time.sleep(1.0)
+        used_s, before_s = cpu_s(server), used_s
 
 
 @contextmanager
@@ -140,9 +131,9 @@ def _running(keys: int) -> Iterator[tuple[Contender, float]]:
             while len(times) < STARTS:
                 server.stop()
                 times.append(started(server))
-            rest(server)
-            options = ("--no-setup",)
-            yield Contender(f"{keys:,}", server.hosts, str(server.pid), options), min(times)
+            contender = Contender(f"{keys:,}", server.hosts, str(server.pid), ("--no-setup",))
+            rest(contender)
+            yield contender, min(times)
         finally:
             server.stop()
 
@@ -158,14 +149,7 @@ def measure(sizes: Sequence[int], timing: Timing, rounds: int) -> tuple[list[Row
         rows = compare(contenders, cases, timing, rounds)
         grown = []
         for keys, (contender, start_s) in zip(sizes, running, strict=True):
-            everything = Case("get", 8, 100, SIZE, keys)
-            result = run(
-                contender.servers,
-                everything,
-                Timing(3 * timing.seconds, 0),
-                pids=contender.pids,
-                options=contender.options,
-            )
+            result = contender.run(Case("get", 8, 100, SIZE, keys), Timing(3 * timing.seconds, 0))
             grown.append(Grown(keys, start_s, result.server_pss_kb << 10))
     return rows, grown
 

@@ -7,18 +7,17 @@ processes of a server: a page that several share counts once.
 
 from __future__ import annotations
 
-import argparse
-import resource
 import socket
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
-from pathlib import Path
+from contextlib import ExitStack, contextmanager
 from typing import Final
 
 from tests.harness import process_tree, wire
+from tests.integration.directories import pss_bytes
 from tests.performance.bench import servers
-from tests.performance.bench.compare import Contender, markdown
+from tests.performance.bench.compare import Contender
+from tests.runner import CommandLine, markdown, raise_open_file_limit, run_program
 
 AT_ONCE: Final = 40
 """Apache ZooKeeper has 50 new connections wait at most; the kernel drops more, for a second."""
@@ -27,19 +26,8 @@ QUIET_S: Final = 3.0
 TIMEOUT_MS: Final = 40_000
 
 
-def processes(root: int) -> list[int]:
-    """A process and its descendants."""
-    return [root, *process_tree.descendants(root)]
-
-
-def pss_bytes(root: int) -> int:
-    """Memory of a process and its descendants."""
-    total_kb = 0
-    for pid in processes(root):
-        with suppress(FileNotFoundError, ProcessLookupError):  # it has ended
-            lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
-            total_kb += sum(int(line.split()[1]) for line in lines if line.startswith("Pss:"))
-    return total_kb * 1024
+def server_bytes(root: int) -> int:
+    return pss_bytes([root, *process_tree.descendants(root)])
 
 
 @contextmanager
@@ -64,10 +52,10 @@ def weigh(contender: Contender, sessions: int) -> tuple[int, int]:
     """Bytes of a server's memory before these clients connect, and with them."""
     host, port = contender.servers.split(":")
     pid = int(contender.pids)
-    before = pss_bytes(pid)
+    before = server_bytes(pid)
     with idle((host, int(port)), sessions):
         time.sleep(QUIET_S)
-        return before, pss_bytes(pid)
+        return before, server_bytes(pid)
 
 
 def report(sessions: int) -> str:
@@ -83,15 +71,12 @@ def report(sessions: int) -> str:
     return markdown(["server", "MB before", f"MB with {sessions:,}", "bytes a session"], lines)
 
 
-def main() -> None:
-    """Weigh both."""
-    parser = argparse.ArgumentParser(description=__doc__.split("\n", 1)[0])
-    parser.add_argument("--sessions", type=int, default=10_000)
-    sessions = parser.parse_args().sessions
-    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    print(report(sessions))
+def main(command: CommandLine) -> bool:
+    command.option("--sessions", 10_000, "idle clients")
+    raise_open_file_limit()
+    print(report(command.parse_args().sessions))
+    return True
 
 
 if __name__ == "__main__":
-    main()
+    run_program(main)

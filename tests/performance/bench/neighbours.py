@@ -1,5 +1,4 @@
-"""How long a quiet client waits beside one that floods: `python -m
-tests.performance.bench.neighbours`.
+"""How long a quiet client waits beside one that floods.
 
 The quiet client sends a getData or a setData every few milliseconds and waits for each reply. The
 flooding client, a process of its own, sends without waiting: reads, writes, or multis of 500
@@ -17,12 +16,10 @@ import time
 from collections.abc import Iterator
 from multiprocessing.sharedctypes import Synchronized
 
-import click
-
 from tests.harness import wire
 from tests.harness.servers import Server
 from tests.harness.waiting import until
-from tests.performance.bench.compare import markdown
+from tests.runner import CannotRun, CommandLine, markdown, run_program
 
 DATA = bytes(100)
 MULTI_OPERATIONS = 500
@@ -72,7 +69,7 @@ def flooding(port: int, kind: str, path: str) -> Iterator[Synchronized[float]]:
         time.sleep(WARMUP_S)
         yield done
         if not process.is_alive():
-            raise click.ClickException(f"the server has closed the flood of {kind}")
+            raise CannotRun(f"the server has closed the flood of {kind}")
     finally:
         process.kill()
         process.join()
@@ -108,20 +105,21 @@ def measure(port: int, seconds: float, rate: int) -> Iterator[list[str]]:
                 yield [f"{kind}, {limit}", f"{achieved:,.0f}", *figures]
 
 
-@click.command(help=__doc__)
-@click.option("--seconds", default=10.0, show_default=True, help="Of each row.")
-@click.option("--rate", default=1000, show_default=True, help="The tenant's requests a second.")
-@click.option("--frontends", default=1, show_default=True)
-def main(seconds: float, rate: int, frontends: int) -> None:
+def main(command: CommandLine) -> bool:
+    command.option("--seconds", 10.0, "for each row")
+    command.option("--rate", 1000, "the tenant's requests a second")
+    command.option("--frontends", 1, "zkd's front-ends")
+    options = command.parse_args()
     settings = {
-        "frontends": str(frontends),
+        "frontends": str(options.frontends),
         "tenant.limited.paths": "/limited",
-        "tenant.limited.requests": str(rate),
+        "tenant.limited.requests": str(options.rate),
     }
     head = ["flood", "its operations/s", "read p50 ms", "read p99", "write p50", "write p99"]
     with Server(settings) as server:
-        click.echo(markdown(head, list(measure(server.port, seconds, rate))))
+        print(markdown(head, measure(server.port, options.seconds, options.rate)))
+    return True
 
 
 if __name__ == "__main__":
-    main()
+    run_program(main)

@@ -7,7 +7,6 @@ caches is timed where it asks SQLite for the znode.
 
 from __future__ import annotations
 
-import argparse
 import json
 import os
 import statistics
@@ -21,8 +20,9 @@ from typing import Any, Final
 
 from tests.harness.words import four_letters
 from tests.performance.bench import servers
-from tests.performance.bench.compare import Contender, markdown
+from tests.performance.bench.compare import Contender
 from tests.performance.bench.generator import Case, Result, Timing, run
+from tests.runner import CommandLine, markdown, run_program
 
 FILE: Final = "ZKD_BENCH_PARTS"
 """The variable that names the file to which servers write: a JSON object a line, {part: us}."""
@@ -149,16 +149,15 @@ def report(seconds: float, keys: int) -> str:
     return table({"get, in no cache": read, "set": written, "set at a follower": far})
 
 
-def main() -> None:
-    """Measure, or run a server for that."""
-    if sys.argv[1:2] == [SERVE]:
-        serve(sys.argv[2])
-    parser = argparse.ArgumentParser(description=__doc__.split("\n", 1)[0])
-    parser.add_argument("--seconds", type=float, default=4.0)
-    parser.add_argument("--keys", type=int, default=200_000, help="znodes of the cold get")
-    options = parser.parse_args()
+def main(command: CommandLine) -> bool:
+    command.option("--seconds", 4.0, "for each column")
+    command.option("--keys", 200_000, "znodes of the cold get")
+    options = command.parse_args()
     print(report(options.seconds, options.keys))
+    return True
 
 
 if __name__ == "__main__":
-    main()
+    if sys.argv[1:2] == [SERVE]:
+        serve(sys.argv[2])
+    run_program(main)

@@ -22,7 +22,7 @@ from statistics import geometric_mean
 from tests.harness.process_tree import descendants
 from tests.performance.bench import mixes, warmth
 from tests.performance.bench.compare import Contender, Row
-from tests.performance.bench.generator import BenchError, Case, Result, Timing, parse_case, run
+from tests.performance.bench.generator import BenchError, Case, Result, Timing, parse_case
 from tests.performance.bench.warmth import WarmUp
 
 DELETE = "delete"
@@ -80,8 +80,7 @@ def cpu_s(server: Contender) -> float:
 
 
 def _run(server: Contender, case: Case, timing: Timing, *options: str) -> Result:
-    options = (*server.options, *BATCH, "--seed", str(next(_seeds)), *options)
-    return run(server.servers, case, timing, pids=server.pids, options=options)
+    return server.run(case, timing, *BATCH, "--seed", str(next(_seeds)), *options)
 
 
 def _unmeasured(result: Result, server: Contender) -> Result:

@@ -6,10 +6,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from tests.performance.bench import mixes
-from tests.performance.bench.compare import Ratio, markdown, p99
+from tests.performance.bench.compare import Ratio, p99
 from tests.performance.bench.generator import KEYS, Case, Result, parse_case
 from tests.performance.bench.rounds import DELETE, Measured, cpu_us, sustained_rate
 from tests.performance.bench.warmth import WarmUp
+from tests.runner import markdown
 
 BASE, ZKD = "Apache", "zkd"
 TARGETS: dict[str, dict[int, float]] = {

@@ -1,5 +1,4 @@
-"""What a znode costs in tree-N.db, in each storage format: `python -m
-tests.performance.bench.tree_tables`.
+"""What a znode costs in tree-N.db, in each storage format.
 
 Size of the file; CPU time to read a znode that SQLite has not cached, without and with mmap_size;
 CPU time and WAL of a flushed change. CPU time, so a busy machine disturbs little.
@@ -15,6 +14,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from tests.harness.wire import RAW_STAT
+from tests.runner import CommandLine, run_program
 from zkd.storage import database, formats
 from zkd.storage.treefile.counters import TopCounters
 from zkd.storage.treefile.generation import GenerationWriter
@@ -107,7 +107,8 @@ class Tree:
         return took_us, wal
 
 
-def main() -> None:
+def main(command: CommandLine) -> bool:
+    command.parse_args()
     print("  data format  file MB  read us  with mmap  stat us    WAL B  data us    WAL B")
     for size, count in SIZES:
         for form in formats.TREES:
@@ -122,7 +123,8 @@ def main() -> None:
                 " {:8.1f} {:8} {:8.1f} {:8}".format(*changes),
                 flush=True,
             )
+    return True
 
 
 if __name__ == "__main__":
-    main()
+    run_program(main)

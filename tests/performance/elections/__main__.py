@@ -3,46 +3,60 @@
 from __future__ import annotations
 
 import argparse
+import itertools
+import os
 import random
-import shutil
 import sys
+import time
 import traceback
+from contextlib import ExitStack
 from datetime import UTC, datetime
 from pathlib import Path
 
+from tests.compatibility.applications.programs import Program
+from tests.compatibility.applications.stage import Members
 from tests.harness.servers import folder_for
+from tests.performance.bench import generator
 from tests.performance.elections.crowd import Shape
 from tests.performance.elections.faults import KINDS
-from tests.performance.elections.steady import steady
 from tests.performance.elections.table import table
-from tests.performance.elections.trial import ENSEMBLES, Round, is_possible, members_of, trial
+from tests.performance.elections.trial import (
+    ENSEMBLES,
+    Round,
+    epoch,
+    is_possible,
+    members_of,
+    trial,
+)
+from tests.runner import CommandLine, keep_logs, positive, progress, run_program, write_report
+
+CASES = ("set@64x16", "create@64x16", "get@64x16", "set@8x8:100000:100")
+CASE_S = 30.0
 
 
-def parse() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(
-        prog="python -m tests.performance.elections",
-        description=__doc__,
-        formatter_class=argparse.ArgumentDefaultsHelpFormatter,
-    )
-    add = parser.add_argument
-    add("--on", nargs="+", choices=ENSEMBLES, default=["zkd", "apache"], help="the ensembles")
-    add("--kinds", nargs="+", choices=KINDS, default=list(KINDS), metavar="KIND", help="the faults")
-    add("--rounds", type=int, default=13, help="rounds of each kind")
-    add("--slow-rounds", type=int, default=3, help="limit for Apache ZooKeeper's freeze and cut")
-    add("--clients", type=int, default=Shape.clients, help="at least 9")
-    add("--pause", type=float, default=Shape.pause_s, help="seconds between a client's writes")
-    add("--timeout", type=int, default=Shape.timeout_s, help="session timeout in seconds")
-    add("--seed", type=int, default=1, help="chooses the order, moments and targets of the faults")
-    add("--set", action="append", default=[], metavar="KEY=VALUE", help="a line of zoo.cfg")
-    add("--steady", type=float, metavar="MINUTES", help="no faults: zkd under a full load")
-    add("--output", type=Path, default=Path("build/elections"), help="for the table and the logs")
-    options = parser.parse_args()
-    if options.clients < 9:
-        parser.error("--clients must be at least 9, for three libraries on three servers")
-    if not all("=" in line for line in options.set):
-        parser.error("--set takes KEY=VALUE")
-    options.settings = dict(line.split("=", 1) for line in options.set)
-    return options
+def steady(members: Members, minutes: float) -> tuple[int, int]:
+    """Put a full load on a busy machine. Return the numbers of elections and of wrong answers,
+    which include closed connections."""
+    generator.build()
+    first, wrong = epoch(members), 0
+    end = time.monotonic() + 60 * minutes
+    timing = generator.Timing(min(CASE_S, 60 * minutes / len(CASES)), warmup=0)
+    with ExitStack() as stack:
+        for _ in os.sched_getaffinity(0):
+            busy = Program(members.folder, [sys.executable, "-c", "while True: pass"])
+            stack.callback(busy.kill)
+            busy.start()
+        for case in map(generator.parse_case, itertools.cycle(CASES)):
+            result = generator.run(members.connect_string, case, timing)
+            wrong += result.bad
+            elections = epoch(members) - first
+            progress(
+                f"{case}: {result.ops_per_s:,.0f}/s, longest wait {result.max_us / 1e6:.2f} s, "
+                f"{result.bad} wrong answers, {elections} elections so far"
+            )
+            if time.monotonic() > end:
+                break
+    return elections, wrong
 
 
 def schedule(options: argparse.Namespace, ensemble: str) -> list[str]:
@@ -66,7 +80,7 @@ def play(
             directory,
             ensemble,
             shape,
-            options.settings,
+            dict(options.set),
             seed=options.seed,
             namespaces="cut" in names,
         ) as running,
@@ -79,34 +93,38 @@ def play(
             rounds.append((name, done))
             line = f"{done.elections} elections, longest wait {done.wait_s:.3f} s"
             line += "".join(f", {count} {fault.lower()}" for fault, count in done.faults.items())
-            print(line, file=sys.stderr)
+            progress(line)
             print(f"{began} {line}", *done.details, sep="\n", file=log)
         for complaint in running.members.complaints():
-            print(complaint, file=sys.stderr)
+            progress(complaint)
     return ensemble == "apache" or not any(done.faults for _, done in rounds)
 
 
-def keep_logs(directory: Path, target: Path) -> None:
-    shutil.rmtree(target, ignore_errors=True)
-    target.mkdir(parents=True)
-    for log in directory.glob("*/log"):
-        shutil.copy(log, target / f"{log.parent.name}.log")
-    for log in directory.glob("*.log"):
-        shutil.copy(log, target)
-    print(f"The logs are in {target}.", file=sys.stderr)
-
-
-def main() -> int:
-    options = parse()
+def main(command: CommandLine) -> bool:
+    option = command.option
+    option("--on", ["zkd", "apache"], "default: zkd apache", nargs="+", choices=ENSEMBLES)
+    option("--kinds", list(KINDS), " ".join(KINDS), nargs="+", choices=KINDS, metavar="KIND")
+    option("--rounds", 13, "rounds of each kind")
+    option("--slow-rounds", 3, "the limit for Apache ZooKeeper's freeze and cut")
+    option("--clients", Shape.clients, "at least 9")
+    option("--pause", Shape.pause_s, "seconds between a client's writes")
+    option("--timeout", Shape.timeout_s, "the session timeout in seconds")
+    option("--seed", 1, "chooses the order, moments and targets of the faults")
+    option("--steady", None, "no faults: zkd under a full load", type=positive, metavar="MINUTES")
+    command.settings()
+    command.out("elections")
+    options = command.parse_args()
+    if options.clients < 9:
+        command.error("--clients must be at least 9, for three libraries on three servers")
     if options.steady is not None:
         with folder_for("elections") as directory:
             try:
-                with members_of(directory, "zkd", options.settings) as members:
+                with members_of(directory, "zkd", dict(options.set)) as members:
                     elections, wrong = steady(members, options.steady)
             finally:
-                keep_logs(directory, options.output / "steady")
+                keep_logs(directory, options.out / "steady")
         print(f"{elections} elections and {wrong} wrong answers in {options.steady:g} minutes")
-        return int(bool(elections or wrong))
+        return not (elections or wrong)
     results: dict[str, list[tuple[str, Round]]] = {ensemble: [] for ensemble in options.on}
     passed = True
     for ensemble, rounds in results.items():
@@ -117,12 +135,10 @@ def main() -> int:
                 traceback.print_exc()
                 passed = False
             finally:
-                keep_logs(directory, options.output / ensemble)
-    text = table(results)
-    (options.output / "results.md").write_text(text)
-    print(text, end="")
-    return int(not passed)
+                keep_logs(directory, options.out / ensemble)
+    write_report(options.out / "results.md", table(results))
+    return passed
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

@@ -9,6 +9,7 @@ from statistics import median
 from tests.performance.elections.faults import KINDS
 from tests.performance.elections.judge import FAULTS
 from tests.performance.elections.trial import Round
+from tests.runner import markdown
 
 NAMES = {"zkd": "zkd", "apache": "Apache ZooKeeper", "mixed": "zkd under Apache ZooKeeper"}
 
@@ -30,13 +31,13 @@ def table(results: Mapping[str, Sequence[tuple[str, Round]]]) -> str:
     """`results` has the rounds of each ensemble, each with the name of its kind."""
     played = {name for rounds in results.values() for name, _ in rounds}
     rows = {kind.title: {name} for name, kind in KINDS.items() if name in played} | {"all": played}
-    lines = [["Fault", *COLUMNS], ["---"] * (len(COLUMNS) + 1)]
+    lines = []
     for title, names in rows.items():
         each = [[one for name, one in rounds if name in names] for rounds in results.values()]
         cells = [[show(some) if some else "–" for some in each] for show in COLUMNS.values()]
         lines.append([title, *map(" / ".join, cells)])
-    text = "".join(f"| {' | '.join(line)} |\n" for line in lines)
-    text += f"\nEach cell: {' / '.join(NAMES[name] for name in results)}."
+    text = markdown(["Fault", *COLUMNS], lines)
+    text += f"\n\nEach cell: {' / '.join(NAMES[name] for name in results)}."
     text += " A dash marks a fault that does not exist there.\n\n" if "–" in text else "\n\n"
     for name, pairs in results.items():
         if rounds := [one for _, one in pairs]:

@@ -12,29 +12,16 @@ The exit status is 1 if a target is missed. Targets are checked only if both kin
 
 from __future__ import annotations
 
-import argparse
 import asyncio
-import importlib
-import pkgutil
-import sys
-from pathlib import Path
 from types import ModuleType
 
 from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.network import missing
+from tests.performance.regions import relays, traffic
+from tests.runner import CommandLine, markdown, positive, run_program, table_row
 
 KINDS = {"zkd": ZKD, "apache": APACHE}
-
-
-def measurements() -> dict[str, ModuleType]:
-    """The modules of this package that have a function `measure`."""
-    names = [found.name for found in pkgutil.iter_modules([str(Path(__file__).parent)])]
-    modules = {
-        name: importlib.import_module(f"tests.performance.regions.{name}")
-        for name in names
-        if not name.startswith(("_", "test_"))
-    }
-    return {name: module for name, module in modules.items() if hasattr(module, "measure")}
+MEASUREMENTS = {"relays": relays, "traffic": traffic}
 
 
 def report(module: ModuleType, figures: dict[str, dict[str, float]]) -> bool:
@@ -46,29 +33,26 @@ def report(module: ModuleType, figures: dict[str, dict[str, float]]) -> bool:
         if holds is not None and len(figures) == len(KINDS) and not holds(*pair):
             verdict, met = f"{verdict}: MISSED", False
         cells = ["" if figure is None else f"{round(figure, 2):g}" for figure in pair]
-        print(f"| {name} | {' | '.join(cells)} | {verdict} |", flush=True)
+        print(table_row([name, *cells, verdict]), flush=True)
     return met
 
 
-def main() -> int:
-    modules = measurements()
-    parser = argparse.ArgumentParser(prog="python -m tests.performance.regions")
-    parser.add_argument("--only", action="append", choices=list(modules), help="one measurement")
-    parser.add_argument("--kind", action="append", choices=list(KINDS), help="one kind of server")
-    parser.add_argument("--scale", type=float, default=1.0, help="a fraction of the full size")
-    options = parser.parse_args()
-    if reason := missing():
-        parser.error(reason)
-    print("| | zkd | Apache ZooKeeper | target |\n|---|---:|---:|---|", flush=True)
+def main(command: CommandLine) -> bool:
+    command.option("--only", [], "one measurement", choices=MEASUREMENTS)
+    command.option("--kind", [], "one kind of server", choices=KINDS)
+    command.option("--scale", 1.0, "a fraction of the full size", type=positive)
+    options = command.parse_args()
+    command.require(missing())
+    print(markdown(["", "zkd", "Apache ZooKeeper", "target"], []), flush=True)
     met = True
-    for name in options.only or modules:
+    for module in map(MEASUREMENTS.get, options.only or MEASUREMENTS):
         figures = {
-            kind: asyncio.run(modules[name].measure(KINDS[kind], options.scale))
+            kind: asyncio.run(module.measure(KINDS[kind], options.scale))
             for kind in options.kind or KINDS
         }
-        met &= report(modules[name], figures)
-    return 0 if met else 1
+        met &= report(module, figures)
+    return met
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

@@ -6,19 +6,18 @@ ZKD_COMPILE=0 in the environment installs plain Python. --debian needs root and 
 
 from __future__ import annotations
 
-import argparse
 import json
 import os
 import shlex
 import shutil
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
 
 from tests.project.installs.run import DEBIANS, OTLP, ROOT, Debian, Failed, network
+from tests.runner import CommandLine, run_program
 
 PROGRAMS = ("commands.py", "serving.py")
 """The last one prints what `zkd version --json` says."""
@@ -58,14 +57,13 @@ def attempt(name: str, run: Callable[[str], str], python: str, directory: Path) 
     return True
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
-    parser.add_argument("pythons", nargs="*", type=Path, metavar="PYTHON")
-    parser.add_argument("--debian", action="append", default=[], choices=DEBIANS)
-    parser.add_argument("--keep", type=Path, metavar="DIRECTORY", help="leave the Debians there")
-    chosen = parser.parse_args()
+def main(command: CommandLine) -> bool:
+    command.add_argument("pythons", nargs="*", type=Path, metavar="PYTHON")
+    command.option("--debian", [], "also this release's Python", choices=DEBIANS)
+    command.option("--keep", None, "leave the Debians there", type=Path, metavar="DIRECTORY")
+    chosen = command.parse_args()
     if not chosen.pythons and not chosen.debian:
-        parser.error("name a Python or a Debian")
+        command.error("name a Python or a Debian")
     done = []
     with tempfile.TemporaryDirectory(prefix="zkd-pythons-") as scratch:
         for python in chosen.pythons:
@@ -77,8 +75,8 @@ def main() -> int:
             debian.fetch()
             sources(debian.folder / "opt" / "zkd")
             done.append(attempt(name, debian.run, "python3", Path("/opt/zkd")))
-    return 0 if all(done) else 1
+    return all(done)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

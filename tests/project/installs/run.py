@@ -10,7 +10,6 @@ end; --keep FOLDER leaves them for the next time. Committed sources are installe
 
 from __future__ import annotations
 
-import argparse
 import json
 import os
 import re
@@ -21,6 +20,8 @@ import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
+
+from tests.runner import CommandLine, run_program
 
 ROOT = Path(__file__).resolve().parents[3]
 DEBIANS = {"bookworm": "3.11", "trixie": "3.13"}
@@ -159,11 +160,10 @@ def attempt(debian: Debian) -> bool:
     return True
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
-    parser.add_argument("--debian", action="append", choices=DEBIANS, help="default: all of them")
-    parser.add_argument("--keep", type=Path, metavar="FOLDER", help="leave the Debians there")
-    chosen = parser.parse_args()
+def main(command: CommandLine) -> bool:
+    command.option("--debian", [], "default: all releases", choices=DEBIANS)
+    command.option("--keep", None, "leave the Debians there", type=Path, metavar="DIRECTORY")
+    chosen = command.parse_args()
     folder = chosen.keep or Path(tempfile.mkdtemp(prefix="zkd-installs-"))
     environment = network()
     try:
@@ -171,8 +171,8 @@ def main() -> int:
     finally:
         if chosen.keep is None:
             shutil.rmtree(folder)
-    return 0 if all(done) else 1
+    return all(done)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import argparse
 import os
-import sys
 import time
 from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from pathlib import Path
 
 from tests.compatibility.clients.published import junit
 from tests.compatibility.clients.published.results import Verdict, judge
 from tests.compatibility.clients.published.suites import SUITES, TestClass
+from tests.runner import BUILD, CommandLine, run_program
 
-LOGS = Path(__file__).resolve().parents[4] / "build" / "published-tests"
+LOGS = BUILD / "published-tests"
 
 
 def check(test: TestClass, zkd: bool) -> Verdict:
@@ -47,24 +45,15 @@ def _counted(counts: Counter[str]) -> str:
     return ", ".join(f"{counts[outcome]} {outcome}" for outcome in outcomes if counts[outcome])
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(
-        prog="python -m tests.compatibility.clients.published", description=__doc__
-    )
-    parser.add_argument(
-        "names", nargs="*", help="zookeeper, curator, or classes such as ClientTest"
-    )
-    parser.add_argument("--on", choices=("zkd", "apache"), default="zkd", help="the server")
-    parser.add_argument(
-        "--jobs", type=int, default=3 * (os.cpu_count() or 1), help="classes that run at a time"
-    )
-    options = parser.parse_args()
+def main(command: CommandLine) -> bool:
+    command.add_argument("names", nargs="*", help="zookeeper, curator, or classes (ClientTest)")
+    command.option("--on", "zkd", "the kind of server", choices=("zkd", "apache"))
+    command.option("--jobs", 3 * (os.cpu_count() or 1), "classes at a time")
+    options = command.parse_args()
     zkd = options.on == "zkd"
     tests = [test for suite in SUITES for test in suite.classes()]
-    if unknown := set(options.names) - {
-        name for one in tests for name in (one.name, one.suite.name)
-    }:
-        parser.error(f"no such suite or listed class: {', '.join(sorted(unknown))}")
+    known = {name for test in tests for name in (test.name, test.suite.name)}
+    command.check_names(options.names, sorted(known))
     if options.names:
         tests = [test for test in tests if {test.name, test.suite.name} & set(options.names)]
     for suite in {test.suite for test in tests}:
@@ -82,8 +71,8 @@ def main() -> int:
     ]
     if bad:
         print(f"FAILED: {' '.join(bad)}\nTheir logs are in {LOGS}.")
-    return 1 if bad else 0
+    return not bad
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)

@@ -1,23 +1,18 @@
-"""`make crashes`: every fault, many times. Exit status 1 if anything promised was broken.
+"""The suite `crashes`: 50 kills of each process of one server, all fail points, all stalls.
 
-    tests/faults/chaos/run                       # 50 kills of each process, all fail points, all
-    stalls tests/faults/chaos/run --only storage --rounds 5 --seed 7
+    python -m tests.faults.chaos --only storage --rounds 5 --seed 7
 
-A run that finds something keeps its history and the server's log below --out and says which seed
-it was.
+A run that finds a fault names its seed, and keeps its history and the server's log in --out.
 """
 
 from __future__ import annotations
 
 import asyncio
 import shutil
-import sys
 import time
 from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
-
-import click
 
 from tests.faults.chaos import points, stalls
 from tests.faults.chaos.checker import Violation
@@ -34,6 +29,7 @@ from tests.faults.chaos.harness import (
 from tests.faults.chaos.load import Shape
 from tests.harness.apache import Apache
 from tests.harness.servers import Server, folder_for
+from tests.runner import CommandLine, run_program
 
 TARGETS = ("frontend 1", "frontend 2", "peer", "storage", "admin", "supervisor", "all", "mixed")
 BATCH = 25
@@ -58,11 +54,10 @@ class Runner:
                 outcome = asyncio.run(scenario(server))
             finally:
                 server.stop()
-            took = time.monotonic() - began
-            click.echo(f"{'FAIL' if outcome.violations else 'ok':4} {title}: {outcome.summary()}, "
-                       f"{took:.0f} s")  # fmt: skip
+            took, verdict = time.monotonic() - began, "FAIL" if outcome.violations else "ok"
+            print(f"{verdict:4} {title}: {outcome.summary()}, {took:.0f} s", flush=True)
             if outcome.violations:
-                click.echo(outcome.report())
+                print(outcome.report())
                 self.failed.append(title)
                 self._keep(title, server, outcome)
 
@@ -116,9 +111,7 @@ def stalled(runner: Runner, seed: int) -> None:
         stall = await stalls.front_end_stopped(
             server, seed=seed, seconds=STALL_S, timeout_ms=20_000
         )
-        click.echo(
-            f"     writes over the other: before {stall.before}, meanwhile {stall.meanwhile}"
-        )
+        print(f"     writes over the other: before {stall.before}, meanwhile {stall.meanwhile}")
         if stall.meanwhile.p99 > max(2 * stall.before.p99, 0.05):
             text = f"before {stall.before}, meanwhile {stall.meanwhile}"
             stall.outcome.violations.append(Violation("harness", text, 0))
@@ -143,7 +136,7 @@ def fail_points(runner: Runner, seed: int, only: str) -> None:
 
             runner.one(f"{name} hit {hit}", partial(Server, points.SETTINGS), scenario)
         if not deaths:
-            click.echo(f"FAIL {name}: nothing died there")
+            print(f"FAIL {name}: nothing died there")
             runner.failed.append(name)
 
 
@@ -159,32 +152,28 @@ def apache(runner: Runner, rounds: int, seed: int) -> None:
     runner.one("kill apache", Apache, scenario)
 
 
-@click.command(help=__doc__.split("\n\n", 1)[0])
-@click.option("--rounds", default=50, show_default=True, help="Kills of each process.")
-@click.option("--seed", default=1, show_default=True)
-@click.option("--only", default="", help="A process, all, mixed, stalls, points or one's name.")
-@click.option("--server", type=click.Choice(["zkd", "apache"]), default="zkd", show_default=True)
-@click.option(
-    "--out",
-    type=click.Path(path_type=Path, file_okay=False),
-    default=Path(__file__).parent / "results",
-    help="Where histories and logs of failed runs go.",
-)
-def main(rounds: int, seed: int, only: str, server: str, out: Path) -> None:
-    runner = Runner(out)
-    if server == "apache":
-        apache(runner, rounds, seed)
+def main(command: CommandLine) -> bool:
+    command.option("--rounds", 50, "kills of each process")
+    command.option("--seed", 1, "the first seed")
+    command.option("--only", None, "a process, all, mixed, stalls, points, or one fail point")
+    command.option("--server", "zkd", "the kind of server", choices=("zkd", "apache"))
+    command.out("crashes", "the directory of the histories and logs of failed runs")
+    options = command.parse_args()
+    runner, only, seed = Runner(options.out), options.only, options.seed
+    if options.server == "apache":
+        apache(runner, options.rounds, seed)
     else:
+        command.check_names([only] if only else [], [*TARGETS, "stalls", "points", *points.names()])
         for target in TARGETS:
-            if only in ("", target):
-                kills(runner, target, rounds, seed)
-        if only in ("", "stalls"):
+            if only in (None, target):
+                kills(runner, target, options.rounds, seed)
+        if only in (None, "stalls"):
             stalled(runner, seed)
-        if only in ("", "points") or "." in only:
+        if only in (None, "points") or "." in only:
             fail_points(runner, seed, only or "points")
-    click.echo(f"failed: {', '.join(runner.failed) or 'nothing'}")
-    sys.exit(1 if runner.failed else 0)
+    print(f"failed: {', '.join(runner.failed) or 'nothing'}")
+    return not runner.failed
 
 
 if __name__ == "__main__":
-    main()
+    run_program(main)
