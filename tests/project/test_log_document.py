@@ -6,11 +6,11 @@ import ast
 import re
 from collections import defaultdict
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from tests.harness.servers import ROOT
+
 LEVELS = ("debug", "info", "warning", "error")
 NAME = re.compile(r"[a-z_]+(\.[a-z_-]+)+")
 TEXT = (ROOT / "docs" / "logs.md").read_text().partition("\n## Events\n")[2]

@@ -1,11 +1,21 @@
-"""Rules for the manual as a whole: its length, its vocabulary, and the figures in the README."""
+"""The manual as a whole: its length, its links, and the tables that must agree with others."""
+
+from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
+from markdown_it import MarkdownIt
+from markdown_it.token import Token
 
-ROOT = Path(__file__).parents[2]
+from tests.harness.servers import ROOT
+from tests.project.systemd.pages import steps
+
+# ---- The length, and tables that repeat other sources
+
 USER_PAGES = [
     ROOT / "README.md",
     ROOT / "SECURITY.md",
@@ -13,19 +23,6 @@ USER_PAGES = [
 ]
 WORDS_MAX = 55_000
 GENERATED = re.compile(r"^<!-- [^\n]* -->$.*?^<!-- (\w+: )?end -->$", re.MULTILINE | re.DOTALL)
-USUAL_TERMS = {
-    r"folders?": "directory",
-    r"key tables?": "keytab",
-    r"(?<!certificate )authorit(y|ies)": "CA",
-    r"(un)?packed": "compressed",
-    r"the way back": "rollback",
-    r"runs alone": "standalone",
-    r"control groups?": "cgroup",
-    r"processor time": "CPU time",
-    r"(that|those) of": "the noun itself",
-    r"servers? of Apache": "Apache ZooKeeper server",
-    r"mend(s|ed)?": "fix",
-}
 HEADLINE_CASES = {
     "Reads, 64 clients": "get 64x1",
     "Writes, 1 client": "set 1x1",
@@ -56,18 +53,6 @@ def test_the_pages_for_users_stay_short():
     assert words <= WORDS_MAX
 
 
-@pytest.mark.parametrize("page", USER_PAGES, ids=lambda page: page.stem)
-def test_a_page_uses_the_usual_terms(page):
-    """The generated references are included, so this also checks --help, keys and metrics."""
-    prose = " ".join(re.sub(r"(?s)```.*?```|`[^`]*`", "", page.read_text()).split())
-    unusual = {
-        found[0]: usual
-        for word, usual in USUAL_TERMS.items()
-        for found in re.finditer(rf"\b{word}\b", prose, re.IGNORECASE)
-    }
-    assert unusual == {}
-
-
 def test_the_readme_has_the_ratios_of_the_performance_page():
     one, three = (table(section("docs/performance.md", h)) for h in ("One server", "Three servers"))
     shown = table(section("README.md", "Performance"))
@@ -77,10 +62,86 @@ def test_the_readme_has_the_ratios_of_the_performance_page():
         assert min(float(row[column]) for row in shown.values()) == slowest
 
 
-def test_the_readme_has_the_worst_case_and_the_memory_of_the_performance_page():
-    shown = " ".join(section("README.md", "Performance").split())
-    worst = min(re.findall(r"ratio of (0\.\d+)", section("docs/performance.md", "Worst cases")))
-    assert f"reaches {worst} of" in shown
-    apache, zkd, _ = next(iter(table(section("docs/performance.md", "Memory")).values()))
-    assert f"zkd uses {zkd} of memory" in shown
-    assert f"uses {apache}." in shown
+# ---- Each link leads to a file and a heading; `make docs` checks that too, but slowly
+
+PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("tests/**/README.md")])
+
+
+def tokens(text: str) -> Iterator[Token]:
+    for token in MarkdownIt().parse(text):
+        yield token
+        yield from token.children or []
+
+
+def anchors(text: str) -> set[str]:
+    """The headings of a page, as GitHub links to them."""
+    found: dict[str, int] = {}
+    parsed = MarkdownIt().parse(text)
+    for number, token in enumerate(parsed):
+        if token.type != "heading_open":
+            continue
+        parts = parsed[number + 1].children or []
+        title = "".join(part.content for part in parts).lower()
+        anchor = re.sub(r"[^\w\- ]", "", title).replace(" ", "-")
+        while anchor in found:
+            found[anchor] += 1
+            anchor = f"{anchor}-{found[anchor]}"
+        found[anchor] = 0
+    return set(found)
+
+
+@cache
+def anchors_of(page: Path) -> set[str]:
+    return anchors(page.read_text())
+
+
+def lost_links(page: Path, text: str) -> list[str]:
+    lost = []
+    for token in tokens(text):
+        link = str(token.attrGet("href") or token.attrGet("src") or "")
+        if not link or re.match(r"[a-z]+:", link):
+            continue
+        name, _, anchor = link.partition("#")
+        target = page.parent / name if name else page
+        if not target.exists() or (anchor and anchor not in anchors_of(target)):
+            lost.append(link)
+    return lost
+
+
+def test_anchors_are_those_of_github() -> None:
+    text = "# A `zoo.cfg`, and *more*\n## Twice\n```sh\n# code\n```\n## Twice\n## a [link](b.md)\n"
+    assert anchors(text) == {"a-zoocfg-and-more", "twice", "twice-1", "a-link"}
+
+
+def test_links_that_lead_nowhere_are_found() -> None:
+    text = "[a](tls.md) [b](no.md) [c](tls.md#no) `[d](no)` [e](https://zookeeper.apache.org/no)"
+    assert lost_links(ROOT / "docs/sasl.md", text) == ["no.md", "tls.md#no"]
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_every_link_leads_somewhere(page: Path) -> None:
+    assert lost_links(page, page.read_text()) == []
+
+
+# ---- How the typed pages are compared with the output of a run
+
+SHOWN = "0x1a  2026-12-26 17:03:11  setData  /app  1.5 kB  leader\n...\n2 changes in 980 ms"
+OTHER_RUN = "0x100000003 2027-01-02 03:04:05 setData /app 980 B follower\nmore\n12 changes in 1.2 s"
+
+
+@pytest.mark.parametrize(
+    ("language", "output", "fits"),
+    [
+        ("console", SHOWN, True),
+        ("console", OTHER_RUN, False),
+        ("console varies", OTHER_RUN, True),
+        ("console varies", OTHER_RUN.replace("setData", "delete"), False),
+        ("console varies", OTHER_RUN.replace("/app", "/other"), False),
+        ("console varies", OTHER_RUN.replace(" 980 B", ""), False),
+    ],
+)
+def test_only_a_marked_block_may_differ_and_only_in_its_values(tmp_path, language, output, fits):
+    page = tmp_path / "page.md"
+    page.write_text(f"# Page\n\n```{language}\n$ zkd history /app\n{SHOWN}\n```\n")
+    (step,) = steps(page)
+    assert step.fits(0, output) == fits

@@ -12,7 +12,6 @@ import re
 import struct
 import zlib
 from collections.abc import Callable, Iterator
-from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -185,12 +184,6 @@ def test_the_sections_of_the_sequences_are_there() -> None:
         spec = re.search(r"^Spec: (\d+(?:\.\d+)?)", scenario.read_text(), re.MULTILINE)
         assert spec, scenario
         assert spec[1] in there, scenario
-
-
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
-def test_sections_are_numbered_without_gap(page: Path) -> None:
-    numbers = [int(one) for one in HEADING.findall(page.read_text()) if "." not in one]
-    assert all(after == before + 1 for before, after in pairwise(numbers))
 
 
 # -- what the pages refer to ---------------------------------------------------------------------

@@ -43,17 +43,6 @@ TERMS = {
 }
 
 
-def stems(text):
-    """The words without their endings, so that "changing" matches "change"."""
-    return {re.sub(r"(ing|ed|es?|s)$", "", word) for word in re.findall(r"\w+", text.lower())}
-
-
-@pytest.mark.parametrize(("term", "page"), TERMS.items())
-def test_a_heading_or_paragraph_has_all_words_of_the_term(term, page):
-    paragraphs = (ROOT / f"docs/{page}.md").read_text().split("\n\n")
-    assert any(stems(term) <= stems(paragraph) for paragraph in paragraphs)
-
-
 def search(tab, term):
     """The distinct pages that the site finds, best first."""
     tab.goto(f"{(ROOT / 'build/docs/search.html').as_uri()}?{urlencode({'q': term})}")

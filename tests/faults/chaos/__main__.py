@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from tests.faults.chaos import points, stalls
 from tests.faults.chaos.checker import Violation
@@ -77,32 +78,25 @@ def _fault(target: str, index: int) -> Fault:
     return KillSupervisor() if target == "supervisor" else Kill(target)
 
 
+async def _under_load(server: Server, *, faults: list[Fault], **options: Any) -> Outcome:
+    server.spawn()
+    await server.ready()
+    return await run(server, faults, **options)
+
+
 def kills(runner: Runner, target: str, rounds: int, seed: int) -> None:
-    """`rounds` kills of a target, in batches."""
-    for batch in range(0, rounds, BATCH):
-        faults = [_fault(target, i) for i in range(batch, min(batch + BATCH, rounds))]
-        own = seed + batch // BATCH
-
-        async def scenario(server: Server, faults: list[Fault] = faults, own: int = own) -> Outcome:
-            server.spawn()
-            await server.ready()
-            return await run(server, faults, seed=own)
-
+    """Kill a target `rounds` times, in batches."""
+    for first in range(0, rounds, BATCH):
+        faults = [_fault(target, i) for i in range(first, min(first + BATCH, rounds))]
+        scenario = partial(_under_load, faults=faults, seed=seed + first // BATCH)
         runner.one(f"kill {target}", Server, scenario)
 
 
 def stalled(runner: Runner, seed: int) -> None:
-    """The whole server, storage and the peer stopped beyond the session timeout; a front-end
-    stopped under load."""
+    """Stop the whole server, storage and the peer beyond the session timeout; then a front-end."""
     for name in ("", "storage", "peer"):
-
-        async def scenario(server: Server, name: str = name) -> Outcome:
-            server.spawn()
-            await server.ready()
-            return await run(
-                server, [Freeze(name, STALL_S)], seed=seed, shape=Shape(timeout_ms=4000)
-            )
-
+        faults = [Freeze(name, STALL_S)]
+        scenario = partial(_under_load, faults=faults, seed=seed, shape=Shape(timeout_ms=4000))
         runner.one(f"stop {name or 'everything'}", Server, scenario)
 
     async def front_end(server: Server) -> Outcome:
@@ -111,10 +105,10 @@ def stalled(runner: Runner, seed: int) -> None:
         stall = await stalls.front_end_stopped(
             server, seed=seed, seconds=STALL_S, timeout_ms=20_000
         )
-        print(f"     writes over the other: before {stall.before}, meanwhile {stall.meanwhile}")
+        latencies = f"before {stall.before}, meanwhile {stall.meanwhile}"
+        print(f"     writes over the other: {latencies}")
         if stall.meanwhile.p99 > max(2 * stall.before.p99, 0.05):
-            text = f"before {stall.before}, meanwhile {stall.meanwhile}"
-            stall.outcome.violations.append(Violation("harness", text, 0))
+            stall.outcome.violations.append(Violation("harness", latencies, 0))
         return stall.outcome
 
     runner.one("stop a front-end", partial(Server, {"maxSessionTimeout": "20000"}), front_end)
@@ -141,14 +135,9 @@ def fail_points(runner: Runner, seed: int, only: str) -> None:
 
 
 def apache(runner: Runner, rounds: int, seed: int) -> None:
-    """The harness on Apache ZooKeeper, as a check of itself."""
-
-    async def scenario(server: Server) -> Outcome:
-        server.spawn()
-        await server.ready()
-        faults: list[Fault] = [KillAll()] * rounds
-        return await run(server, faults, seed=seed, bounds=Bounds(reconnect_s=12, answer_s=20))
-
+    """Run the harness on Apache ZooKeeper, as a check of the harness."""
+    bounds = Bounds(reconnect_s=12, answer_s=20)
+    scenario = partial(_under_load, faults=[KillAll()] * rounds, seed=seed, bounds=bounds)
     runner.one("kill apache", Apache, scenario)
 
 

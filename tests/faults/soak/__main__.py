@@ -10,10 +10,8 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.faults.soak import growth, members, plots, samples
-from tests.faults.soak.load import Load
-from tests.faults.soak.operators import Operators
-from tests.faults.soak.tally import Tally
+from tests.faults.soak import members, report
+from tests.faults.soak.load import Load, Operators, Tally
 from tests.harness.waiting import until
 from tests.runner import CannotRun, CommandLine, positive, run_program, write_report
 
@@ -28,7 +26,7 @@ def run(out: Path, minutes: float, sessions: float, settings: Sequence[str]) -> 
         (out / "failures.log").open("w") as failures,
         members.running(out, settings) as (ensemble, pids),
     ):
-        file.write(samples.HEADER)
+        file.write(report.HEADER)
         until(Load(ensemble, Tally(failures)).prepare, 120, f"see the members' logs in {out}")
         tally, meter = Tally(failures), members.Meter(ensemble, pids, out)
         try:
@@ -36,7 +34,7 @@ def run(out: Path, minutes: float, sessions: float, settings: Sequence[str]) -> 
             Operators(ensemble, tally).start()
             while (seconds := tally.seconds) < minutes * 60:
                 time.sleep(SAMPLE_EVERY_S - seconds % SAMPLE_EVERY_S)
-                file.write(samples.lines(tally.seconds, {**meter.read(), **tally.take()}))
+                file.write(report.csv_lines(tally.seconds, {**meter.read(), **tally.take()}))
                 file.flush()
         finally:
             tally.end()
@@ -45,16 +43,16 @@ def run(out: Path, minutes: float, sessions: float, settings: Sequence[str]) -> 
 def judge_run(out: Path) -> bool:
     """Draw the plots and print the table. Return whether the run has passed."""
     try:
-        series = samples.parse((out / SAMPLES).read_text())
+        series = report.parse((out / SAMPLES).read_text())
     except (OSError, ValueError) as error:
         raise CannotRun(f"{out / SAMPLES}: {error}; name the directory of a soak") from None
     for figure, subjects in series.items():
-        if figure in growth.LIMITS:
-            (out / f"{figure}.svg").write_text(plots.plot(figure, subjects))
-    rows = growth.judge(series)
-    write_report(out / "report.md", growth.table(rows, samples.last_second(series)))
+        if figure in report.LIMITS:
+            (out / f"{figure}.svg").write_text(report.plot(figure, subjects))
+    rows = report.judge(series)
+    write_report(out / "report.md", report.table(rows, report.last_second(series)))
     print(f"The samples, plots and logs are in {out}")
-    return growth.passes(rows)
+    return report.passes(rows)
 
 
 def main(command: CommandLine) -> bool:

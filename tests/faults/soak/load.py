@@ -1,19 +1,105 @@
-"""The clients of a soak. Each session has an address, a login, an ACL and paths of its own."""
+"""The clients and operators of a soak, and the tally of their observations.
+
+Each session has an address, a login, an ACL and paths of its own.
+"""
 
 from __future__ import annotations
 
+import http.client
 import itertools
+import json
 import ssl
+import threading
 import time
 from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
+from typing import TextIO
 
-from tests.faults.soak.members import MEMBERS
-from tests.faults.soak.tally import Tally
+from tests.faults.soak.members import MB, MEMBERS
+from tests.faults.soak.report import Figures, percentile
 from tests.harness import wire
+from tests.harness.monitoring import parsed
 from tests.harness.secured import Secured
+from tests.harness.words import TIMES
 from zkd.base.sasl.digest import CLIENTS, DigestClient, keys
+
+LOGGED_MAX = 1000
+"""Further failures are only counted."""
+
+
+class Tally:
+    """Latencies, gauges and failures. It is safe for threads."""
+
+    def __init__(self, log: TextIO) -> None:
+        self.ending = threading.Event()
+        self._log = log
+        self._began = time.monotonic()
+        self._lock = threading.Lock()
+        self._threads: list[threading.Thread] = []
+        self._latencies: dict[str, list[float]] = {}
+        self._gauges: dict[tuple[str, str], float] = {}
+        self._totals: dict[tuple[str, str], float] = {("clients", "failures"): 0}
+
+    @property
+    def seconds(self) -> float:
+        return time.monotonic() - self._began
+
+    def repeat(self, step: Callable[[], None], every_s: float, first_s: float = 0.0) -> None:
+        """Call `step` in a thread until the end. A failure is counted, and a late step is not made
+        up for."""
+
+        def run() -> None:
+            due = time.monotonic() + first_s
+            while not self.ending.wait(max(due - time.monotonic(), 0)):
+                try:
+                    step()
+                except Exception as error:  # noqa: BLE001  the run goes on
+                    self._failed(error)
+                due = max(due + every_s, time.monotonic())
+
+        self._threads.append(threading.Thread(target=run, daemon=True))
+        self._threads[-1].start()
+
+    def end(self, within_s: float = 30.0) -> None:
+        self.ending.set()
+        deadline = time.monotonic() + within_s
+        for thread in self._threads:
+            thread.join(max(deadline - time.monotonic(), 0))
+
+    def _failed(self, error: Exception) -> None:
+        with self._lock:
+            self._totals["clients", "failures"] += 1
+            if self._totals["clients", "failures"] <= LOGGED_MAX and not self._log.closed:
+                print(f"{self.seconds:.0f} s: {error!r}"[:500], file=self._log, flush=True)
+
+    @contextmanager
+    def timed(self, kind: str) -> Iterator[None]:
+        began = time.monotonic()
+        yield
+        took_ms = (time.monotonic() - began) * 1000
+        with self._lock:
+            self._latencies.setdefault(kind, []).append(took_ms)
+            self._totals[kind, "done"] = self._totals.get((kind, "done"), 0) + 1
+
+    def note(self, figures: Figures) -> None:
+        with self._lock:
+            self._gauges.update(figures)
+
+    def take(self) -> Figures:
+        """The totals, and what was observed since the last call."""
+        with self._lock:
+            latencies, self._latencies = self._latencies, {}
+            figures, self._gauges = self._gauges | self._totals, {}
+        for kind, values in latencies.items():
+            for figure, share in (("p50_ms", 0.5), ("p99_ms", 0.99), ("max_ms", 1.0)):
+                figures[kind, figure] = percentile(values, share)
+        return figures
+
+
+# ---- The sessions
 
 TOP = "/soak"
 REGISTERS, ITEMS = 100, 300
@@ -178,3 +264,88 @@ class Load:
 
 def _register(number: int) -> str:
     return f"{TOP}/registers/{number % REGISTERS}"
+
+
+# ---- The operators, who scrape the metrics and keep the console open
+
+SCRAPE_EVERY_S = 10.0
+POLL_EVERY_S = 3.0
+ROUTES = (
+    "/overview",
+    "/series",
+    "/sessions?members=all",
+    "/top?members=all",
+    "/slow?members=all",
+    "/timeline?members=all",
+    f"/locks?path={TOP}",
+    f"/children?path={TOP}/ephemerals",
+    f"/znode?path={TOP}/registers/1",
+    f"/history?path={TOP}/registers/1&limit=5",
+)
+GAUGES = {"znodes": "znode_count", "watches": "watch_count", "sessions": "global_sessions"}
+CACHES = {"frontend": "frontend 1", "peer": "peer"}
+
+
+class Operators:
+    """One scraper and one console for each member."""
+
+    def __init__(self, ensemble: Secured, tally: Tally) -> None:
+        self._ports = ensemble.ports
+        self._tally = tally
+        self._tls = context(ensemble, ensemble.directory / "prometheus" / "prometheus.pem")
+        self._password = (ensemble.directory / "operator.password").read_text().strip()
+        self._routes = {member: itertools.cycle(ROUTES) for member in MEMBERS}
+        self._cookies: dict[int, str] = {}
+        self._elections: dict[int, float] = {}
+        """How many elections each member had at its first scrape."""
+
+    def start(self) -> None:
+        for member in MEMBERS:
+            share = member / len(MEMBERS)
+            self._tally.repeat(partial(self._scrape, member), SCRAPE_EVERY_S, share * 5)
+            self._tally.repeat(partial(self._poll, member), POLL_EVERY_S, share * POLL_EVERY_S)
+
+    def _scrape(self, member: int) -> None:
+        address = f"127.0.0.{member}", self._ports["metrics"]
+        connection = http.client.HTTPSConnection(*address, timeout=60, context=self._tls)
+        with self._tally.timed("scrape"), closing(connection):
+            connection.request("GET", "/metrics")
+            answer = connection.getresponse()
+            text = answer.read().decode()
+        assert answer.status == 200, f"/metrics: status {answer.status}"
+        found = parsed(text)
+        if found.get("zkd_missing_processes"):  # a process was late, so the sums lack its part
+            return
+        figures = {(f"{member} member", figure): found[name] for figure, name in GAUGES.items()}
+        for name, process in CACHES.items():
+            size = found[f'zkd_cache_bytes{{process="{process}"}}']
+            figures[f"{member} {name}", "cache_mb"] = size / MB
+        elections = found["looking_count"]
+        since = elections - self._elections.setdefault(member, elections)
+        self._tally.note(figures | {(f"{member} member", "elections"): since})
+
+    def _poll(self, member: int) -> None:
+        """Ask for the next route. Each round of the routes has a sign-in of its own."""
+        route = next(self._routes[member])
+        if route == ROUTES[0] or member not in self._cookies:
+            if member in self._cookies:
+                self._ask(member, "/logout", {})
+            login = {"scheme": "sasl", "user": "operator", "password": self._password}
+            self._cookies[member] = self._ask(member, "/login", login).partition(";")[0]
+        with self._tally.timed("console"):
+            self._ask(member, route)
+
+    def _ask(self, member: int, route: str, body: object = None) -> str:
+        """Send a request, again if a process was late with its part; the cookie that it sets."""
+        headers = {"Content-Type": "application/json", "Cookie": self._cookies.get(member, "")}
+        method, content = ("GET", None) if body is None else ("POST", json.dumps(body))
+        address = f"127.0.0.{member}", self._ports["admin"]
+        for _ in range(TIMES):
+            with closing(http.client.HTTPConnection(*address, timeout=60)) as connection:
+                connection.request(method, f"/api/v1{route}", content, headers)
+                answer = connection.getresponse()
+                text = answer.read()
+            if answer.status != 503:
+                break
+        assert answer.status == 200, f"{route}: status {answer.status}, {text[:200]!r}"
+        return answer.getheader("Set-Cookie", "")

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from tests.faults.soak.samples import Figures, kind_of_file
+from tests.faults.soak.report import Figures, kind_of_file
 from tests.harness.process_tree import die_with_parent, kill_tree, processes
 from tests.harness.secured import Secured
 

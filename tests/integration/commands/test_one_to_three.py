@@ -1,5 +1,5 @@
 """The steps of docs/ensembles.md from one server to three and back, each in its worst order: the
-servers that lack a write start first. tests/project/systemd/test_page_ensembles.py types the
+servers that lack a write start first. tests/project/systemd/test_pages.py types the
 section."""
 
 from __future__ import annotations

@@ -19,13 +19,13 @@ from tests.harness.servers import folder_for
 from tests.performance.bench import generator
 from tests.performance.elections.crowd import Shape
 from tests.performance.elections.faults import KINDS
-from tests.performance.elections.table import table
 from tests.performance.elections.trial import (
     ENSEMBLES,
     Round,
     epoch,
     is_possible,
     members_of,
+    table,
     trial,
 )
 from tests.runner import CommandLine, keep_logs, positive, progress, run_program, write_report

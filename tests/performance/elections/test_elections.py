@@ -7,8 +7,7 @@ from tests.harness.servers import folder_for
 from tests.harness.variants import slow
 from tests.performance.elections.crowd import TOP, Shape
 from tests.performance.elections.faults import KINDS, Kind
-from tests.performance.elections.table import table
-from tests.performance.elections.trial import connect, trial
+from tests.performance.elections.trial import connect, table, trial
 
 SHAPE = Shape(clients=9, pause_s=0.1)
 

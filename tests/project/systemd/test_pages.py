@@ -1,4 +1,4 @@
-"""Pages of the documentation, typed as they stand there, on a machine of their own."""
+"""The pages that need systemd, typed on a machine of their own."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.project.systemd.machine import Machine, machine, missing
-from tests.project.systemd.pages import follow
+from tests.project.systemd.machine import ROOT, Machine, machine, missing
+from tests.project.systemd.pages import Step, follow, follow_steps, steps
+from tests.project.systemd.site import build
 
 pytestmark = pytest.mark.skipif(missing() is not None, reason=str(missing()))
 
@@ -45,3 +46,115 @@ def newcomer(booted: Machine) -> dict[str, str]:
 
 def test_getting_started(booted: Machine) -> None:
     follow("getting-started.md", booted, newcomer(booted))
+
+
+# ---- docs/operations.md: on a new machine, and from the upgrade on in an ensemble
+
+ENVIRONMENT = "PYTHONPATH=/opt/zkd/packages LD_LIBRARY_PATH=/opt/zkd/python/lib"
+"""Services, too, take what zkd needs from the packages of these tests."""
+
+
+def ensemble(booted: Machine) -> None:
+    """Three servers in the place of the one that the page has installed. They run the zkd of these
+    tests, which finds its packages in every environment."""
+    booted.run("systemctl disable --now zkd zkd-snapshot@zoo.timer; rm -r /var/lib/zkd/*")
+    booted.run("ln -sf /usr/bin/zkd /usr/local/bin/zkd")
+    build(booted)
+
+
+@pytest.mark.slow("runbooks")
+def test_operations(booted: Machine) -> None:
+    environment = newcomer(booted)
+    environment["PATH"] = f"/usr/local/bin:{environment['PATH']}"
+    booted.run(f"systemctl set-environment {ENVIRONMENT}")
+    pip = [one for one in steps(ROOT / "docs" / "install.md") if one.section == "pip"]
+    assert pip
+    follow_steps("install.md", pip, booted, environment)
+    states = {
+        "": 'ln -s "$PWD" /srv/zkd',
+        "Upgrade": lambda: ensemble(booted),
+    }
+    follow("operations.md", booted, environment, states)
+
+
+# ---- docs/ensembles.md: on an ensemble of three and a new machine
+
+PAGE = "ensembles.md"
+BY_FILES = "Change members without reconfig"
+GROWING = "From one server to three, and back"
+STANDALONE = """
+systemctl stop zkd zkd@zk2 zkd@zk3
+rm -r /var/lib/zkd/* /srv/zk[23]/*
+sed -i '/^server\\./d; /Limit=/d' /etc/zkd/*.cfg
+systemctl start zkd zkd@zk2 zkd@zk3
+zkd shell -s zk1 create /app precious
+cp /var/lib/zkd/identity.json /var/lib/zkd.identity
+"""
+"""Three standalone servers, as the package starts them. Only zk1 has been used."""
+STATES = {"Replace a member": "ssh zk3 systemctl stop zkd; rm -r /srv/zk3/*"}
+
+
+@pytest.mark.parametrize("by_files", [False, True], ids=["reconfig", "files"])
+@pytest.mark.slow("runbooks")
+def test_ensembles(by_files: bool, booted: Machine) -> None:
+    """The section for ensembles without `reconfigEnabled` gets an ensemble of its own."""
+    others = (one for one in steps(ROOT / "docs" / PAGE) if one.section != GROWING)
+    chosen = [one for one in others if (one.section == BY_FILES) == by_files]
+    assert chosen
+    environment = build(booted) | {"ZKD_PASSWORD": "secret"}
+    follow_steps(PAGE, chosen, booted, environment, {} if by_files else STATES)
+
+
+@pytest.mark.slow("runbooks")
+def test_from_one_server_to_three_and_back(booted: Machine) -> None:
+    section = [one for one in steps(ROOT / "docs" / PAGE) if one.section == GROWING]
+    back = next(at for at, one in enumerate(section) if "s/$/:observer/" in one.command)
+    as_three = [
+        Step(0, "zkd ensemble zk1", ["...3 of 3 voters are serving..."]),
+        Step(0, "zkd shell -s zk3 get /app", ["precious"]),
+        Step(0, "cmp /var/lib/zkd/session.key /srv/zk3/session.key"),
+        Step(0, "zkd shell -s zk3 set /app changed"),
+    ]
+    as_one = [
+        Step(0, "zkd status -s zk1:2181 --wait 60", ["...standalone..."]),
+        Step(0, "zkd shell -s zk1 get /app", ["changed"]),
+        Step(0, "cmp /var/lib/zkd/identity.json /var/lib/zkd.identity"),
+    ]
+    environment = build(booted)
+    booted.run(STANDALONE)
+    chosen = [*section[:back], *as_three, *section[back:], *as_one]
+    follow_steps(PAGE, chosen, booted, environment)
+
+
+# ---- `zkd ensemble install` as root, after pip: there are no units and no user yet
+
+AS_PIP_INSTALLS = """
+python-of-zkd -m venv --without-pip /opt/venv
+cp /usr/bin/zkd /opt/venv/bin/zkd
+sed -i 's|exec /opt/zkd/python/|exec /opt/venv/|' /usr/bin/python-of-zkd
+echo '127.0.1.1 zk1' >> /etc/hosts
+zkd ensemble create /root/main zk1 --user app --set frontends=1
+"""
+
+
+@pytest.mark.slow("runbooks")
+def test_the_service_and_a_background_process_run_as_the_user_zkd(booted: Machine) -> None:
+    booted.run(AS_PIP_INSTALLS)
+    said = booted.told("zkd ensemble install /root/main/zk1")
+    assert "created /app for user app" in said
+    assert said.endswith("Grade A")
+    assert booted.told("systemctl is-enabled zkd zkd-snapshot@zoo.timer") == "enabled\nenabled"
+    modes = booted.told("cd /etc/zkd; stat -c '%a %U:%G' server.pem operator.password")
+    assert modes == "640 root:zkd\n600 root:root"
+    assert "sasl: operator" in booted.told("zkd shell whoami")
+    booted.run("zkd tls check /etc/zkd/zoo.cfg; systemctl start zkd-snapshot@zoo")
+
+    pid = booted.told("systemctl show -P MainPID zkd")
+    assert "wrote" not in booted.told("zkd ensemble install /root/main/zk1")
+    assert booted.told("systemctl show -P MainPID zkd") == pid
+
+    booted.run("systemctl stop zkd")
+    said = booted.told("zkd ensemble install /root/main/zk1 --start background")
+    pid = said.partition("started process ")[2].partition(",")[0]
+    assert booted.told(f"stat -c %U /proc/{pid} /var/lib/zkd/zkd.log") == "zkd\nzkd"
+    assert booted.told("zkd shell ls /") == "[app, zookeeper]"

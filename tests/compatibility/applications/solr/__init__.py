@@ -8,12 +8,14 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 
-from tests.compatibility.applications.solr import pages
 from tests.compatibility.applications.solr.cluster import (
     SESSION_TIMEOUT_S,
     VERSION,
     Cluster,
     classpath,
+    compare_status,
+    green_status,
+    shown_tree,
 )
 from tests.compatibility.applications.solr.load import MAIN, Load, config_set
 from tests.compatibility.applications.stage import Run, Stage, shows_leader
@@ -52,8 +54,8 @@ def faults(stage: Stage) -> None:
 
 def _check_pages(stage: Stage, load: Load) -> None:
     if not stage.proxies:  # Solr warns of a connect string that does not name the members
-        pages.green_status(load.cluster)
-    shown = pages.tree(load.cluster, "/")
+        green_status(load.cluster)
+    shown = shown_tree(load.cluster, "/")
     assert all(shown[path]["data"].encode() == data for path, data in load.files.items())
 
 
@@ -100,22 +102,22 @@ def move(stage: Stage) -> None:
     load = Load(cluster)
     load.prepare()
     sessions = cluster.sessions()
-    trees = [pages.tree(cluster, path) for path in RESTING]
+    trees = [shown_tree(cluster, path) for path in RESTING]
     statuses = {}
 
     def progress() -> None:
         load.progress()
         if all(server.running for server in stage.members.servers.values()):
-            pages.green_status(cluster)
+            green_status(cluster)
 
     with load.indexing():
         for kind in (ZKD, APACHE):
             stage.move_to(kind, progress)
             assert cluster.sessions() == sessions, "a node has lost its session"
-            assert [pages.tree(cluster, path) for path in RESTING] == trees, "the tree has changed"
-            statuses[kind] = pages.green_status(cluster)
+            assert [shown_tree(cluster, path) for path in RESTING] == trees, "the tree has changed"
+            statuses[kind] = green_status(cluster)
     stage.checked |= load.verify()
-    pages.compare_status(statuses[APACHE], statuses[ZKD])
+    compare_status(statuses[APACHE], statuses[ZKD])
 
 
 RUNS = [

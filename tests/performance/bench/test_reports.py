@@ -1,0 +1,262 @@
+"""The reports of the benchmarks: ratios, warm-up, and which results miss their targets."""
+
+from __future__ import annotations
+
+import os
+import random
+from dataclasses import replace
+
+import pytest
+
+from tests.performance.bench import bulk, growth, rounds, servers, targets, warmth
+from tests.performance.bench.bulk import Bulk
+from tests.performance.bench.compare import Contender, Ratio, Row, rate, table
+from tests.performance.bench.fake import fake_server
+from tests.performance.bench.generator import BenchError, Case, Result, Timing, build, parse_case
+from tests.performance.bench.growth import Grown, znodes
+from tests.performance.bench.rounds import Measured
+from tests.performance.bench.targets import BASE, ZKD, Section
+from tests.performance.bench.warmth import WarmUp
+
+# ---- The arithmetic of a comparison
+
+
+def result(ops_per_s: float, *, p99_us: float = 100.0, cpu: float = 1.0, bad: int = 0) -> Result:
+    return Result(
+        ops=int(ops_per_s), ops_per_s=ops_per_s, p50_us=50.0, p90_us=80.0, p99_us=p99_us,
+        p999_us=200.0, max_us=300.0, generator_share=0.25, bad=bad, server_cpu_s_per_100k=cpu,
+    )  # fmt: skip
+
+
+def test_ratio_is_that_of_neighbouring_runs_not_of_medians() -> None:
+    row = Row(Case("get"), {"a": [result(10), result(100)], "b": [result(20), result(100)]})
+    assert row.ratio("a", "b", rate) == Ratio(1.5, 1.0, 2.0)
+
+
+def test_ratio_of_nothing_is_none() -> None:
+    row = Row(Case("get"), {"a": [result(0)], "b": [result(5)]})
+    assert row.ratio("a", "b", rate) is None
+
+
+@pytest.mark.parametrize(
+    ("text", "case"),
+    [
+        ("get", Case("get", 8, 1)),
+        ("set@64", Case("set", 64, 1)),
+        ("create-delete@8x100:1024", Case("create-delete", 8, 100, 1024)),
+        ("get@64x1:1000:100000", Case("get", 64, 1, 1000, 100_000)),
+    ],
+)
+def test_case_in_its_text_form(text: str, case: Case) -> None:
+    assert parse_case(text) == case
+
+
+@pytest.mark.parametrize("text", ["", "get@", "get@x5", "get@8x", "get 8x1", "get@8x1:1:"])
+def test_case_that_is_none_is_refused(text: str) -> None:
+    with pytest.raises(ValueError, match="WORKLOAD"):
+        parse_case(text)
+
+
+def test_line_that_is_no_result_is_refused() -> None:
+    with pytest.raises(BenchError, match="not an answer"):
+        Result.parse("{}")
+
+
+def test_table_shows_wrong_answers_per_server() -> None:
+    row = Row(Case("get"), {"a": [result(1, bad=2)], "b": [result(1)]})
+    assert table([row], "a", "b").splitlines()[-1].endswith("| 2/0 |")
+    assert row.bad == 2
+
+
+# ---- The rule that ends a warm-up, on simulated servers with noisy rates
+
+
+def simulate(curve, rule, seed, window_s=1.0):
+    """Warm up a server whose rate at each time is `curve`, with 15% of noise."""
+    dice, now = random.Random(seed), [0.0]
+
+    def window():
+        now[0] += window_s
+        return curve(now[0]) * dice.uniform(0.85, 1.15)
+
+    return warmth.warm_up(window, rule, lambda: now[0])
+
+
+def test_noise_does_not_keep_a_warm_server_waiting():
+    found = [simulate(lambda _: 1000, warmth.CASE, seed) for seed in range(500)]
+    assert all(one.warm and 6 <= one.seconds <= 12 for one in found)
+
+
+def test_a_plateau_does_not_end_the_warm_up_of_new_jvms():
+    def curve(second):
+        return 400 if second < 40 else min(1000, 400 + 40 * (second - 40))
+
+    for seed in range(100):
+        found = simulate(curve, warmth.new_jvm(3), seed, window_s=5)
+        assert found.warm
+        assert 60 <= found.seconds <= 100
+
+
+@pytest.mark.parametrize("curve", [lambda second: 1.2**second, lambda _: 0])
+def test_a_server_that_keeps_rising_or_never_answers_stays_cold(curve):
+    found = simulate(curve, warmth.CASE, seed=1)
+    assert (found.warm, found.seconds) == (False, warmth.CASE.max_s)
+
+
+def test_only_a_clear_rise_of_the_rounds_counts():
+    assert warmth.rising([70, 75, 72, 80, 90, 85, 95, 99, 97])
+    assert not warmth.rising([99, 95, 97, 90, 85, 80, 72, 75, 70])
+    assert not warmth.rising([90, 91, 92, 93, 94, 95, 96, 97, 98])
+    assert not warmth.rising([70, 101, 72, 80, 90, 85, 95, 99, 97])
+    dice = random.Random(1)
+    noise = [[dice.uniform(85, 115) for _ in range(9)] for _ in range(1000)]
+    assert sum(map(warmth.rising, noise)) < 20
+
+
+# ---- The table of `make bench`: verdicts, deferred work, and rows on fake servers
+
+WARM, COLD = WarmUp((1.0,), 1.0, warm=True), WarmUp((1.0,), 1.0, warm=False)
+
+
+def loaded(rate, **changes):
+    return replace(result(rate), load_s=1.0, load_ops=int(rate), load_cpu_s=0.3, **changes)
+
+
+def line(apache=(1000,) * 9, zkd=1200, *, members=1, case="set@64x1", first=WARM, own=WARM, bad=0):
+    runs = {BASE: [loaded(rate) for rate in apache], ZKD: [loaded(zkd, bad=bad)] * 9}
+    row = Measured(parse_case(case), runs, {BASE: own, ZKD: WARM})
+    return targets.cells(Section(members, warm=first), row)
+
+
+def test_a_row_has_rates_cpu_time_per_member_and_a_verdict():
+    assert line(members=3) == [
+        "set 64x1", "1,000", "1,200", "1.20 (1.20 to 1.20)", "100.0", "83.3", "1.00", "1.20",
+        "1.20", "yes",
+    ]  # fmt: skip
+    assert line(zkd=1190)[-2:] == ["1.20", "NO"]
+    assert line(case="ephemeral@64x1", members=3)[-2:] == ["-", "-"]
+
+
+@pytest.mark.parametrize(
+    ("why", "shown"),
+    [
+        ({"first": COLD}, "cold"),
+        ({"own": COLD}, "cold"),
+        ({"apache": range(500, 1400, 100)}, "cold"),
+        ({"bad": 1}, "invalid"),
+    ],
+)
+def test_a_cold_or_wrong_row_has_no_ratio(why, shown):
+    cells = line(**why)
+    assert (cells[3], cells[6], cells[7], cells[9]) == (shown, "-", "-", "-")
+
+
+def test_deferred_work_costs_cpu_time_and_rate():
+    deferring = loaded(1000, deferred_cpu_s=0.5)
+    assert rounds.cpu_us(deferring) == pytest.approx(800)
+    assert rounds.sustained_rate(deferring, cores=2) == pytest.approx(800)
+
+
+def test_the_timers_of_an_idle_server_are_not_deferred_work():
+    server, deferring = Contender(ZKD, "", idle_share=0.05), loaded(1000, deferred_cpu_s=0.5)
+    assert rounds.charged(deferring, server, 0.3, 2.0).deferred_cpu_s == pytest.approx(0.7)
+    assert rounds.charged(loaded(1000), server, 0.0, 2.0).deferred_cpu_s == 0
+
+
+def test_cases_share_the_servers_and_remove_their_znodes(monkeypatch):
+    build()
+    monkeypatch.setattr(warmth, "CASE", warmth.Rule(span=0, min_s=0, max_s=0))
+    monkeypatch.setattr(warmth, "steady", lambda *_: True)
+    monkeypatch.setattr(rounds, "QUIET", ("--quiet", "0.01"))
+    cases = list(map(parse_case, ("set@2x1:200000:10", "create@2x1", "delete@1x8:100:1500")))
+    with fake_server() as one, fake_server() as other:
+        both = [
+            Contender(name, f"127.0.0.1:{server.port}", str(os.getpid()))
+            for name, server in ((BASE, one), (ZKD, other))
+        ]
+        found = list(rounds.rows(both, cases, Timing(0.05, 0.05), 1, lambda _: None))
+        assert not [path for path in other.nodes if path.startswith(("/zkbench-2", "/zkbench-1"))]
+        assert not [path for path in other.nodes if path.startswith("/zkbench-new/new")]
+    for row in found:
+        (run,) = row.runs[ZKD]
+        assert row.bad == 0
+        assert run.load_ops >= max(run.ops, 1)
+        assert run.load_cpu_s > 0
+    assert found[-1].runs[ZKD][0].ops >= 1500
+    text = targets.report([Section(1, warm=WARM, rows=found)])
+    assert "| set 2x1, 200 kB, 10 znodes |" in text
+    assert "| delete by multis, 1,500 znodes |" in text
+
+
+# ---- Bulk changes
+
+
+def test_a_slower_server_and_a_client_that_waits_are_misses() -> None:
+    quick, slow = result(1, p99_us=19_000), result(1, p99_us=21_000)
+    found = [
+        Bulk("Apache", "create", result(100), slow),
+        Bulk("Apache", "delete", result(100), slow),
+        Bulk("zkd", "create", result(80), quick),
+        Bulk("zkd", "delete", result(100), slow),
+    ]
+    assert bulk.misses(found, "Apache") == [
+        "create: 0.80 of the rate",
+        "delete: another client's p99 is 21.0 ms",
+    ]
+    lines = bulk.table(found).splitlines()[2:]
+    assert [line.split("|")[1:3] for line in lines] == [
+        [" create ", " Apache "],
+        [" create ", " zkd "],
+        [" delete ", " Apache "],
+        [" delete ", " zkd "],
+    ]
+
+
+def test_all_znodes_are_created_and_deleted() -> None:
+    build()
+    with servers.running("zkd", servers.zkd_command(), {"frontends": "1"}) as server:
+        created, deleted = bulk.measure(server, 5000)
+    assert created.done.ops == 5000
+    assert deleted.done.ops >= 5000
+    assert created.other.ops > 0
+    assert created.done.bad + deleted.done.bad + created.other.bad + deleted.other.bad == 0
+
+
+# ---- Trees of several sizes
+
+
+def test_a_tree_has_each_key_once_below_its_parent() -> None:
+    paths = [path for path, *_ in znodes(2500)]
+    keys = [path for path in paths if path.count("/") == 4]
+    assert len(set(paths)) == len(paths)
+    assert len(keys) == 2500
+    assert keys[0] == "/zkbench/keys/00000/000"
+    assert keys[-1] == "/zkbench/keys/00002/499"
+    made: set[str] = set()
+    for path in paths:
+        assert path == "/" or (path.rpartition("/")[0] or "/") in made
+        made.add(path)
+
+
+def test_what_grows_with_the_tree_is_a_miss() -> None:
+    rows = [Row(Case("get", 64, 1), {"10": [result(100)], "99": [result(91)], "500": [result(89)]})]
+    grown = [Grown(10, 0.4, 1 << 20), Grown(99, 0.9, 1 << 28), Grown(500, 1.1, 1 << 30)]
+    assert growth.misses(rows, grown) == [
+        "get 64x1, 100 B with 500 znodes: 0.89 (0.89-0.89) of the rate",
+        "500 znodes: the start takes 1.10 s",
+        "500 znodes: 1024 MB of memory",
+    ]
+    assert growth.table(rows, grown).splitlines()[-1] == (
+        "| 500 | 1.10 | 1024 | 89 | 0.89 (0.89-0.89) |"
+    )
+
+
+@pytest.mark.slow("repetitions")
+def test_the_generator_takes_the_trees_for_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It checks every value that it reads."""
+    build()
+    monkeypatch.setattr(growth, "STARTS", 1)
+    monkeypatch.setattr(growth, "HOT", 1000)
+    text, bad = growth.report([1000, 3000], Timing(0.2, 0.0), 1)
+    assert bad == 0, text
+    assert [line.split("|")[1].strip() for line in text.splitlines()[2:4]] == ["1,000", "3,000"]
