@@ -1,4 +1,4 @@
-"""One short run of Kafka on zkd. `make applications` has the long runs and their control."""
+"""One short run of Kafka on zkd. The suite `applications` has the long runs and their control."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""The manual claims exactly the applications that `make applications` runs."""
+"""The manual claims exactly the applications that the suite `applications` runs."""
 
 from __future__ import annotations
 

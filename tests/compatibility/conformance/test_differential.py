@@ -1,7 +1,8 @@
 """Random requests to Apache ZooKeeper and zkd, side by side.
 
-2,500 requests here; `make differential` sends 100,000 and holds the table of differences to being
-in use. Apache beside Apache must agree without any table, which keeps the comparison itself honest.
+2,500 requests here; the suite `differential` sends 100,000 and holds the table of differences to
+being in use. Apache beside Apache must agree without any table, which keeps the comparison itself
+honest.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Random `reconfig` requests to Apache ZooKeeper and zkd; `make differential` sends more."""
+"""Random `reconfig` requests to Apache ZooKeeper and zkd; the suite `differential` sends more."""
 
 from __future__ import annotations
 

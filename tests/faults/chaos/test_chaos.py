@@ -1,7 +1,7 @@
 """Faults on real servers, and nothing promised is broken.
 
 ZKD_CHAOS_ROUNDS (default 3) is how often each process is killed; ZKD_CHAOS_SEED the first seed.
-`make crashes` runs the same scenarios longer.
+The suite `crashes` runs the same scenarios longer.
 """
 
 from __future__ import annotations

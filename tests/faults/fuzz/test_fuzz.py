@@ -1,4 +1,5 @@
-"""A thousand inputs for each target, and all that was ever found; `make fuzz` does a million."""
+"""A thousand inputs for each target, and all that was ever found; the suite `fuzz` does a
+million."""
 
 from __future__ import annotations
 

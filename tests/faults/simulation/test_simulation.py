@@ -1,4 +1,4 @@
-"""The first seeds hold, and meet everything that can happen; `make simulation` does 20,000."""
+"""The first seeds hold, and meet everything that can happen; the suite `simulation` does 20,000."""
 
 from __future__ import annotations
 

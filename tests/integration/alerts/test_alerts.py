@@ -1,6 +1,6 @@
 """The rules in conf/, by `promtool test rules`: each alert fires for its fault and for no other.
 
-`make alerts` does the same with real servers (tests/integration/alerts).
+The suite `alerts` does the same with real servers (tests/integration/alerts).
 """
 
 from __future__ import annotations
@@ -260,7 +260,7 @@ def test_inhibitions_name_alerts_and_form_no_circle() -> None:
 
 
 @pytest.mark.slow("alerts")
-@pytest.mark.skipif(not shutil.which("amtool"), reason="make alerts installs amtool")
+@pytest.mark.skipif(not shutil.which("amtool"), reason="the suite alerts installs amtool")
 def test_alertmanager_routes_by_severity() -> None:
     file = CONF / "alertmanager.yml"
     succeeds("amtool", "check-config", file)

@@ -1,6 +1,6 @@
 """Folders of a real Apache ZooKeeper that was killed under load: imported, exported, started again.
 
-`make apache-folders` also runs this with 3.8.0, with packed snapshots, and with an ensemble.
+The suite `apache-folders` also runs this with 3.8.0, with packed snapshots, and with an ensemble.
 """
 
 from __future__ import annotations

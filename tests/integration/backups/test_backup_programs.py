@@ -1,7 +1,7 @@
 """The lines of docs/backup.md for rclone and restic, run with those programs.
 
-Only /etc/zkd is replaced, by a temporary directory. `make backups` also runs the slow tests, and
-names a directory with current releases in ZKD_CURRENT.
+Only /etc/zkd is replaced, by a temporary directory. The suite `backups` also runs the slow tests,
+and names a directory with current releases in ZKD_CURRENT.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Manual:
     def __init__(self, program: str, release: str, home: Path, patch: pytest.MonkeyPatch) -> None:
         directory = "/usr/bin" if release == "debian" else os.getenv("ZKD_CURRENT", "")
         if not directory or not Path(directory, program).exists():
-            how = "run make system" if release == "debian" else "run make backups"
+            how = "run make system" if release == "debian" else "run make suite NAME=backups"
             pytest.skip(f"{program} ({release}) is not installed: {how}")
         for name in list(os.environ):
             if name.upper().startswith(("RESTIC_", "RCLONE_", "AWS_", "XDG_", "HTTP_PROXY")):

@@ -1,4 +1,4 @@
-"""The console with a million children below one znode: `make console`."""
+"""The console with a million children below one znode: the suite `console`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The routes of the console's tree tools on a follower: `make console`."""
+"""The routes of the console's tree tools on a follower: the suite `console`."""
 
 from __future__ import annotations
 

@@ -30,7 +30,8 @@ from tests.integration.ensembles.judge import judge
 
 SERVED_WITHIN_S = 40.0
 PACE_S = float(os.environ.get("ZKD_LOAD_PACE_S", "0.06"))
-"""The mean pause of each worker of a client. `make ensembles` asks for three times this load."""
+"""The mean pause of each worker of a client. The suite `ensembles` asks for three times this
+load."""
 SHAPE = Shape(clients=4, timeout_ms=10_000, pace_s=PACE_S, crowd=100)
 
 

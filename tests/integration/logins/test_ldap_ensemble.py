@@ -1,4 +1,5 @@
-"""Logins by LDAP on three members, with kazoo and the Java client. `make logins` prints figures."""
+"""Logins by LDAP on three members, with kazoo and the Java client. The suite `logins` prints
+figures."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The recipes in zkd-auth-ldap's README, with slapd and Samba behind a round trip of 100 ms.
 
-The delay applies to every frame, so also to TCP's handshake. `make logins` prints the figures, and
-sets ZKD_CURRENT_LDAP to a conda-forge environment with python-ldap.
+The delay applies to every frame, so also to TCP's handshake. The suite `logins` prints the figures,
+and sets ZKD_CURRENT_LDAP to a conda-forge environment with python-ldap.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """An installation as users make it, outside the checkout, with the newest versions of all that zkd
 needs: what constraints.txt holds back for the other tests is met here first.
 
-`make installs` does this on fresh Debians, and compiles there; here the compiled modules of the
-checkout are taken.
+The suite `installs` does this on fresh Debians, and compiles there; here the compiled modules of
+the checkout are taken.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 are answered and all processes together stay within the memory that is set.
 
 50,000 children in the suite, where only the order of answers tells that nobody waits for a listing;
-a million by `make large` (marked slow), where a witness measures how long it waits.
+a million by the suite `large` (marked slow), where a witness measures how long it waits.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Many clients, many watches: a server that is killed gets all its clients back at once, and a
 million watches have their place in memory.
 
-1,000 clients and 50,000 watches in the suite; 10,000 clients and 1,000,000 watches by `make crowds`
-(marked slow). What it took is printed.
+1,000 clients and 50,000 watches in `make test`; 10,000 clients and 1,000,000 watches by the suite
+`crowds` (marked slow). What it took is printed.
 """
 
 from __future__ import annotations

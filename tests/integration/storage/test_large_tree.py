@@ -1,7 +1,8 @@
 """A start costs what was not flushed, not the tree: a server with a large tree is ready as soon as
 one with none.
 
-200,000 znodes in the suite; ten million by `make large` (marked slow). What it took is printed.
+200,000 znodes in `make test`; ten million by the suite `large` (marked slow). What it took is
+printed.
 """
 
 from __future__ import annotations

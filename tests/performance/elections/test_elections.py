@@ -1,4 +1,4 @@
-"""A short form of `make elections`, and the proof that it finds faults on real servers."""
+"""A short form of the suite `elections`, and the proof that it finds faults on real servers."""
 
 import pytest
 

@@ -35,7 +35,7 @@ def postgresql() -> Path:
     """The directory with the programs of Debian's newest installed PostgreSQL server."""
     servers = list(Path("/usr/lib/postgresql").glob("*/bin/postgres"))
     if not servers:
-        raise maven.BuildFailed("PostgreSQL is not installed: run `make applications`")
+        raise maven.BuildFailed("PostgreSQL is not installed: run `make suite NAME=applications`")
     return max(servers, key=lambda server: float(server.parts[-3])).parent
 
 

@@ -1,8 +1,8 @@
 """A model of an ensemble's life, with real backups: a restore gives the right tree or refuses.
 
 Members lag, get snapshots and are backed up while stopped. The ensemble is restored and recovered,
-the clock jumps both ways, and files are lost. `make moments` runs many seeds and prints the counts;
-RESTORE_SEEDS=FIRST-LAST chooses them.
+the clock jumps both ways, and files are lost. The suite `moments` runs many seeds and prints the
+counts; RESTORE_SEEDS=FIRST-LAST chooses them.
 """
 
 from __future__ import annotations
