@@ -13,7 +13,6 @@ import time
 from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from tests.faults.chaos import points, stalls
 from tests.faults.chaos.checker import Violation
@@ -25,7 +24,7 @@ from tests.faults.chaos.harness import (
     KillAll,
     KillSupervisor,
     Outcome,
-    run,
+    start_and_run,
 )
 from tests.faults.chaos.load import Shape
 from tests.harness.apache import Apache
@@ -78,17 +77,11 @@ def _fault(target: str, index: int) -> Fault:
     return KillSupervisor() if target == "supervisor" else Kill(target)
 
 
-async def _under_load(server: Server, *, faults: list[Fault], **options: Any) -> Outcome:
-    server.spawn()
-    await server.ready()
-    return await run(server, faults, **options)
-
-
 def kills(runner: Runner, target: str, rounds: int, seed: int) -> None:
     """Kill a target `rounds` times, in batches."""
     for first in range(0, rounds, BATCH):
         faults = [_fault(target, i) for i in range(first, min(first + BATCH, rounds))]
-        scenario = partial(_under_load, faults=faults, seed=seed + first // BATCH)
+        scenario = partial(start_and_run, faults=faults, seed=seed + first // BATCH)
         runner.one(f"kill {target}", Server, scenario)
 
 
@@ -96,7 +89,7 @@ def stalled(runner: Runner, seed: int) -> None:
     """Stop the whole server, storage and the peer beyond the session timeout; then a front-end."""
     for name in ("", "storage", "peer"):
         faults = [Freeze(name, STALL_S)]
-        scenario = partial(_under_load, faults=faults, seed=seed, shape=Shape(timeout_ms=4000))
+        scenario = partial(start_and_run, faults=faults, seed=seed, shape=Shape(timeout_ms=4000))
         runner.one(f"stop {name or 'everything'}", Server, scenario)
 
     async def front_end(server: Server) -> Outcome:
@@ -137,7 +130,7 @@ def fail_points(runner: Runner, seed: int, only: str) -> None:
 def apache(runner: Runner, rounds: int, seed: int) -> None:
     """Run the harness on Apache ZooKeeper, as a check of the harness."""
     bounds = Bounds(reconnect_s=12, answer_s=20)
-    scenario = partial(_under_load, faults=[KillAll()] * rounds, seed=seed, bounds=bounds)
+    scenario = partial(start_and_run, faults=[KillAll()] * rounds, seed=seed, bounds=bounds)
     runner.one("kill apache", Apache, scenario)
 
 

@@ -17,7 +17,7 @@ import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 from tests.faults.chaos.checker import Violation, check, unhealed
 from tests.faults.chaos.history import Event, History, Mark, Note, Op
@@ -228,3 +228,29 @@ async def run(
     outcome.violations += unhealed(history, bounds.reconnect_s)
     outcome.violations += [Violation("log", line, 0) for line in server.complaints()]
     return outcome
+
+
+async def start_and_run(server: Server, faults: Sequence[Fault], **options: Any) -> Outcome:
+    """Start the server, and call `run` with these options."""
+    server.spawn()
+    await server.ready()
+    return await run(server, faults, **options)
+
+
+# ---- For tests
+
+ROUNDS = int(os.environ.get("ZKD_CHAOS_ROUNDS", "3"))
+SEED = int(os.environ.get("ZKD_CHAOS_SEED", "1"))
+ANSWERED_MIN = 200
+
+
+def scenario(
+    server: Server, faults: list[Fault], *, shape: Shape | None = None, bounds: Bounds | None = None
+) -> Outcome:
+    return asyncio.run(start_and_run(server, faults, seed=SEED, shape=shape, bounds=bounds))
+
+
+def assert_kept(outcome: Outcome, faults: int) -> None:
+    assert not outcome.violations, outcome.report()
+    assert outcome.faults == faults
+    assert sum(op.answered for op in outcome.history.ops) > ANSWERED_MIN

@@ -7,7 +7,6 @@ The suite `crashes` runs the same scenarios longer.
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
@@ -15,14 +14,17 @@ import pytest
 
 from tests.faults.chaos import points, stalls
 from tests.faults.chaos.harness import (
+    ANSWERED_MIN,
+    ROUNDS,
+    SEED,
     Bounds,
     Fault,
     Freeze,
     Kill,
     KillAll,
     KillSupervisor,
-    Outcome,
-    run,
+    assert_kept,
+    scenario,
 )
 from tests.faults.chaos.load import Shape
 from tests.harness import apache
@@ -30,32 +32,11 @@ from tests.harness.apache import Apache
 from tests.harness.servers import Server
 from tests.harness.variants import slow
 
-ROUNDS = int(os.environ.get("ZKD_CHAOS_ROUNDS", "3"))
-SEED = int(os.environ.get("ZKD_CHAOS_SEED", "1"))
-ANSWERED_MIN = 200
-
 
 @contextmanager
 def zkd(frontends: int = 2) -> Iterator[Server]:
     with closing(Server({"frontends": str(frontends)})) as server:
         yield server
-
-
-def scenario(
-    server: Server, faults: list[Fault], *, shape: Shape | None = None, bounds: Bounds | None = None
-) -> Outcome:
-    async def whole() -> Outcome:
-        server.spawn()
-        await server.ready()
-        return await run(server, faults, seed=SEED, shape=shape, bounds=bounds)
-
-    return asyncio.run(whole())
-
-
-def assert_kept(outcome: Outcome, faults: int) -> None:
-    assert not outcome.violations, outcome.report()
-    assert outcome.faults == faults
-    assert sum(op.answered for op in outcome.history.ops) > ANSWERED_MIN
 
 
 @pytest.mark.slow("repetitions")

@@ -21,9 +21,8 @@ from pathlib import Path
 import pytest
 
 from tests.faults.chaos.file_steps import END, FileSteps
-from tests.faults.chaos.harness import Bounds
+from tests.faults.chaos.harness import ROUNDS, SEED, Bounds, assert_kept, scenario
 from tests.faults.chaos.load import Shape
-from tests.faults.chaos.test_chaos import ROUNDS, SEED, assert_kept, scenario
 from tests.harness import forking, moments, releases, wire
 from tests.harness.async_ensemble import QUICK, AsyncEnsemble
 from tests.harness.disks import Disk
