@@ -24,6 +24,7 @@ from kazoo.client import KazooClient
 from tests.harness.plugins import installed
 from tests.harness.process_tree import descendants, title
 from tests.harness.servers import free_port
+from tests.harness.waiting import until
 from tests.integration.logins.identity_provider import IdentityProvider
 from tests.performance.bench import servers
 from tests.performance.bench.compare import Contender, Row, compare, parse_with_cases, print_tables
@@ -205,6 +206,7 @@ def monitoring(options: Namespace, stack: ExitStack) -> bool:
         "metricsProvider.httpPort": str(ports[1]),
     }
     server = stack.enter_context(servers.running("zkd", servers.zkd_command(), settings))
+    until(lambda: get(ports[1], "/metrics") is None)  # the admin process starts last
     stack.enter_context(idle_watches(server.servers, options.watches))
     admin = next(pid for pid in descendants(int(server.pids)) if "admin" in title(pid))
     names, rows = ("alone", "watched"), []
