@@ -7,7 +7,6 @@ is 0 only if everything held.
 
 from __future__ import annotations
 
-import argparse
 import multiprocessing
 import sys
 import time
@@ -16,18 +15,19 @@ from collections.abc import Iterable, Iterator
 
 from tests.faults.simulation.plan import plan
 from tests.faults.simulation.run import Result, run
+from tests.runner import CommandLine, run_program
 
 TRACE_LINES = 150
 
 
-def report(seed: int, *, lines: int, whole: bool) -> int:
+def report(seed: int, *, lines: int, whole: bool) -> bool:
     print(f"seed {seed}\n{plan(seed)}\n")
     result = run(seed, traced=True)
     if whole or result.failure:
         print("\n".join(result.trace if whole else result.trace[-lines:]), end="\n\n")
     print("\n".join(f"{name:48} {count:8}" for name, count in sorted(result.counts.items())))
     print(f"\n{result.failure or 'everything held'}")
-    return 1 if result.failure else 0
+    return not result.failure
 
 
 def results(seeds: Iterable[int], jobs: int) -> Iterator[Result]:
@@ -38,7 +38,7 @@ def results(seeds: Iterable[int], jobs: int) -> Iterator[Result]:
         yield from pool.imap_unordered(run, seeds, chunksize=8)
 
 
-def report_many(seeds: range, jobs: int) -> int:
+def report_many(seeds: range, jobs: int) -> bool:
     began_s = time.monotonic()
     counts: Counter[str] = Counter()
     failed: list[Result] = []
@@ -54,7 +54,7 @@ def report_many(seeds: range, jobs: int) -> int:
     print(f"\n{len(seeds)} seeds in {took_s:.0f} s, {len(failed)} failed")
     if failed:
         print(f"for a trace: python -m tests.faults.simulation {failed[0].plan.seed}")
-    return 1 if failed else 0
+    return not failed
 
 
 def seeds_of(text: str) -> range:
@@ -62,20 +62,19 @@ def seeds_of(text: str) -> range:
     return range(int(first), int(last or first) + 1)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.faults.simulation", description=__doc__)
-    parser.add_argument("seed", nargs="?", type=int)
-    parser.add_argument("--seeds", type=seeds_of, help="many: 0-299")
-    parser.add_argument("--jobs", type=int, default=1, help="so many at a time")
-    parser.add_argument("--lines", type=int, default=TRACE_LINES, help="of a failing seed's trace")
-    parser.add_argument("--trace", action="store_true", help="the whole of it in any case")
-    options = parser.parse_args()
+def main(command: CommandLine) -> bool:
+    command.add_argument("seed", nargs="?", type=int)
+    command.option("--seeds", None, "many seeds, as in 0-299", type=seeds_of)
+    command.option("--jobs", 1, "seeds at a time")
+    command.option("--lines", TRACE_LINES, "of a failing seed's trace")
+    command.option("--trace", False, "print the whole trace, even if the seed holds")
+    options = command.parse_args()
     if (options.seed is None) == (options.seeds is None):
-        parser.error("a seed, or --seeds A-B")
+        command.error("name a seed, or --seeds A-B")
     if options.seeds is not None:
         return report_many(options.seeds, options.jobs)
     return report(options.seed, lines=options.lines, whole=options.trace)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    run_program(main)
