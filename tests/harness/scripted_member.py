@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from tests.harness.servers import free_port
 from zkd.base.jute import election, quorum
-from zkd.base.jute.election import Notification
+from zkd.base.jute.election import WireNotification
 from zkd.base.jute.quorum import Kind, Packet, encode
 from zkd.config.servers import parse_membership
 from zkd.server.peer.wire.election_connection import ElectionPortSettings
@@ -32,7 +32,7 @@ class Script:
         self.sid = sid
         text = "\n".join(f"server.{s}={line}" for s, line in lines.items())
         self.membership = parse_membership(text)
-        self.votes: dict[int, Notification] = {}
+        self.votes: dict[int, WireNotification] = {}
         self.packets: list[Packet] = []
         self.learners: list[Link] = []
         self.closed: list[str] = []
@@ -67,13 +67,13 @@ class Script:
     def vote(self, state: int, leader: int, zxid: int, epoch: int, round_: int = 1) -> None:
         """Tell all other voters a vote."""
         text = self.membership.text()
-        told = Notification(state, leader, zxid, round_, epoch, election.VERSION, text)
+        told = WireNotification(state, leader, zxid, round_, epoch, election.VERSION, text)
         for line in self.membership.voters():
             if line.id != self.sid:
                 self.election.send(line.id, told.encode())
 
     def on_message(self, sid: int, message: bytes) -> None:
-        vote = Notification.read(message)
+        vote = WireNotification.read(message)
         assert vote is not None
         assert parse_membership(vote.config).servers == self.membership.servers
         self.votes[sid] = vote

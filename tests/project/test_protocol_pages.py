@@ -66,7 +66,7 @@ def _initial(data: bytes) -> bytes:
 
 def _notification(data: bytes) -> bytes:
     [message] = election.MessageDecoder().feed(data)
-    found = election.Notification.read(message)
+    found = election.WireNotification.read(message)
     assert found is not None
     return election.frame(found.encode())
 

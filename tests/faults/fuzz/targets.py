@@ -242,7 +242,7 @@ def voter(data: bytes) -> None:
 
 def _notified(server: Hand, sid: int, message: bytes) -> None:
     """As `ElectionChannel` does it (zkd/server/peer/member/network.py)."""
-    notification = election.Notification.read(message)
+    notification = election.WireNotification.read(message)
     if notification is None:
         return
     if notification.state in STATES:
@@ -257,7 +257,7 @@ def voters_say() -> Iterator[bytes]:
     config = "server.1=a:1:2:participant\nversion=100000000"
     for many in (False, True):
         first = election.encode_initial(1, [("127.0.0.1", 3888), ("::1", 3888)], many=many)
-        vote = election.Notification(election.LOOKING, 1, 1 << 32, 1, 1, config=config)
+        vote = election.WireNotification(election.LOOKING, 1, 1 << 32, 1, 1, config=config)
         yield b"\0" + first + election.frame(vote.encode())
         old = vote._replace(version=0, state=election.LEADING).encode()
         yield b"\x09" + first + election.frame(old) + election.frame(old[:28])

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from zkd.base.jute.codec import Malformed
-from zkd.base.jute.election import OVER, Doubt, Notification
+from zkd.base.jute.election import OVER, Doubt, WireNotification
 from zkd.base.jute.neighbors import delay, read_delay
 from zkd.base.jute.quorum import Kind, beat
 from zkd.zab.heartbeats import REMEMBERED_MS, Heartbeats
@@ -119,5 +119,5 @@ def test_a_delay_of_any_size_can_be_passed_on():
 def test_a_doubt_and_a_notification_are_not_taken_for_each_other():
     doubt = Doubt(OVER, 255, 0x7FFFFFFF, 1 << 50)
     assert Doubt.read(doubt.encode()) == doubt
-    assert Notification.read(doubt.encode()) is None
-    assert Doubt.read(Notification(0, 1, 2, 3, 4).encode()) is None
+    assert WireNotification.read(doubt.encode()) is None
+    assert Doubt.read(WireNotification(0, 1, 2, 3, 4).encode()) is None

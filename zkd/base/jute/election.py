@@ -7,7 +7,7 @@
         int length   notification
 
 A notification has grown over the years: 28 bytes (no epoch), 40 (with the leader's epoch), then
-with its version and the sender's configuration. `Notification.read` takes all of them and says
+with its version and the sender's configuration. `WireNotification.read` takes all of them and says
 None for what Apache ZooKeeper drops silently.
 Source: `quorum/QuorumCnxManager.java` (`InitialMessage`), `quorum/FastLeaderElection.java` of
 Apache ZooKeeper; docs/development/quorum-protocol.md 11.
@@ -123,7 +123,7 @@ def _address(text: str) -> tuple[str, int]:
     return host, int(port)
 
 
-class Notification(NamedTuple):
+class WireNotification(NamedTuple):
     """A vote with its sender's state, as in FastLeaderElection."""
 
     state: int
@@ -148,7 +148,7 @@ class Notification(NamedTuple):
         return head + INT.pack(self.version) + INT.pack(len(raw)) + raw
 
     @classmethod
-    def read(cls, data: bytes) -> Notification | None:
+    def read(cls, data: bytes) -> WireNotification | None:
         """Decode a message without its length. Return None if it must be dropped: it is too short,
         has an unknown length, or claims a configuration that is longer than the message."""
         size = len(data)

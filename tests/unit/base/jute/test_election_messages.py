@@ -16,7 +16,7 @@ from zkd.base.jute.codec import Malformed
 from zkd.base.jute.election import (
     Initial,
     MessageDecoder,
-    Notification,
+    WireNotification,
     encode_initial,
     read_initial,
 )
@@ -57,7 +57,7 @@ def test_a_recorded_notification_is_read_and_written(vector: dict[str, Any]) -> 
     raw, told = bytes.fromhex(vector["hex"]), vector["decoded"]
     (message,) = MessageDecoder().feed(raw)
     assert len(message) == told["length"]
-    vote = Notification.read(message)
+    vote = WireNotification.read(message)
     assert vote is not None
     assert (vote.state, vote.leader, vote.round) == (
         told["state"],
@@ -119,13 +119,16 @@ VOTE = struct.pack(">iqqqq", 2, 3, 5 << 32 | 1, 9, 6)
 @pytest.mark.parametrize(
     ("message", "read"),
     [
-        (VOTE[:28], Notification(2, 3, 5 << 32 | 1, 9, 5, 0)),
-        (VOTE + struct.pack(">i", 2), Notification(2, 3, 5 << 32 | 1, 9, 6, 0)),
-        (VOTE + struct.pack(">ii", 1, 77), Notification(2, 3, 5 << 32 | 1, 9, 6, 1)),
-        (VOTE + struct.pack(">i", 1) + b"xy", Notification(2, 3, 5 << 32 | 1, 9, 6, 1)),
-        (VOTE + struct.pack(">ii", 2, 0), Notification(2, 3, 5 << 32 | 1, 9, 6, 2)),
-        (VOTE + struct.pack(">ii", 2, 1) + b"ab", Notification(2, 3, 5 << 32 | 1, 9, 6, 2, "a")),
-        (VOTE + struct.pack(">ii", 3, 1) + b"a", Notification(2, 3, 5 << 32 | 1, 9, 6, 3, "a")),
+        (VOTE[:28], WireNotification(2, 3, 5 << 32 | 1, 9, 5, 0)),
+        (VOTE + struct.pack(">i", 2), WireNotification(2, 3, 5 << 32 | 1, 9, 6, 0)),
+        (VOTE + struct.pack(">ii", 1, 77), WireNotification(2, 3, 5 << 32 | 1, 9, 6, 1)),
+        (VOTE + struct.pack(">i", 1) + b"xy", WireNotification(2, 3, 5 << 32 | 1, 9, 6, 1)),
+        (VOTE + struct.pack(">ii", 2, 0), WireNotification(2, 3, 5 << 32 | 1, 9, 6, 2)),
+        (
+            VOTE + struct.pack(">ii", 2, 1) + b"ab",
+            WireNotification(2, 3, 5 << 32 | 1, 9, 6, 2, "a"),
+        ),
+        (VOTE + struct.pack(">ii", 3, 1) + b"a", WireNotification(2, 3, 5 << 32 | 1, 9, 6, 3, "a")),
         (b"", None),
         (VOTE[:27], None),
         (VOTE[:35], None),
@@ -136,8 +139,8 @@ VOTE = struct.pack(">iqqqq", 2, 3, 5 << 32 | 1, 9, 6)
         (VOTE + struct.pack(">ii", 2, -1) + b"ab", None),
     ],
 )
-def test_notifications_of_every_length(message: bytes, read: Notification | None) -> None:
-    assert Notification.read(message) == read
+def test_notifications_of_every_length(message: bytes, read: WireNotification | None) -> None:
+    assert WireNotification.read(message) == read
 
 
 @pytest.mark.parametrize("size", [0, -1, election.MESSAGE_MAX + 1, 0x7FFFFFFF])
@@ -158,7 +161,7 @@ def test_notifications_cut_anywhere_come_out_whole(messages: list[bytes], step: 
 @given(st.binary(max_size=120))
 @settings(max_examples=300, deadline=None)
 def test_random_bytes_are_read_or_refused(raw: bytes) -> None:
-    vote = Notification.read(raw)
+    vote = WireNotification.read(raw)
     if vote is not None:
         assert len(vote.config) <= len(raw)
     for call in (read_initial, MessageDecoder().feed):

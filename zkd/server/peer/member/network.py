@@ -69,7 +69,7 @@ class ElectionChannel:
         if doubt is not None:
             self._driver.feed(i.Doubted(sid, doubt))
             return
-        vote = votes.Notification.read(message)
+        vote = votes.WireNotification.read(message)
         if vote is None or vote.state not in _STATES:
             return
         try:
@@ -86,7 +86,7 @@ class ElectionChannel:
         vote = output.notification
         fields = (vote.state, vote.leader, vote.zxid, vote.round, vote.peer_epoch, vote.version)
         config = identities.before(vote.config, vote.identity, roll_call=vote.roll_call)
-        self.port.send(output.to_sid, votes.Notification(*fields, config).encode())
+        self.port.send(output.to_sid, votes.WireNotification(*fields, config).encode())
 
     def send_doubt(self, output: o.SendDoubt) -> None:
         self.port.say(output.to_sid, output.doubt.encode())

@@ -19,7 +19,7 @@ from zkd.base.bus.messages import QueryMessage, ReplyMessage
 from zkd.base.bus.queries import AskMembers, pack
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.jute.codec import Malformed
-from zkd.base.jute.election import Notification
+from zkd.base.jute.election import WireNotification
 from zkd.base.jute.member_questions import TIMEOUT_S_MAX, Question, Silence, pack_silence
 from zkd.server.peer.wire.questions import Askers, Asking, Then
 from zkd.zab import identities
@@ -99,7 +99,7 @@ class MemberQuestions:
         """Return whether the member's votes state no identity. Apache ZooKeeper is not asked,
         because it would log a stack trace for each connection
         (`QuorumCnxManager.handleConnection`)."""
-        vote = Notification.read(self._port.last_notification(sid))
+        vote = WireNotification.read(self._port.last_notification(sid))
         return vote is not None and not identities.is_stated(vote.config)
 
     # -- answering -----------------------------------------------------------------------------
