@@ -102,6 +102,7 @@ zkd/server/peer/standalone.py
 zkd/server/peer/storage_link.py
 zkd/server/peer/validator.py
 zkd/server/peer/wire/link.py
+zkd/server/peer/wire/link_writer.py
 zkd/server/peer/wire/quorum_port.py
 zkd/server/storage/metrics.py
 zkd/server/storage/process.py

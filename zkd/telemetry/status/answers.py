@@ -1,7 +1,7 @@
 """The statistics that each server process returns when a front-end gathers them.
 
 Plain dicts, since they travel over the bus; made by `frontend/reporting/queries.py`,
-`peer/statistics.py` and `storage/process.py`, read by `four_letter_words.py`. A session id is
+`peer/parts.py` and `storage/process.py`, read by `four_letter_words.py`. A session id is
 a signed 64-bit int.
 """
 

@@ -14,6 +14,7 @@ from peer_support import FRONT_END, Child, configured
 
 from tests.faults.zab.group import membership
 from tests.faults.zab.hand import Hand, bare, leader_info, new_leader
+from tests.harness import wire
 from zkd.base.bus import messages as bus
 from zkd.base.jute.quorum import Kind
 from zkd.server.peer.member.disk import Disk
@@ -32,6 +33,10 @@ from zkd.zab.electing.votes import ServerState
 
 SERVERS = {f"server.{n}": f"10.0.0.{n}:2888:3888" for n in (1, 2, 3)}
 LIMITS = {"initLimit": "10", "syncLimit": "5"}
+
+
+NODE = wire.create("/a", b"1", wire.OPEN, 0)
+EPHEMERAL = wire.create("/e", b"1", wire.OPEN, 1)
 
 
 class Timer:

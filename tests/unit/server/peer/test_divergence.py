@@ -8,8 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from member_support import Member
-from test_member_roles import NODE
+from member_support import NODE, Member
 
 from zkd.base.bus import messages as bus
 from zkd.base.bus.txns import BODY, ZXID

@@ -6,9 +6,8 @@ from pathlib import Path
 from time import monotonic
 
 import pytest
-from member_support import Member
+from member_support import EPHEMERAL, NODE, Member
 from peer_support import FRONT_END
-from test_member_roles import EPHEMERAL, NODE
 
 from tests.harness import wire
 from zkd.base.bus import messages as bus
@@ -16,6 +15,8 @@ from zkd.base.bus.txns import ERR, RESULTS
 from zkd.base.jute import quorum
 from zkd.base.jute.protocol import Err, Op
 from zkd.base.jute.quorum import Kind
+from zkd.server.peer.member.process import Upkeep
+from zkd.server.peer.primary import EXPIRED_AT_ONCE
 
 
 @pytest.fixture(name="member")
@@ -68,3 +69,48 @@ def test_a_local_session_expires_only_by_the_silence_of_its_client(
         assert len(sessions.local) == 1 or step >= 25
     assert not sessions.local
     assert not sessions.owners
+
+
+@pytest.fixture(name="plain")
+def _plain(tmp_path: Path) -> Member:
+    return Member(tmp_path)
+
+
+def upkeep_of(member: Member) -> Upkeep:
+    return Upkeep(member.loop, member.parts.validator, member.service)  # type: ignore[arg-type]
+
+
+def steps(member: Member) -> int:
+    """Let the loop do all that is due later; how many steps that were."""
+    count = 0
+    while due := [one for one in member.loop.later if one.__name__ == "_step"]:
+        member.loop.later.clear()
+        due[0]()
+        count += 1
+    return count
+
+
+def test_a_leader_ends_many_expired_sessions_in_steps(plain: Member) -> None:
+    leader = plain.lead()
+    number = 2 * EXPIRED_AT_ONCE + 1
+    plain.asks(*((conn, 0, bus.NEW_SESSION, (10000, [])) for conn in range(number)))
+    (link,) = plain.parts.frontends.links.values()
+    link.heard_ms = (monotonic() + 60) * 1000
+    upkeep = upkeep_of(plain)
+    leader.expire(monotonic() + 60)
+    assert len(plain.sessions.owners) == number - EXPIRED_AT_ONCE
+    upkeep.schedule()
+    upkeep.schedule()
+    assert steps(plain) == 2
+    assert not plain.sessions.owners
+
+
+def test_front_ends_hear_at_once_that_writes_need_not_be_held_any_longer(plain: Member) -> None:
+    plain.lead()
+    plain.parts.frontends.grant(monotonic() + 10, bus.HOLD)
+    plain.bus.take("frontend 1")
+    plain.parts.validator.backlog = True
+    upkeep_of(plain).schedule()
+    assert steps(plain) == 1
+    (grant,) = plain.bus.take("frontend 1")
+    assert (type(grant), grant.writes) == (bus.GrantMessage, bus.ACCEPT)

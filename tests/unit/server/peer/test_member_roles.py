@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from member_support import Member
+from member_support import EPHEMERAL, NODE, Member
 from peer_support import FRONT_END, answers, transactions
 
 from tests.faults.zab.hand import ack_epoch
@@ -26,8 +26,6 @@ from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.heartbeats import OPENING
 
-NODE = wire.create("/a", b"1", wire.OPEN, 0)
-EPHEMERAL = wire.create("/e", b"1", wire.OPEN, 1)
 EPOCH = 1 << 32
 
 

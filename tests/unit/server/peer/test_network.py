@@ -1,25 +1,30 @@
-"""The core's connections: numbers, what is sent over them, and what their ends bring about."""
+"""A member's connections: their numbers, their packets and their ends, and the latencies on
+them."""
 
 from __future__ import annotations
 
 import asyncio
+import time
 from pathlib import Path
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
-from member_support import LIMITS, SERVERS, Member
+from member_support import LIMITS, SERVERS, Loop, Member
 
 from tests.faults.zab.group import membership
 from tests.faults.zab.hand import Hand
-from zkd.base.jute.quorum import Kind, LearnerInfo, PacketDecoder
+from zkd.base.jute.quorum import Kind, LearnerInfo, PacketDecoder, encode
 from zkd.config import Config, load
 from zkd.server.peer.member import transfers
 from zkd.server.peer.member.configurations import Configurations
 from zkd.server.peer.member.lag import LearnerMonitor
+from zkd.server.peer.member.links import PacketLog
+from zkd.server.peer.member.metrics import SAMPLES_MAX, Latencies
 from zkd.server.peer.member.network import Network
 from zkd.server.peer.wire.link import Link
 from zkd.storage.txnlog.log import MAX_ZXID
+from zkd.telemetry.metrics.registry import Metrics
 from zkd.zab import outputs as o
 from zkd.zab.electing.votes import ServerState
 
@@ -182,7 +187,7 @@ def test_a_history_holds_the_purge_until_it_is_written_or_its_connection_ends(
     three.link.abort("gone")
     assert leading.needed == [20, 10, 20]
     leading.member.driver.core = None
-    asyncio.run(two.link.writer._queue[-1](AsyncMock()))
+    asyncio.run(two.link.writer._queue[-1].args[0](AsyncMock()))
     assert leading.needed == [20, 10, 20, MAX_ZXID]
 
 
@@ -198,3 +203,62 @@ def test_a_snapshot_holds_the_purge_before_its_zxid_is_known(
     assert leading.needed == [0, then]
     network.role_over()
     assert leading.needed[-1] == MAX_ZXID
+
+
+class Log:
+    def __init__(self) -> None:
+        self.lines: list[tuple[str, dict[str, Any]]] = []
+
+    def info(self, event: str, **fields: Any) -> None:
+        self.lines.append((event, fields))
+
+
+def test_the_last_packets_are_logged_when_the_connection_ends() -> None:
+    log: Any = Log()
+    loop: Any = Loop()
+    link = Link(loop, Mock(), where="10.0.0.2:2888")
+    packets = PacketLog(log, 2)
+    packets.received(link, [(kind, 1, None, None) for kind in (Kind.DIFF, Kind.PING, Kind.COMMIT)])
+    packets.sent(link, encode(Kind.ACK, 1))
+    packets.closed(link, "gone")
+    packets.closed(link, "gone")
+    ((event, fields),) = log.lines
+    assert (event, fields["peer"], fields["reason"]) == ("quorum.last_packets", link.where, "gone")
+    names = [[line.rsplit(":", 1)[1] for line in fields[way]] for way in ("received", "sent")]
+    assert names == [["PING", "COMMIT"], ["ACK"]]
+
+
+def prepared(ago_ms: int) -> bytes:
+    """A transaction that was prepared so long ago."""
+    return bytes(20) + (int(time.time() * 1000) - ago_ms).to_bytes(8, "big") + bytes(4)
+
+
+def test_a_learner_measures_from_the_leaders_preparation() -> None:
+    metrics = Metrics()
+    latencies = Latencies(metrics)
+    latencies.received(5, prepared(400))
+    latencies.received(6, prepared(-60_000))
+    latencies.durable(5)
+    latencies.committed(6)
+    dump = metrics.dump()
+    for name in ("proposal_latency", "proposal_ack_creation_latency", "commit_propagation_latency"):
+        count, total = dump[name][:2]
+        assert count == 1, "a clock that is behind the leader's gives none"
+        assert 400 <= total < 60_000
+    assert latencies.left == SAMPLES_MAX - 2
+    latencies.sample_queues([(2, 7)])
+    assert latencies.left == SAMPLES_MAX
+    assert metrics.dump()["learner_handler_qp_size"]["2"][:2] == (1, 7)
+
+
+def test_a_leader_measures_until_each_follower_has_acknowledged() -> None:
+    metrics = Metrics()
+    latencies = Latencies(metrics)
+    latencies.proposed(5, prepared(0))
+    latencies.acknowledged(2, [(Kind.ACK, 4, None, None)], 2)
+    assert not metrics.dump()["ack_latency"], "of an earlier one"
+    latencies.acknowledged(2, [(Kind.ACK, 5, None, None)], 2)
+    assert latencies.proposed_at is not None
+    latencies.acknowledged(3, [(Kind.ACK, 6, None, None)], 2)
+    assert latencies.proposed_at is None, "all have"
+    assert set(metrics.dump()["ack_latency"]) == {"2", "3"}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 from time import monotonic
 from typing import Any
@@ -14,13 +15,19 @@ from tests.harness import wire
 from tests.unit.server.peer.peer_support import Exactly, only
 from zkd.base.bus import messages as bus
 from zkd.base.bus import txns
-from zkd.base.bus.txns import BODY, CONN, ERR, RESULTS, XID, ZXID
+from zkd.base.bus.txns import BODY, CONN, EFFECTS, ERR, RESULTS, XID, ZXID
 from zkd.base.jute import txn as jute
 from zkd.base.jute.protocol import Err, Op
+from zkd.config.derived import storage_settings
 from zkd.server.peer.primary import EXPIRED_AT_ONCE
 from zkd.server.peer.process import PeerProcess
 from zkd.server.peer.standalone import AWAY_S
 from zkd.server.peer.validator import DIGEST_EVERY
+from zkd.storage.engine import Engine
+from zkd.storage.errors import RowDamaged
+from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.txnlog.replay import replayer
+from zkd.tree.effects import DELETED
 
 NODE = wire.create("/a", b"1", wire.OPEN, 0)
 
@@ -297,3 +304,108 @@ def test_a_full_disk_leaves_no_reader_that_keeps_the_wal_of_the_tree(server: Ser
     server.hears(bus.FailedMessage(LAUNCH, 1, 0, "no space"))
     with pytest.raises(apsw.ConnectionClosedError):
         before.db.execute("SELECT 1")
+
+
+def restart(server: Server, living: list[Any]) -> None:
+    """Write the transactions into the tree on disk, and start a peer with an empty cache."""
+    config, txns = server.child.config, transactions(server.bus.take("storage"))
+    settings = storage_settings(config)
+    folders = config.data_dir, config.data_log_dir
+    with closing(Engine(*folders, settings, effects_of=replayer(settings))) as engine:
+        incarnation = engine.open_incarnation()
+        engine.append(txns)
+    server.peer.validator.drop()
+    server.peer = PeerProcess(server.child)  # type: ignore[arg-type]
+    server.launches(storage=3)
+    server.hears(bus.JoinMessage("frontend 1", FRONT_END, living))
+    server.opened(incarnation, txns[-1][ZXID])
+
+
+def deleted(server: Server, after_s: float = 0.0) -> list[list[str]]:
+    """The paths that each transaction deletes, up to some seconds from now."""
+    server.peer.role.tick(monotonic() + after_s)
+    txns = transactions(server.bus.take("storage"))
+    return [[effect[1] for effect in txn[EFFECTS] if effect[0] == DELETED] for txn in txns]
+
+
+@pytest.fixture(name="unreadable")
+def _unreadable(monkeypatch: pytest.MonkeyPatch) -> set[str]:
+    """The paths whose rows the disk fails to read."""
+    paths: set[str] = set()
+    read = TreeReader.node
+
+    def node(reader: TreeReader, path: str) -> Any:
+        if path in paths:
+            raise RowDamaged("a failed read, by the test", path)
+        return read(reader, path)
+
+    monkeypatch.setattr(TreeReader, "node", node)
+    return paths
+
+
+@pytest.fixture(name="reloaded")
+def _reloaded(tmp_path: Path) -> Server:
+    """Connection 5 has a session with the ephemerals /a and /b, which are only on disk."""
+    server = Server(tmp_path)
+    server.begin()
+    server.asks((5, 0, bus.NEW_SESSION, (10000, [])))
+    for path in ("/a", "/b"):
+        server.asks((5, 1, Op.CREATE, wire.create(path, b"", wire.OPEN, 1)))
+    restart(server, [(5, *server.peer.sessions.owners, [])])
+    return server
+
+
+@pytest.mark.parametrize(
+    ("path", "first", "then"), [("/a", ["/b"], ["/a"]), ("/", [], ["/a", "/b"])]
+)
+def test_an_ephemeral_is_deleted_when_it_can_be_read_again(
+    reloaded: Server, unreadable: set[str], path: str, first: list[str], then: list[str]
+) -> None:
+    unreadable.add(path)
+    reloaded.asks((5, 2, Op.CLOSE_SESSION, b""))
+    assert deleted(reloaded) == [first]
+    assert deleted(reloaded, 1) == [], "lasting damage causes no transactions"
+    unreadable.clear()
+    assert deleted(reloaded, 4) == [then]
+    assert deleted(reloaded, 100) == []
+
+
+def test_a_replay_that_can_read_everything_gives_the_same_tree(
+    reloaded: Server, unreadable: set[str]
+) -> None:
+    unreadable.add("/a")
+    reloaded.asks((5, 2, Op.CLOSE_SESSION, b""))
+    unreadable.clear()
+    reloaded.peer.role.tick(monotonic())
+    validator = reloaded.peer.validator
+    with closing(validator.open_tree()) as base:
+        replayed = validator.state_over(base)
+        for txn in transactions(reloaded.bus.take("storage")):
+            replayed.apply(txn[BODY])
+    assert validator.tree is not None
+    assert replayed.digest == validator.tree.digest
+
+
+def test_an_ephemeral_that_was_left_is_deleted_after_a_restart(
+    reloaded: Server, unreadable: set[str]
+) -> None:
+    unreadable.add("/a")
+    reloaded.asks((5, 2, Op.CLOSE_SESSION, b""))
+    restart(reloaded, [])
+    unreadable.clear()
+    assert deleted(reloaded) == [["/a"]]
+
+
+def test_the_ephemerals_of_a_live_session_stay(reloaded: Server) -> None:
+    assert deleted(reloaded) == []
+
+
+def test_a_session_is_not_closed_again_for_an_ephemeral_whose_row_is_missing(
+    reloaded: Server, unreadable: set[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    unreadable.add("/a")
+    reloaded.asks((5, 2, Op.CLOSE_SESSION, b""))
+    assert deleted(reloaded) == [["/b"]]
+    read = TreeReader.node
+    monkeypatch.setattr(TreeReader, "node", lambda at, one: None if one == "/a" else read(at, one))
+    assert deleted(reloaded, 100) == []

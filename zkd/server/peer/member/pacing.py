@@ -1,4 +1,4 @@
-"""When a leader proposes the next small batch. Pure.
+"""Decides when a leader proposes the next small batch. No I/O.
 
 Each batch costs every server a sync and several wake-ups, however small it is. So the next batch is
 collected until the last one is committed. If the followers are far away, that would add a round
@@ -12,15 +12,16 @@ from typing import Final
 FULL_BATCH: Final = 128
 """The number of transactions from which a batch is proposed without waiting."""
 NEAR_S: Final = 0.0002
-"""A commit that comes this soon after the leader's own sync shows that the followers are near."""
+"""The delay between the leader's own sync and the commit within which the followers count as
+near."""
 FAR: Final = 16
+"""The score from which the followers count as far away. Each late commit adds 1, up to 2 * FAR."""
 NEAR_WEIGHT: Final = 4
-"""A score rises by one with each later commit, up to twice FAR, and falls by NEAR_WEIGHT with each
-commit that came so soon. From FAR on the followers are far away: one slow sync does not hide it."""
+"""The amount that a commit within NEAR_S subtracts from the score."""
 
 
 class Pacing:
-    """The batches of one leader. Times are seconds of a monotonic clock."""
+    """Decides whether a leader's next batch waits. Times are seconds of a monotonic clock."""
 
     def __init__(self) -> None:
         self._proposed = 0

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from zkd.server.peer.member.driver import Driver
     from zkd.server.peer.member.links import QuorumLinks
     from zkd.server.peer.member.metrics import MemberMetrics
-    from zkd.server.peer.wire.link import Link, LinkWriter
+    from zkd.server.peer.wire.link import Link
+    from zkd.server.peer.wire.link_writer import LinkWriter
     from zkd.server.peer.wire.remote import Remote
     from zkd.server.peer.wire.sockets import Tasks
     from zkd.zab.peer import QuorumPeer

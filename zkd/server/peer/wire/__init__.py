@@ -3,7 +3,7 @@
     election_port, election_connection    the election port, which carries notifications
     questions                             connections to that port for questions between members
     duplicates                            two servers with the same server ID
-    quorum_port, link                     the leader's listener, and one connection to it
+    quorum_port, link, link_writer        the leader's listener, and one connection to it
     history                               sending the log to a learner that is behind
     snapshots, snapshot_child             sending and receiving the whole tree
     remote, resumable, compression        the additions for learners in another region

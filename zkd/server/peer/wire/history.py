@@ -16,7 +16,8 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import encode_history
-from zkd.server.peer.wire.link import Link, LinkWriter, Producer
+from zkd.server.peer.wire.link import Link
+from zkd.server.peer.wire.link_writer import LinkWriter, Producer
 from zkd.storage.errors import LogCorrupt
 from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader

@@ -27,7 +27,8 @@ from zkd.base.jute.codec import Malformed
 from zkd.base.jute.quorum import Kind, encode
 from zkd.server.peer.wire.compression import FRAME_BYTES
 from zkd.server.peer.wire.history import PurgeHolds
-from zkd.server.peer.wire.link import QUEUE_BYTES_MAX, Link, LinkWriter
+from zkd.server.peer.wire.link import QUEUE_BYTES_MAX, Link
+from zkd.server.peer.wire.link_writer import LinkWriter
 from zkd.server.peer.wire.snapshots import (
     HeldTree,
     ReceivedTree,

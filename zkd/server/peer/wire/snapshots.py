@@ -21,7 +21,8 @@ from typing import Any, NamedTuple
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import DEFAULT_LIMIT
 from zkd.base.jute.quorum import Kind, encode
-from zkd.server.peer.wire.link import Link, LinkWriter
+from zkd.server.peer.wire.link import Link
+from zkd.server.peer.wire.link_writer import LinkWriter
 from zkd.server.peer.wire.snapshot_child import Job
 from zkd.server.peer.wire.sockets import log
 from zkd.storage.errors import RowDamaged

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable, Coroutine
 from typing import Any
 
-import pytest
-from net_support import LOOPS, free_port, run
+from net_support import LOCAL, free_port
 
 from zkd.base.jute.codec import Malformed
 from zkd.server.peer.wire import sockets
 from zkd.server.peer.wire.election_connection import ElectionPortSettings
 from zkd.server.peer.wire.election_port import ElectionNet
 
-LOCAL = "127.0.0.1"
 BACK_OFF = (0.01, 0.05)
 
 
@@ -57,14 +54,6 @@ class Group:
 
     async def stop(self, sid: int) -> None:
         await self.nets.pop(sid).close()
-
-
-@pytest.fixture(params=list(LOOPS))
-def on_loop(request: pytest.FixtureRequest) -> Callable[[Coroutine[Any, Any, None]], None]:
-    return lambda work: run(request.param, work)
-
-
-OnLoop = Callable[[Coroutine[Any, Any, None]], None]
 
 
 class Raw:

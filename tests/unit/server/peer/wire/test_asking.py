@@ -7,15 +7,13 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from election_ports import Group, OnLoop, Raw, on_loop, security
-from net_support import until
+from election_ports import Group, Raw, security
+from net_support import OnLoop, until
 
 from zkd.base.jute import member_questions as wire
 from zkd.base.jute.member_questions import Frame, Question, Silence
 from zkd.server.peer.wire import questions
 from zkd.server.peer.wire.questions import Askers, Asking
-
-__all__ = ["on_loop"]
 
 VOTE = bytes(44)
 BODY = wire.pack_question("id", None)

@@ -1,4 +1,4 @@
-"""Frames of a compressed connection: round trips, secrets, damaged input, and links."""
+"""The frames of a compressed link, and the delay of its small writes."""
 
 from __future__ import annotations
 
@@ -9,16 +9,23 @@ import zlib
 from itertools import islice
 
 import pytest
-from net_support import until
-from test_learner_net import OnLoop, Pair, on_loop, tls  # noqa: F401  (fixtures)
+from net_support import OnLoop, Pair, until
 
 from tests.performance.regions.values import json_values
 from zkd.base.jute.codec import Malformed, string
 from zkd.base.jute.quorum import Kind, encode
 from zkd.server.peer.wire import sockets
-from zkd.server.peer.wire.compression import FRAME_BYTES, Deflater, Inflater, stored
-from zkd.server.peer.wire.link import WRITE_BYTES
+from zkd.server.peer.wire.compression import (
+    ENOUGH_BYTES,
+    FRAME_BYTES,
+    Deflater,
+    Inflater,
+    Linger,
+    stored,
+)
+from zkd.server.peer.wire.link_writer import WRITE_BYTES
 from zkd.server.peer.wire.quorum_port import LinkSettings
+from zkd.server.peer.wire.reachability import round_trip_s
 
 SECRET = "ann:R/EI5JD2TeXnofBcRJxpsYqt+FU="
 IDENTITY = string("digest") + string(SECRET)
@@ -113,9 +120,9 @@ def test_no_flipped_bit_changes_the_content() -> None:
 
 @pytest.mark.parametrize("secure", [False, True])
 def test_a_compressed_link_inflates_a_slice_at_a_time(
-    on_loop: OnLoop,  # noqa: F811
+    on_loop: OnLoop,
     secure: bool,
-    tls: sockets.Security,  # noqa: F811
+    tls: sockets.Security,
 ) -> None:
     """One read of the socket contains 20 MB here."""
     settings = LinkSettings(security=tls if secure else sockets.PLAIN)
@@ -143,7 +150,7 @@ def test_a_compressed_link_inflates_a_slice_at_a_time(
     assert sum(after for _, after in counts) < 200_000
 
 
-def test_damaged_input_ends_the_link(on_loop: OnLoop) -> None:  # noqa: F811
+def test_damaged_input_ends_the_link(on_loop: OnLoop) -> None:
     async def work() -> None:
         async with Pair() as pair:
             pair.leader.compress(lambda *_: None)
@@ -156,7 +163,7 @@ def test_damaged_input_ends_the_link(on_loop: OnLoop) -> None:  # noqa: F811
 
 
 @pytest.mark.parametrize("way", ["flush", "producer"])
-def test_a_large_batch_is_compressed_over_many_rounds(on_loop: OnLoop, way: str) -> None:  # noqa: F811
+def test_a_large_batch_is_compressed_over_many_rounds(on_loop: OnLoop, way: str) -> None:
     batch = b"".join(encode(Kind.PROPOSAL, zxid, bytes(100_000)) for zxid in range(40))
     rounds = [0]
 
@@ -188,7 +195,7 @@ def test_a_large_batch_is_compressed_over_many_rounds(on_loop: OnLoop, way: str)
     assert max(rounds) <= 320 << 10
 
 
-def test_an_id_between_two_rounds_is_masked(on_loop: OnLoop) -> None:  # noqa: F811
+def test_an_id_between_two_rounds_is_masked(on_loop: OnLoop) -> None:
     def size_of_guess(secret: str) -> int:
         sizes: list[int] = []
         value = bytes((128 << 10) - 16 - 12) + string("digest") + string(secret)
@@ -208,7 +215,7 @@ def test_an_id_between_two_rounds_is_masked(on_loop: OnLoop) -> None:  # noqa: F
     assert size_of_guess(SECRET) == size_of_guess("bob:9f2kQw7LmZp0aVx3HcTy5uNbGd8=")
 
 
-def test_the_last_packets_leave_although_the_round_is_used_up(on_loop: OnLoop) -> None:  # noqa: F811
+def test_the_last_packets_leave_although_the_round_is_used_up(on_loop: OnLoop) -> None:
     async def work() -> None:
         async with Pair() as pair:
             pair.leader.compress(lambda *_: None)
@@ -221,3 +228,54 @@ def test_the_last_packets_leave_although_the_round_is_used_up(on_loop: OnLoop) -
             assert [packet[1] for packet in pair.at_learner.packets] == [1, 2]
 
     on_loop(work())
+
+
+@pytest.mark.parametrize(("trip_s", "wait_s"), [(0, 0), (0.001, 0), (0.04, 0.01), (1, 0.05)])
+def test_only_a_write_that_follows_another_waits(trip_s, wait_s):
+    linger = Linger(trip_s)
+    assert linger.wait_s(100, 7) == 0
+    assert linger.wait_s(100, 7) == pytest.approx(wait_s)
+    assert linger.wait_s(200, 7 + wait_s / 2) == pytest.approx(wait_s / 2)
+    assert linger.wait_s(200, 7 + wait_s) == 0
+
+
+def test_a_full_segment_does_not_wait():
+    linger = Linger(0.2)
+    assert [linger.wait_s(ENOUGH_BYTES, 7) for _ in range(3)] == [0, 0, 0]
+
+
+@pytest.mark.parametrize("kind", [Kind.REQUEST, Kind.REVALIDATE, Kind.PING])
+def test_an_answer_does_not_wait(kind):
+    linger = Linger(0.2)
+    linger.received([(kind, 0, None, None)], 7)
+    assert linger.wait_s(100, 7.1) == 0
+    assert (linger.wait_s(100, 7.1) > 0) == (kind == Kind.PING)
+    assert linger.wait_s(100, 7.3) == 0
+    assert linger.wait_s(100, 7.3) > 0
+
+
+@pytest.mark.parametrize("end", ["timer", "close"])
+def test_a_link_delivers_what_has_waited(on_loop: OnLoop, monkeypatch, end):
+    writes = []
+
+    async def work():
+        async with Pair() as pair:
+            assert 0 < round_trip_s(pair.leader.socket()) < 10
+            pair.leader.compress(lambda before, _: writes.append(before))
+            pair.learner.compress(lambda *_: None)
+            pair.leader.writer.linger = linger = Linger(0.2)
+            now = [asyncio.get_running_loop().time()]
+            wait_s = linger.wait_s
+            monkeypatch.setattr(linger, "wait_s", lambda size, _: wait_s(size, now[0]))
+            for zxid in range(4):
+                pair.leader.put(encode(Kind.INFORM, zxid))
+                pair.leader.flush()
+            if end == "close":
+                pair.leader.close("the role has ended")
+            now[0] += 1
+            await until(lambda: len(pair.at_learner.packets) == 4)
+            assert [packet[1] for packet in pair.at_learner.packets] == [0, 1, 2, 3]
+
+    on_loop(work())
+    assert writes == [20, 60]
+    assert round_trip_s(None) == 0

@@ -9,9 +9,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
-from election_ports import BACK_OFF, LOCAL, Group, OnLoop, Raw, Recorder
-from election_ports import on_loop as on_loop
-from net_support import free_port, until
+from election_ports import BACK_OFF, Group, Raw, Recorder
+from net_support import LOCAL, OnLoop, free_port, until
 
 from zkd.base.jute.election import encode_initial, frame
 from zkd.server.peer.wire import duplicates as claims

@@ -9,9 +9,8 @@ from itertools import pairwise
 from typing import Any
 
 import pytest
-from election_ports import LOCAL, Group, OnLoop, security
-from election_ports import on_loop as on_loop
-from net_support import free_port, has_ipv6, until
+from election_ports import Group, security
+from net_support import LOCAL, OnLoop, free_port, has_ipv6, until
 
 from zkd.base.errors import OperatorError
 from zkd.base.system import lookups

@@ -6,9 +6,8 @@ import asyncio
 import struct
 
 import pytest
-from election_ports import LOCAL, Group, OnLoop, Password, Raw
-from election_ports import on_loop as on_loop
-from net_support import until
+from election_ports import Group, Password, Raw
+from net_support import LOCAL, OnLoop, until
 
 from zkd.base.jute.election import ANONYMOUS, encode_initial, frame
 from zkd.server.peer.wire import election_port, sockets

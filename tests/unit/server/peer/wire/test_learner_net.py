@@ -5,78 +5,23 @@ from __future__ import annotations
 import asyncio
 import re
 import socket
-import ssl
-import subprocess
 import time
-from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 import pytest
 from election_ports import Raw, security
-from net_support import LOOPS, free_port, run, until
+from net_support import FIRST, LOCAL, Events, OnLoop, Pair, free_port, until
 
 from tests.harness.waiting import quickest
 from zkd.base.errors import OperatorError
 from zkd.base.jute import quorum
-from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode
+from zkd.base.jute.quorum import Kind, LearnerInfo, encode
 from zkd.server.peer.wire import duplicates, sockets
 from zkd.server.peer.wire.history import history
-from zkd.server.peer.wire.link import Link, LinkWriter
+from zkd.server.peer.wire.link_writer import LinkWriter
 from zkd.server.peer.wire.quorum_port import LearnerListener, LinkSettings, connect
 from zkd.storage.txnlog.log import LogWriter
-
-LOCAL = "127.0.0.1"
-FIRST = encode(Kind.FOLLOWER_INFO, 0, LearnerInfo(1).encode())
-OnLoop = Callable[[Coroutine[Any, Any, Any]], Any]
-
-
-class Events:
-    def __init__(self) -> None:
-        self.learners: list[Link] = []
-        self.packets: list[Packet] = []
-        self.batches = 0
-        self.closed: list[str] = []
-
-    def on_learner(self, link: Link) -> None:
-        self.learners.append(link)
-
-    def on_packets(self, link: Link, packets: list[Packet]) -> None:
-        self.packets += packets
-        self.batches += 1
-
-    def on_closed(self, link: Link, reason: str) -> None:
-        self.closed.append(reason)
-
-
-class Pair:
-    """A listener and a learner that is connected to it."""
-
-    def __init__(self, server: LinkSettings | None = None, client: LinkSettings | None = None):
-        self.server, self.client = server or LinkSettings(), client or LinkSettings()
-        self.at_leader, self.at_learner = Events(), Events()
-
-    async def __aenter__(self) -> Pair:
-        loop = asyncio.get_running_loop()
-        self.listener = LearnerListener(loop, self.server, self.at_leader)
-        await self.listener.start([(LOCAL, free_port())])
-        addresses = self.listener.listening
-        self.learner = await connect(loop, addresses, self.client, self.at_learner, within_s=5)
-        self.learner.send(FIRST)
-        await until(lambda: self.at_leader.packets)
-        (self.leader,) = self.at_leader.learners
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        self.learner.abort("the test is over")
-        await self.listener.close("the test is over")
-        await until(lambda: self.at_learner.closed)
-
-
-@pytest.fixture(params=list(LOOPS))
-def on_loop(request: pytest.FixtureRequest) -> OnLoop:
-    return lambda work: run(request.param, work)
 
 
 def test_packets_travel_both_ways_in_order_and_in_one_write_a_turn(on_loop: OnLoop) -> None:
@@ -453,25 +398,6 @@ def test_an_exchange_stands_before_the_first_packet(on_loop: OnLoop, right: bool
         assert not at_leader.closed
 
     on_loop(work())
-
-
-@pytest.fixture(scope="module")
-def tls(tmp_path_factory: pytest.TempPathFactory) -> sockets.Security:
-    folder = tmp_path_factory.mktemp("tls")
-    key, cert = folder / "key.pem", folder / "cert.pem"
-    subprocess.run(
-        ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1",
-         "-nodes", "-keyout", str(key), "-out", str(cert), "-days", "2", "-subj", "/CN=zk",
-         "-addext", "subjectAltName=IP:127.0.0.1"],
-        check=True, capture_output=True,
-    )  # fmt: skip
-    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    server.load_cert_chain(cert, key)
-    server.load_verify_locations(cert)
-    server.verify_mode = ssl.CERT_REQUIRED
-    client = ssl.create_default_context(cafile=str(cert))
-    client.load_cert_chain(cert, key)
-    return sockets.Security(server_tls=lambda: server, client_tls=lambda: client)
 
 
 @pytest.mark.heavy

@@ -15,8 +15,7 @@ import pytest
 from election_ports import Group
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from net_support import LOOPS, run, until
-from test_learner_net import Events, Pair
+from net_support import LOOPS, Events, MakeConfig, Pair, run, until
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
@@ -24,7 +23,6 @@ from zkd.base.jute.quorum import encode_commits
 from zkd.base.sasl import users
 from zkd.base.sasl.digest import SERVERS, DigestServer, keys
 from zkd.base.sasl.mechanism import SaslFailed
-from zkd.config import Config, load
 from zkd.server.peer.member import settings as standing
 from zkd.server.peer.wire import login
 from zkd.server.peer.wire.login import QuorumLogins, ServerLogin
@@ -33,25 +31,6 @@ from zkd.server.peer.wire.sockets import Exchange
 
 VECTORS = Path(__file__).parents[4] / "vectors" / "quorum-packets.json"
 FIRST_PACKET = bytes.fromhex("0000000b") + bytes(30)
-REQUIRED = {"quorum.auth.learnerRequireSasl": "true", "quorum.auth.serverRequireSasl": "true"}
-
-MakeConfig = Callable[..., Config]
-
-
-@pytest.fixture
-def config(tmp_path: Path) -> MakeConfig:
-    """A member's configuration; `password`: of the user whom all servers are."""
-
-    def make(password: str = "shared", **more: str) -> Config:
-        path = tmp_path / f"{password}.yaml"
-        users.write(path, {"servers": {"member": users.hashed("member", "servers", password)}})
-        (tmp_path / "myid").write_text("1\n")
-        told = {"dataDir": str(tmp_path), "sasl.users": str(path)}
-        told |= {"clientPort": "2181", "initLimit": "10", "syncLimit": "5"}
-        told |= {f"server.{n}": f"zk{n}.example.com:1:2" for n in (1, 2, 3)}
-        return load(None, told | {"quorum.auth.enableSasl": "true"} | REQUIRED | more)
-
-    return make
 
 
 async def meet(one: Exchange, other: Exchange) -> None:

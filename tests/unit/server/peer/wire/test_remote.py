@@ -12,9 +12,19 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from net_support import free_port, run, until
-from test_learner_net import LOCAL, Events
-from test_snapshots import AFTER, TREE, ZXID, children, contents, engine_of
+from net_support import (
+    AFTER,
+    LOCAL,
+    TREE,
+    ZXID,
+    Events,
+    children,
+    contents,
+    engine_of,
+    free_port,
+    run,
+    until,
+)
 
 from tests.harness.data_files import new_generation
 from tests.harness.wire import RAW_STAT

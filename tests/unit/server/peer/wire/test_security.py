@@ -9,16 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from net_support import free_port, until
-from test_learner_net import (  # noqa: F401  (fixtures)
-    FIRST,
-    LOCAL,
-    Events,
-    OnLoop,
-    Pair,
-    on_loop,
-    tls,
-)
+from net_support import FIRST, LOCAL, Events, OnLoop, Pair, free_port, until
 
 from tests.harness import certificates
 from tests.harness.certificates import Authority
@@ -57,8 +48,8 @@ class Gone(asyncio.Transport):
 @pytest.mark.parametrize("secure", [True, False])
 @pytest.mark.heavy
 def test_one_port_takes_both(
-    on_loop: OnLoop,  # noqa: F811
-    tls: sockets.Security,  # noqa: F811
+    on_loop: OnLoop,
+    tls: sockets.Security,
     secure: bool,
 ) -> None:
     async def work() -> None:
@@ -72,8 +63,8 @@ def test_one_port_takes_both(
 
 @pytest.mark.heavy
 def test_who_says_nothing_is_taken_for_a_plain_one(
-    on_loop: OnLoop,  # noqa: F811
-    tls: sockets.Security,  # noqa: F811
+    on_loop: OnLoop,
+    tls: sockets.Security,
 ) -> None:
     async def work() -> None:
         loop = asyncio.get_running_loop()
@@ -95,8 +86,8 @@ def test_who_says_nothing_is_taken_for_a_plain_one(
 
 @pytest.mark.parametrize("sent", [b"", b"\x16\x03\x01"])
 def test_an_aborted_handshake_has_a_reason(
-    on_loop: OnLoop,  # noqa: F811
-    tls: sockets.Security,  # noqa: F811
+    on_loop: OnLoop,
+    tls: sockets.Security,
     sent: bytes,
 ) -> None:
     async def work() -> None:
@@ -145,7 +136,7 @@ def security_of(ca: Authority, own: Path) -> sockets.Security:
     ],
 )
 def test_a_new_server_is_admitted_by_its_name_and_a_client_is_not(
-    on_loop,  # noqa: F811
+    on_loop,
     tmp_path,
     name,
     hosts,

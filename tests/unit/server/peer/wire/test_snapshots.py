@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import io
-import os
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
-from net_support import LOOPS, run, until
-from test_learner_net import Pair, tls  # noqa: F401  (a fixture)
+from net_support import AFTER, TREE, ZXID, OnLoop, Pair, children, contents, engine_of, run, until
 
 from tests.harness.data_files import new_generation
 from tests.harness.waiting import quickest
@@ -19,28 +16,16 @@ from tests.harness.wire import RAW_STAT
 from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import Kind, encode
 from zkd.server.peer.wire import sockets
-from zkd.server.peer.wire.link import LinkWriter
+from zkd.server.peer.wire.link_writer import LinkWriter
 from zkd.server.peer.wire.quorum_port import LinkSettings
-from zkd.server.peer.wire.snapshots import MODULE, SnapshotSettings, receive_snapshot, send_snapshot
+from zkd.server.peer.wire.snapshots import SnapshotSettings, receive_snapshot, send_snapshot
 from zkd.storage.apache.conversion import write_stream
-from zkd.storage.engine import Engine
 from zkd.storage.repair.check import check
-from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile.reader import open_tree
-from zkd.storage.txnlog.replay import replayer
-from zkd.tree.settings import TreeSettings
 
 pytestmark = pytest.mark.heavy
 
-TREE = TreeSettings(extended_types_enabled=True)
-SETTINGS = StorageSettings(tree=TREE, reserve_bytes=0, log_wal_bytes=65536)
-ZXID = 3 << 32 | 9
 COUNT = 3000
-AFTER = encode(Kind.NEW_LEADER, 4 << 32, b"version=0")
-
-
-def engine_of(folder: Path) -> Engine:
-    return Engine(folder, folder, SETTINGS, effects_of=replayer(SETTINGS))
 
 
 def filled(folder: Path, count: int = COUNT) -> Path:
@@ -56,14 +41,6 @@ def filled(folder: Path, count: int = COUNT) -> Path:
     return folder
 
 
-def contents(folder: Path) -> tuple[Any, ...]:
-    reader = open_tree(folder, folder, cache_bytes=1 << 20)
-    try:
-        return reader.zxid, reader.digest, list(reader.nodes()), reader.sessions()
-    finally:
-        reader.close()
-
-
 def stream_of(folder: Path) -> bytes:
     reader = open_tree(folder, folder, cache_bytes=1 << 20)
     out = io.BytesIO()
@@ -72,35 +49,12 @@ def stream_of(folder: Path) -> bytes:
     return out.getvalue()
 
 
-def children() -> list[str]:
-    """Snapshot children of this process that run still (servers of other tests are not meant)."""
-    found = []
-    for folder in Path("/proc").iterdir():
-        try:
-            stat = (folder / "stat").read_text().rpartition(")")[2].split()
-            command = (folder / "cmdline").read_bytes().decode()
-        except (OSError, ValueError):
-            continue
-        ours = folder.name.isdigit() and int(stat[1]) == os.getpid()
-        if ours and MODULE in command:
-            found.append(command)
-    return found
-
-
-OnLoop = Callable[[Coroutine[Any, Any, Any]], Any]
-
-
-@pytest.fixture(params=list(LOOPS))
-def on_loop(request: pytest.FixtureRequest) -> OnLoop:
-    return lambda work: run(request.param, work)
-
-
 @pytest.mark.parametrize("secure", [False, True])
 def test_a_tree_arrives_whole_and_packets_go_on(
     on_loop: OnLoop,
     tmp_path: Path,
     secure: bool,
-    tls: sockets.Security,  # noqa: F811
+    tls: sockets.Security,
 ) -> None:
     leader = filled(tmp_path / "leader")
     learner = tmp_path / "learner"
@@ -189,7 +143,7 @@ def test_a_bad_or_cut_stream_leaves_everything_as_it_was(
     damage: Callable[[bytes], bytes],
     why: str,
     secure: bool,
-    tls: sockets.Security,  # noqa: F811
+    tls: sockets.Security,
 ) -> None:
     stream = damage(stream_of(filled(tmp_path / "leader", 100)))
     learner = filled(tmp_path / "learner", 10)

@@ -13,10 +13,8 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 import pytest
-from election_ports import LOCAL, Group, security
-from net_support import free_port, run, until
-from test_learner_net import Events, Pair, tls  # noqa: F401  (a fixture)
-from test_quorum_login import MakeConfig, config  # noqa: F401  (a fixture)
+from election_ports import Group, security
+from net_support import LOCAL, Events, MakeConfig, Pair, free_port, run, until
 
 from zkd.base.jute import member_questions
 from zkd.server.peer.wire import login
@@ -106,7 +104,7 @@ async def refused_attempts(server: Security, client: Security) -> Counter[str]:
         await listener.close("the test is over")
 
 
-def test_a_wrong_password_leaves_nothing(config: MakeConfig) -> None:  # noqa: F811
+def test_a_wrong_password_leaves_nothing(config: MakeConfig) -> None:
     async def work() -> Counter[str]:
         loop = asyncio.get_running_loop()
         server, client = (login.QuorumLogins(config(word), loop) for word in ("one", "other"))
@@ -117,7 +115,7 @@ def test_a_wrong_password_leaves_nothing(config: MakeConfig) -> None:  # noqa: F
 
 
 @pytest.mark.heavy
-def test_an_untrusted_certificate_leaves_nothing(tls: Security) -> None:  # noqa: F811
+def test_an_untrusted_certificate_leaves_nothing(tls: Security) -> None:
     trusts_none = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     assert not run("uvloop", refused_attempts(tls, Security(client_tls=lambda: trusts_none)))
 
