@@ -1,4 +1,12 @@
-"""`zkd restore`: restore the tree from a snapshot, a backup or the server's own history."""
+"""`zkd restore`: restore the tree from a snapshot, a backup or the server's own history.
+
+The options select one of four kinds of restore. zkd/ops/restore does the work.
+
+    --path or --live    _restore_running    transactions on a running server
+    --path with --undo  _undo_change        the same, to the state before a znode's last change
+    --undo              _undo_replace       moves back the files that --replace moved aside
+    otherwise           _restore_stopped    new files for a stopped server
+"""
 
 from __future__ import annotations
 
@@ -41,6 +49,97 @@ _EFFECTS: Final = {
     "restored in the same way",
 }
 """What replacing a server's data does besides changing znodes: the JSON field, and its text."""
+
+
+@dataclasses.dataclass(frozen=True)
+class RestoreArguments:
+    """The command line of `zkd restore`. The options of `restore` describe the fields."""
+
+    given: Path | None
+    """The first argument: SOURCE, or SERVER if SOURCE is omitted (see `without_source`)."""
+    target: Target
+    at: Moment | None
+    to_zxid: Moment | None
+    to_time: Moment | None
+    before: Moment | None
+    timeline: str | None
+    from_backup: bool
+    path: str | None
+    is_live: bool
+    only_missing: bool
+    delete_ephemerals: bool
+    plan: bool
+    other_ensemble: bool
+    keep_log: bool
+    replace: bool
+    undoes: bool
+    above_zxid: Moment | None
+    keep_sessions: bool
+    as_json: bool
+
+    @property
+    def moments(self) -> list[Moment]:
+        """The points in time that the options specify."""
+        moments = self.at, self.to_zxid, self.to_time, self.before
+        return [moment for moment in moments if moment is not None]
+
+    @property
+    def is_online(self) -> bool:
+        """Whether an option asks for the restore of a running server."""
+        return self.is_live or self.path is not None
+
+    @property
+    def renewal(self) -> Renewal:
+        above = (self.above_zxid and self.above_zxid.zxid) or 0
+        return Renewal(highest_zxid=above, keep_sessions=self.keep_sessions)
+
+    @property
+    def existing(self) -> ExistingData:
+        """What happens to the data of a stopped server. --plan alone plans --replace."""
+        if self.keep_log:
+            return ExistingData.KEEP_LOG
+        return ExistingData.REPLACE if self.replace or self.plan else ExistingData.REFUSE
+
+    def request(self, server: Config) -> Request:
+        """Return the request for the restore of a running server."""
+        below = self.path or ROOT
+        return Request(
+            server, below, self.only_missing, self.other_ensemble, self.delete_ephemerals
+        )
+
+    def without_source(self) -> RestoreArguments:
+        """Return these arguments with the first one taken as SERVER."""
+        target = dataclasses.replace(self.target, given=str(self.given))
+        return dataclasses.replace(self, given=None, target=target)
+
+    def check(self) -> None:
+        """Raise UsageError for options that conflict in every kind of restore."""
+        if self.keep_log + self.replace + self.undoes > 1:
+            raise click.UsageError("specify only one of --keep-log, --replace and --undo")
+        if len(self.moments) > 1:
+            raise click.UsageError("specify only one point in time, with --at or --before")
+        if self.is_online and (self.keep_log or self.replace):
+            raise click.UsageError(
+                "--path and --live write to a running server and do not replace files"
+            )
+        if self.only_missing and not self.is_online:
+            raise click.UsageError("--only-missing requires --path or --live")
+        if self.delete_ephemerals and (self.only_missing or not self.is_online):
+            raise click.UsageError(
+                "--delete-ephemerals requires --path or --live, and conflicts with --only-missing"
+            )
+        if (self.above_zxid or self.keep_sessions) and (self.is_online or self.keep_log):
+            raise click.UsageError(
+                "--above-zxid and --keep-sessions apply only when a stopped server's data is "
+                "replaced"
+            )
+        if self.renewal.highest_zxid > ZXID_MAX:
+            raise click.UsageError(f"--above-zxid takes a zxid up to 0x{ZXID_MAX:x}")
+        if self.target.stored is not None:
+            raise click.UsageError(
+                "SERVER is neither a CONFIG nor a data directory: specify SOURCE first, or use "
+                "--data"
+            )
 
 
 @click.command()
@@ -86,28 +185,7 @@ _EFFECTS: Final = {
 @options.as_json()
 @rights.private()
 @unwound_on_sigterm()
-def restore(
-    given: Path | None,
-    target: Target,
-    at: Moment | None,
-    to_zxid: Moment | None,
-    to_time: Moment | None,
-    before: Moment | None,
-    timeline: str | None,
-    from_backup: bool,
-    path: str | None,
-    is_live: bool,
-    only_missing: bool,
-    delete_ephemerals: bool,
-    plan: bool,
-    other_ensemble: bool,
-    keep_log: bool,
-    replace: bool,
-    undoes: bool,
-    above_zxid: Moment | None,
-    keep_sessions: bool,
-    as_json: bool,
-) -> None:
+def restore(**values: Any) -> None:
     """Restore the tree, or a subtree, to a point in time.
 
     SOURCE is a backup directory, a snapshot in any installed format, or a tree-N.db file. If it is
@@ -143,96 +221,80 @@ def restore(
     A history may omit values (history.omit). With --path or --live, such znodes are then skipped
     and listed, and the exit status is 1. A stopped server cannot be restored from that history.
     """
-    moments = [one for one in (at, to_zxid, to_time, before) if one is not None]
-    serving = is_live or path is not None
-    if keep_log + replace + undoes > 1:
-        raise click.UsageError("specify only one of --keep-log, --replace and --undo")
-    if len(moments) > 1:
-        raise click.UsageError("specify only one point in time, with --at or --before")
-    if serving and (keep_log or replace):
-        raise click.UsageError(
-            "--path and --live write to a running server and do not replace files"
-        )
-    if only_missing and not serving:
-        raise click.UsageError("--only-missing requires --path or --live")
-    if delete_ephemerals and (only_missing or not serving):
-        raise click.UsageError(
-            "--delete-ephemerals requires --path or --live, and conflicts with --only-missing"
-        )
-    if (above_zxid or keep_sessions) and (serving or keep_log):
-        raise click.UsageError(
-            "--above-zxid and --keep-sessions apply only when a stopped server's data is replaced"
-        )
-    above = (above_zxid and above_zxid.zxid) or 0
-    if above > ZXID_MAX:
-        raise click.UsageError(f"--above-zxid takes a zxid up to 0x{ZXID_MAX:x}")
-    if target.stored is not None:
-        raise click.UsageError(
-            "SERVER is neither a CONFIG nor a data directory: specify SOURCE first, or use --data"
-        )
-    renewal = Renewal(highest_zxid=above, keep_sessions=keep_sessions)
-    if undoes:
-        if path is None and (moments or serving or plan or from_backup):
-            raise click.UsageError(
-                "without --path, --undo puts back a stopped server's files: omit the other restore "
-                "options"
-            )
-        if given is not None and (path or not given.is_dir()) and target.given is None:
-            if target.data is not None:
-                raise click.UsageError("specify either SERVER or --data, not both")
-            given, target = None, dataclasses.replace(target, given=str(given))
-        if path is None:
-            _undo(target.files_to_alter, given, renewal, as_json)
-        elif given or moments or from_backup or timeline or only_missing:
-            raise click.UsageError(
-                "--path with --undo finds the point in time in the server's history: omit SOURCE, "
-                "--at, --before, --from-backup, --timeline and --only-missing"
-            )
-        else:
-            request = Request(target.files, path, False, other_ensemble, delete_ephemerals)
-            _undo_change(request, plan, as_json)
-        return
-    if given is not None and not (target.given or target.data):
-        is_address = bool(moments or from_backup) and ":" in str(given) and not given.exists()
+    args = RestoreArguments(**values)
+    args.check()
+    if not args.undoes:
+        _restore_source(args)
+    elif args.path is None:
+        _undo_replace(args)
+    else:
+        _undo_change(args)
+
+
+def _restore_source(args: RestoreArguments) -> None:
+    """Find the source and the server, and restore the server or print the plan."""
+    given, is_archive = args.given, bool(args.moments or args.from_backup)
+    if given is not None and not (args.target.given or args.target.data):
+        is_address = is_archive and ":" in str(given) and not given.exists()
         if is_address or is_configuration(given):
-            given, target = None, dataclasses.replace(target, given=str(given))
-    source = RestoreSource(given, from_backup, next(iter(moments), None), timeline)
-    if given is None and not from_backup and not moments:
+            args = args.without_source()
+    moment = next(iter(args.moments), None)
+    source = RestoreSource(args.given, args.from_backup, moment, args.timeline)
+    if args.given is None and not is_archive:
         raise click.UsageError(
             "specify a snapshot, a backup, or a point in time in the server's history"
         )
-    if source.snapshot and moments:
+    if source.snapshot and args.moments:
         raise click.UsageError(
             "a snapshot contains only one point in time: specify a backup, or omit SOURCE"
         )
-    may_be_service = serving or plan or (given is None and not target.is_named)
+    target, is_online = args.target, args.is_online
+    may_be_service = is_online or args.plan or (args.given is None and not target.is_named)
     server = target.files if may_be_service else target.files_to_fill
-    if plan:
+    if args.plan:
         require_data(server)
-        serving = serving or (not (keep_log or replace) and is_running(server))
-    if serving:
-        request = Request(server, path or ROOT, only_missing, other_ensemble, delete_ephemerals)
-        if not plan:
-            folder_of_server(server)  # before the long read of the source
-        with ExitStack() as stack:
-            with bar(as_json) as progress:
-                past = stack.enter_context(
-                    source.opened(server, request.below, progress, partial=True)
-                )
-            (show_plan if plan else restore_live)(past, request, as_json)
-        return
-    existing = ExistingData.REPLACE if replace or plan else ExistingData.REFUSE
-    existing = ExistingData.KEEP_LOG if keep_log else existing
-    (_plan_stopped if plan else _restore)(
-        server, source, existing, renewal, other_ensemble, as_json
-    )
+        is_online = is_online or (not (args.keep_log or args.replace) and is_running(server))
+    if is_online:
+        _restore_running(args, server, source)
+    elif args.plan:
+        _plan_stopped(args, server, source)
+    else:
+        _restore_stopped(args, server, source)
 
 
-def _undo_change(request: Request, plan: bool, as_json: bool) -> None:
-    server = request.server
+def _restore_running(args: RestoreArguments, server: Config, source: RestoreSource) -> None:
+    request = args.request(server)
+    if not args.plan:
+        folder_of_server(server)  # fails before the long read if the server is not running
+    with ExitStack() as stack:
+        with bar(args.as_json) as progress:
+            past = stack.enter_context(source.opened(server, request.below, progress, partial=True))
+        (show_plan if args.plan else restore_live)(past, request, args.as_json)
+
+
+def _server_of_undo(args: RestoreArguments) -> RestoreArguments:
+    """Take a single argument of --undo as SERVER, unless it can be a replaced-* directory."""
+    if args.given is None or (not args.path and args.given.is_dir()):
+        return args
+    if args.target.given is not None:
+        return args
+    if args.target.data is not None:
+        raise click.UsageError("specify either SERVER or --data, not both")
+    return args.without_source()
+
+
+def _undo_change(args: RestoreArguments) -> None:
+    args = _server_of_undo(args)
+    if args.given or args.moments or args.from_backup or args.timeline or args.only_missing:
+        raise click.UsageError(
+            "--path with --undo finds the point in time in the server's history: omit SOURCE, "
+            "--at, --before, --from-backup, --timeline and --only-missing"
+        )
+    server, plan, as_json = args.target.files, args.plan, args.as_json
+    request = args.request(server)
     require_data(server)
     if not plan:
-        folder_of_server(server)  # before the long read of the history
+        folder_of_server(server)  # fails before the long read if the server is not running
     change = last_change(server, request.below)
     request = dataclasses.replace(request, only_znode=not change.is_deletion)
     with ExitStack() as stack:
@@ -246,32 +308,19 @@ def _undo_change(request: Request, plan: bool, as_json: bool) -> None:
         (show_plan if plan else restore_live)(past, request, as_json)
 
 
-def _plan_stopped(
-    server: Config,
-    source: RestoreSource,
-    existing: ExistingData,
-    renewal: Renewal,
-    other_ensemble: bool,
-    as_json: bool,
-) -> None:
+def _plan_stopped(args: RestoreArguments, server: Config, source: RestoreSource) -> None:
     with ExitStack() as stack:
-        with bar(as_json) as progress:
-            stopped = StoppedServer(server, renewal, progress, _warn)
-            planning = stopped.previewed(source, existing, other_ensemble=other_ensemble)
+        with bar(args.as_json) as progress:
+            stopped = StoppedServer(server, args.renewal, progress, _warn)
+            planning = stopped.previewed(source, args.existing, other_ensemble=args.other_ensemble)
             preview = stack.enter_context(planning)
-        _print_plan(preview, as_json)
+        _print_plan(preview, args.as_json)
 
 
-def _restore(
-    server: Config,
-    source: RestoreSource,
-    existing: ExistingData,
-    renewal: Renewal,
-    other_ensemble: bool,
-    as_json: bool,
-) -> None:
+def _restore_stopped(args: RestoreArguments, server: Config, source: RestoreSource) -> None:
+    existing, other_ensemble, as_json = args.existing, args.other_ensemble, args.as_json
     with bar(as_json) as progress:
-        stopped = StoppedServer(server, renewal, progress, _warn)
+        stopped = StoppedServer(server, args.renewal, progress, _warn)
         done, past = stopped.restore(source, existing, other_ensemble=other_ensemble)
     expire = stopped.ends_sessions(source, existing)
     where, zxid = str(source.path) if past is None else past.where, f"0x{done.snapshot_zxid:x}"
@@ -297,10 +346,17 @@ def _restore(
         raise done.refusal
 
 
-def _undo(server: Config, folder: Path | None, renewal: Renewal, as_json: bool) -> None:
-    with bar(as_json) as progress:
-        done = StoppedServer(server, renewal, progress, _warn).undo(folder)
-    if as_json:
+def _undo_replace(args: RestoreArguments) -> None:
+    if args.moments or args.is_online or args.plan or args.from_backup:
+        raise click.UsageError(
+            "without --path, --undo puts back a stopped server's files: omit the other restore "
+            "options"
+        )
+    args = _server_of_undo(args)
+    server = args.target.files_to_alter
+    with bar(args.as_json) as progress:
+        done = StoppedServer(server, args.renewal, progress, _warn).undo(args.given)
+    if args.as_json:
         options.print_json({"folder": str(done.folder)} | _report(server, done))
     else:
         click.echo(f"restored the previous data from {done.folder}")
@@ -350,7 +406,7 @@ def _print_succession(
     server: Config, source: EnsembleIdentity, renewed: EnsembleIdentity | None
 ) -> None:
     """Warn that a copy for tests can take the place of its source at a backup destination."""
-    inherited = [one for one in renewed.former if one in lineage_of(source)] if renewed else []
+    inherited = [old for old in renewed.former if old in lineage_of(source)] if renewed else []
     if inherited:
         config = "CONFIG" if server.source is None else shlex.quote(str(server.source))
         click.echo(
@@ -469,8 +525,8 @@ def _live_report(
         "changed": counts[CHANGE],
         "deleted": counts[DELETE],
         "omitted": plan.omitted,
-        "widened_acls": [dataclasses.asdict(one) for one in plan.widened],
-        "exceeded_limits": [dataclasses.asdict(one) for one in plan.exceeded],
+        "widened_acls": [dataclasses.asdict(acl) for acl in plan.widened],
+        "exceeded_limits": [dataclasses.asdict(limit) for limit in plan.exceeded],
         "tenants_checked": not (plan.damage or live.has_unknown_tenants(request.server)),
         "ephemerals_kept": [] if request.delete_ephemerals else ephemerals,
         "ephemerals_deleted": ephemerals if request.delete_ephemerals else [],
