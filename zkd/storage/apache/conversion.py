@@ -16,6 +16,7 @@ from typing import Any, Final
 
 import apsw
 
+from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import DEFAULT_LIMIT
 from zkd.storage.apache.snapshot_file import (
     Readable,
@@ -58,30 +59,46 @@ def write_tree_file(
     folder: Path,
     settings: TreeSettings,
     *,
+    log_follows: bool = True,
     more_sessions: Iterable[tuple[int, int]] = (),
     watched: Callable[[Iterable[NodeRow]], Iterable[NodeRow]] = iter,
 ) -> Path:
-    """Write a tree file into `folder`, at the zxid in the snapshot's name; None is the empty tree.
+    """Convert a snapshot, or the empty tree if `snapshot` is None, to a tree file in `folder`.
 
+    If `log_follows`, the caller applies the server's log, so the tree is at the zxid where the
+    snapshot was begun, and ACLs and quotas are repaired as the module's docstring describes.
+    Otherwise the znodes are copied as they are, at the zxid where the snapshot was completed.
     `more_sessions` are (session, timeout in ms). `watched` wraps the znodes, for a progress bar.
-    Raises OperatorError and apsw errors.
+    Returns the path of the file. Raises OperatorError and apsw errors.
     """
-    writer = GenerationWriter(folder, 0, os.urandom(16), settings)
-    zxid = 0 if snapshot is None else zxid_of(snapshot.name)
-    try:
+    with GenerationWriter(folder, 0, os.urandom(16), settings) as writer:
         if snapshot is None:
+            zxid = 0
             writer.nodes(FRESH_NODES)
         else:
             with open_snapshot(snapshot) as file:
-                reader = SnapshotReader(file, str(snapshot), unknown_acl=UNKNOWN_ACL)
-                write_nodes(writer, watched(reader.nodes()))
+                unknown_acl = UNKNOWN_ACL if log_follows else None
+                reader = SnapshotReader(file, str(snapshot), unknown_acl=unknown_acl)
+                if log_follows:
+                    write_nodes(writer, watched(reader.nodes()))
+                else:
+                    writer.nodes(watched(reader.nodes()))
                 writer.sessions(reader.sessions.items())
+            zxid = zxid_of(snapshot.name) if log_follows else _last_zxid(reader, snapshot)
         writer.sessions(more_sessions)
         writer.finish(zxid)
-    except BaseException:
-        writer.abandon()
-        raise
     return writer.path
+
+
+def _last_zxid(reader: SnapshotReader, path: Path) -> int:
+    zxid = zxid_of(path.name) if reader.last_zxid is None else reader.last_zxid
+    if zxid < 0:
+        raise OperatorError(
+            "its zxid is neither in the file nor in its name",
+            str(path),
+            "give the file its original name, snapshot.ZXID",
+        )
+    return zxid
 
 
 def write_nodes(writer: GenerationWriter, nodes: Iterable[NodeRow]) -> int:

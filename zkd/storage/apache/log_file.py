@@ -7,22 +7,25 @@ lie beside the snapshots, unless dataLogDir is another directory.
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from enum import Enum, auto
 from pathlib import Path
 from struct import Struct
 from typing import BinaryIO
 from zlib import adler32
 
 from zkd.base.errors import OperatorError
+from zkd.base.jute.txn import HEADER_BYTES
 from zkd.storage.apache.snapshot_file import (
+    CHUNK,
     FIELD_MAX,
     FILE_VERSION,
     EndsTooEarly,
     FormatError,
-    SummingReader,
     Writable,
     zxid_of,
 )
@@ -30,6 +33,8 @@ from zkd.storage.apache.snapshot_file import (
 LOG_MAGIC = b"ZKLG"
 END_OF_RECORD = b"B"
 LOG_HEADER_BYTES = 16
+_ZXID_AT = 12
+"""The offset of the zxid in a transaction, after the session and the cxid."""
 _LONG = Struct(">q")
 _HEADER = Struct(">4siq")
 _RECORD = Struct(">qi")
@@ -43,55 +48,96 @@ class LogDamaged(OperatorError):
     """The log has a gap or a damaged record; the transactions before it are good."""
 
 
+class Flaw(Enum):
+    """The damage of a record."""
+
+    TORN = auto()
+    """The record lacks its end, as after a crash during the write."""
+    LENGTH = auto()
+    CHECKSUM = auto()
+
+
 @dataclass(frozen=True)
 class LogRecord:
-    """One transaction of a log file: header, record, digest as on the wire; its place."""
+    """One record of a log file. `body` is the transaction as on the wire."""
 
     offset: int
-    zxid: int
-    body: bytes
+    size: int
+    """The length of the body, as the record states it."""
+    body: bytes = b""
+    flaw: Flaw | None = None
+
+    @property
+    def zxid(self) -> int:
+        return int(_LONG.unpack_from(self.body, _ZXID_AT)[0])
 
     @property
     def end(self) -> int:
         """The offset of the next record."""
-        return self.offset + _RECORD.size + len(self.body) + len(END_OF_RECORD)
+        return self.offset + _RECORD.size + self.size + len(END_OF_RECORD)
+
+
+def read_records(file: BinaryIO) -> Iterator[LogRecord]:
+    """Yield the records from the file's position up to its end or its padding, including damaged
+    ones. Nothing follows a record that is torn or has an invalid length."""
+    offset = file.tell()
+    while (head := file.read(_RECORD.size)).strip(b"\0"):
+        if len(head) < _RECORD.size:
+            yield LogRecord(offset, 0, flaw=Flaw.TORN)
+            return
+        checksum, size = _RECORD.unpack(head)
+        if not HEADER_BYTES <= size <= FIELD_MAX:
+            yield LogRecord(offset, size, flaw=Flaw.LENGTH)
+            return
+        # `read` allocates the bytes that it is asked for, and the size may be wrong.
+        body = file.read(size) if size <= CHUNK or size < _bytes_left(file) else b""
+        if len(body) < size or file.read(1) != END_OF_RECORD:
+            yield LogRecord(offset, size, flaw=Flaw.TORN)
+            return
+        record = LogRecord(offset, size, body, None if adler32(body) == checksum else Flaw.CHECKSUM)
+        yield record
+        offset = record.end
+
+
+def _bytes_left(file: BinaryIO) -> int:
+    position = file.tell()
+    return file.seek(0, os.SEEK_END) - file.seek(position)
 
 
 def read_txn_log(file: BinaryIO, name: str = "log") -> Iterator[LogRecord]:
-    """The records of a transaction log.
+    """Yield the intact records of a log file, as Apache ZooKeeper reads them at startup.
 
-    Ends silently where Apache ZooKeeper does: at the end, at padding, or at a partial record (the
-    next file goes on). FormatError for a wrong header or checksum.
+    A torn record ends the file without an error, because the next file may continue the log.
+    Raises FormatError for a wrong header, length or checksum, and if the file cannot be read.
     """
-    source = SummingReader(file, name)
-    if not source.has(1):
-        return
-    magic, _, _ = _HEADER.unpack(source.take(_HEADER.size))
-    if magic != LOG_MAGIC:
-        raise FormatError("not an Apache ZooKeeper transaction log", name)
-    while source.has(_RECORD.size):
-        offset = source.offset
-        checksum, size = _RECORD.unpack(source.take(_RECORD.size))
-        if size == 0 or not source.has(size + 1 if size > 0 else 0):
-            return
-        if not 32 <= size <= FIELD_MAX:
-            raise source.error(f"invalid length ({size})")
-        body = source.take(size)
-        if source.take(1) != END_OF_RECORD:
-            return
-        if adler32(body) != checksum:
-            raise FormatError("the checksum of a transaction is wrong", f"{name}, {offset}")
-        yield LogRecord(offset, int(_LONG.unpack_from(body, 12)[0]), body)
+    try:
+        header = file.read(LOG_HEADER_BYTES)
+        if 0 < len(header) < LOG_HEADER_BYTES:
+            raise EndsTooEarly("unexpected end of file", f"{name}, byte 0")
+        if header and not header.startswith(LOG_MAGIC):
+            raise FormatError("not an Apache ZooKeeper transaction log", name)
+        for record in read_records(file):
+            if record.flaw is None:
+                yield record
+            elif record.flaw is Flaw.CHECKSUM:
+                where = f"{name}, {record.offset}"
+                raise FormatError("the checksum of a transaction is wrong", where)
+            elif record.flaw is Flaw.LENGTH and record.size and record.size < _bytes_left(file):
+                where = f"{name}, byte {record.offset + _RECORD.size}"
+                raise FormatError(f"invalid length ({record.size})", where)
+    except OSError as e:
+        raise FormatError(f"cannot be decompressed: {e}", f"{name}, byte {file.tell()}") from e
 
 
 def has_record(content: bytes, zxid: int) -> bool:
     """Whether a whole record of this transaction is anywhere in some bytes of a log file."""
     wanted = _LONG.pack(zxid)
-    at = content.find(wanted, _RECORD.size + 12)
+    at = content.find(wanted, _RECORD.size + _ZXID_AT)
     while at >= 0:
-        body = at - 12  # session and cxid stand before the zxid
+        body = at - _ZXID_AT
         checksum, size = _RECORD.unpack_from(content, body - _RECORD.size)
-        if 32 <= size <= len(content) - body and adler32(content[body : body + size]) == checksum:
+        is_complete = HEADER_BYTES <= size <= len(content) - body
+        if is_complete and adler32(content[body : body + size]) == checksum:
             return True
         at = content.find(wanted, at + 1)
     return False

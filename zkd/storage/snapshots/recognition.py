@@ -16,17 +16,15 @@ from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.system import textfiles
+from zkd.storage.apache.log_file import LOG_MAGIC
 from zkd.storage.apache.snappy import HEADER_BYTES as SNAPPY_HEADER_BYTES
 from zkd.storage.apache.snappy import MAGIC as SNAPPY_MAGIC
 from zkd.storage.apache.snappy import SnappyError, decode_block
+from zkd.storage.apache.snapshot_file import FILE_VERSION, GZIP_MAGIC, SNAPSHOT_MAGIC
 
 HEAD_BYTES: Final = 64 << 10
 """How many bytes `recognize` needs: a whole block of snappy-java is among them."""
 SQLITE_MAGIC: Final = b"SQLite format 3\0"
-SNAPSHOT_MAGIC: Final = b"ZKSN"
-SNAPSHOT_VERSION: Final = 2
-LOG_MAGIC: Final = b"ZKLG"
-GZIP_MAGIC: Final = b"\x1f\x8b"
 UTF8_MARK: Final = b"\xef\xbb\xbf"
 SHOWN_MAX: Final = 60
 """Characters of a text that a message repeats."""
@@ -70,13 +68,13 @@ def recognize(head: bytes, where: str) -> SnapshotKind:
         return SnapshotKind(apache=False, packed=bool(packing))
     if content.startswith(SNAPSHOT_MAGIC) and len(content) >= 8:
         version = _VERSION(content, 4)[0]
-        if version == SNAPSHOT_VERSION:
+        if version == FILE_VERSION:
             return SnapshotKind(apache=True, packed=bool(packing))
-        if SNAPSHOT_VERSION < version < 1000:
+        if FILE_VERSION < version < 1000:
             raise NoSnapshot(
                 f"this snapshot has a newer Apache ZooKeeper format ({version})",
                 where,
-                f"this version of zkd reads format {SNAPSHOT_VERSION}",
+                f"this version of zkd reads format {FILE_VERSION}",
             )
     if not content:
         raise NoSnapshot(f"this is not a snapshot: the file is empty{packing}", where, _ANOTHER)

@@ -371,12 +371,8 @@ class RestoreJob:
         """The identity that a new log has got."""
 
     def _write_tree(self, number: int, tree_id: bytes) -> Path:
-        writer = GenerationWriter(self.data_dir, number, tree_id, self.settings.tree)
-        try:
+        with GenerationWriter(self.data_dir, number, tree_id, self.settings.tree) as writer:
             restore_into(writer, self.reader, self.progress)
-        except BaseException:
-            writer.abandon()
-            raise
         return writer.path
 
     # -- a new log -----------------------------------------------------------------------------

@@ -23,6 +23,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.storage import database, formats, identity
 from zkd.storage.apache import snapshot_file
+from zkd.storage.apache.conversion import write_tree_file
 from zkd.storage.apache.snappy import SnappyError
 from zkd.storage.files import TREE_FILE, find_log
 from zkd.storage.repair.check import Progress
@@ -175,30 +176,13 @@ def _translated(path: Path, scratch: Path, settings: TreeSettings | None) -> Ite
     wrote the file may be in it already, as in Java: its log would say."""
     folder = Path(tempfile.mkdtemp(prefix="snapshot-", suffix=TEMPORARY, dir=scratch))
     try:
-        writer = GenerationWriter(folder, 0, os.urandom(16), settings or TreeSettings())
         try:
-            with snapshot_file.open_snapshot(path) as file:
-                snapshot = snapshot_file.SnapshotReader(file, str(path))
-                writer.nodes(snapshot.nodes())
-                writer.sessions(snapshot.sessions.items())
-            zxid = snapshot.last_zxid
-            if zxid is None:
-                zxid = snapshot_file.zxid_of(path.name)
-            if zxid < 0:
-                raise OperatorError(
-                    "its zxid is neither in the file nor in its name",
-                    str(path),
-                    "give the file its original name, snapshot.ZXID",
-                )
-            writer.finish(zxid)
-        except BaseException as error:
-            writer.abandon()
-            if isinstance(error, snapshot_file.EndsTooEarly):
-                raise NoSnapshot(
-                    "this snapshot is incomplete", error.where, "copy or download it again"
-                ) from error
-            raise
-        with closing(TreeReader(writer.path)) as reader:
+            tree = write_tree_file(path, folder, settings or TreeSettings(), log_follows=False)
+        except snapshot_file.EndsTooEarly as error:
+            raise NoSnapshot(
+                "this snapshot is incomplete", error.where, "copy or download it again"
+            ) from error
+        with closing(TreeReader(tree)) as reader:
             yield reader
     finally:
         shutil.rmtree(folder, ignore_errors=True)

@@ -68,6 +68,13 @@ class GenerationWriter:
         schema.create_tree(self.db, tree_id, generation)
         self.db.execute("BEGIN")
 
+    def __enter__(self) -> GenerationWriter:
+        return self
+
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if error_type is not None:
+            self.abandon()
+
     def nodes(self, nodes: Iterable[NodeRow]) -> int:
         """Write nodes in any order, each once, the root and /zookeeper among them; how many.
         OperatorError if a path comes twice."""

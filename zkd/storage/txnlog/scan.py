@@ -7,18 +7,21 @@ slice of the log is in memory.
 
 from __future__ import annotations
 
-import os
 import zlib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from struct import Struct
 from typing import Any, Final, Protocol
 
 import apsw
 
-from zkd.storage.apache.log_file import END_OF_RECORD, LOG_MAGIC
-from zkd.storage.apache.snapshot_file import FIELD_MAX
+from zkd.base.jute.txn import HEADER_BYTES
+from zkd.storage.apache.log_file import (
+    LOG_HEADER_BYTES,
+    LOG_MAGIC,
+    Flaw,
+    read_records,
+)
 from zkd.storage.txnlog.log import (
     CRC_UP_TO,
     READ_SLICE,
@@ -34,10 +37,6 @@ Row = tuple[int, bytes]
 
 UNREADABLE: Final = (apsw.CorruptError, apsw.IOError)
 TORN: Final = "the file ends in the middle of a transaction"
-_HEADER: Final = Struct(">4siq")
-_RECORD: Final = Struct(">qi")
-_HEADER_BYTES: Final = 32
-"""Of a transaction: none is shorter."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +125,7 @@ class ZkdLog:
         lies before the row is not known."""
         (before, values), (zxid, body, stored) = chain, row
         fits = not values or follows(zxid, before)
-        if not isinstance(body, bytes) or len(body) < _HEADER_BYTES or zxid_of(body) != zxid:
+        if not isinstance(body, bytes) or len(body) < HEADER_BYTES or zxid_of(body) != zxid:
             tell(Fault(self._where, f"transaction 0x{zxid:x} is damaged"))
             return False, (zxid if fits else before + 1, {stored})
         if not fits:
@@ -238,43 +237,26 @@ class ApacheLog:
 
 
 def _file_rows(path: Path, tell: Tell) -> Iterator[Row]:
-    """The transactions of one file; an empty one in the place of one that is damaged."""
+    """Yield the transactions of one file. A transaction with a wrong checksum has an empty body."""
     with path.open("rb") as file:
-        size = os.fstat(file.fileno()).st_size
-        if size == 0:
-            return
-        header = file.read(_HEADER.size)
-        if header[:4] != LOG_MAGIC:
+        header = file.read(LOG_HEADER_BYTES)
+        if header and not header.startswith(LOG_MAGIC):
             tell(Fault(str(path), "this is not an Apache ZooKeeper transaction log"))
             return
         last = -1
-        while True:
-            at = file.tell()
-            where = f"{path}, byte {at}"
-            record = file.read(_RECORD.size)
-            if not record.strip(b"\0"):  # the end of the file, or room for more
-                return
-            if len(record) < _RECORD.size:
+        for record in read_records(file):
+            where = f"{path}, byte {record.offset}"
+            if record.flaw is None:
+                last = record.zxid
+                yield last, record.body
+            elif record.flaw is Flaw.TORN:
                 tell(Fault(where, TORN))
-                return
-            checksum, length = _RECORD.unpack(record)
-            if not _HEADER_BYTES <= length <= FIELD_MAX:
-                what = f"invalid length ({length}): the rest of the file is skipped"
+            elif record.flaw is Flaw.LENGTH:
+                what = f"invalid length ({record.size}): the rest of the file is skipped"
                 tell(Fault(where, what))
-                return
-            if at + _RECORD.size + length + 1 > size:
-                tell(Fault(where, TORN))
-                return
-            body = file.read(length)
-            if file.read(1) != END_OF_RECORD:
-                tell(Fault(where, TORN))
-                return
-            zxid = zxid_of(body)
-            if zlib.adler32(body) != checksum:
+            else:
                 after = "" if last < 0 else f" after 0x{last:x}"
                 tell(Fault(where, f"the checksum of the transaction{after} is wrong"))
-                if last < 0:
-                    continue
-                zxid, body = last + 1, b""
-            last = zxid
-            yield zxid, body
+                if last >= 0:
+                    last += 1
+                    yield last, b""
