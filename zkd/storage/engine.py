@@ -17,18 +17,15 @@ there.
 from __future__ import annotations
 
 import time
-from collections import deque
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import apsw
 
 from zkd.base import failpoints
-from zkd.base.bus.txns import BODY, EFFECTS, body_bytes
+from zkd.base.bus.txns import BODY, body_bytes
 from zkd.base.errors import OperatorError
-from zkd.base.system.files import replace_bytes
 from zkd.storage import database
 from zkd.storage.errors import (
     DiskFull,
@@ -39,16 +36,12 @@ from zkd.storage.errors import (
 )
 from zkd.storage.files import (
     LOG_NAME,
-    SMALL_FILES,
     TREES,
     DirectoryLock,
     DiskReserve,
-    database_files,
     find_log,
     tree_path,
 )
-from zkd.storage.repair.aside import FOUND, Folders, put_aside
-from zkd.storage.repair.presence import Presence, touch_live_files
 from zkd.storage.repair.recovery import (
     Opened,
     Progress,
@@ -57,6 +50,7 @@ from zkd.storage.repair.recovery import (
     renew_digest,
     replay,
 )
+from zkd.storage.repair.saving import OpenFiles, require_room, rescue
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile import stored_settings
 from zkd.storage.treefile.generation import remove_tree
@@ -64,15 +58,10 @@ from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.keeper import LogKeeper
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.storage.txnlog.mark import MarkClaims
-from zkd.storage.txnlog.replay import EffectsOf, PendingRows
+from zkd.storage.txnlog.replay import EffectsOf, FoldQueue, Txn
 
 ROOM_BYTES = 1 << 20
 """Least room beside the reserve with which a server goes on whose disk was full."""
-FOLD: Final = 64
-"""Transactions folded between two looks at the clock; fewer if they have many effects."""
-FOLD_EFFECTS: Final = 256
-
-Txn = tuple[Any, ...]
 
 
 class Engine:
@@ -121,11 +110,7 @@ class Engine:
                 lock.release()
             raise
         self.recovery_s = time.monotonic() - began
-        self._small: dict[Path, bytes] = {}
-        self._saved: set[Path] = set()
-        """The files of databases that `save` has written."""
-        self._volumes = {folder: folder.stat().st_dev for folder in (self.data_dir, self.log_dir)}
-        self._know_files()
+        self._files = OpenFiles(self.log, self.tree, self.mark, self._locks)
 
     def _lock(self) -> list[DirectoryLock]:
         locks: list[DirectoryLock] = []
@@ -134,7 +119,7 @@ class Engine:
             folders.append(self.log_dir)
         try:
             for folder in folders:
-                self._folder(folder)
+                self._require_folder(folder)
                 locks.append(DirectoryLock(folder))
         except BaseException:
             for lock in locks:
@@ -142,7 +127,7 @@ class Engine:
             raise
         return locks
 
-    def _folder(self, folder: Path) -> None:
+    def _require_folder(self, folder: Path) -> None:
         if folder.is_dir():
             return
         if not self.settings.create_folders:
@@ -169,11 +154,9 @@ class Engine:
         self.accepting = False
         self.full = False
         self.dead = ""
-        self.halted = False
+        self._halted = False
         self.replayed = 0
         self._claims = MarkClaims()
-        self._unfolded: deque[list[Txn]] = deque()
-        self._uncommitted: deque[list[Txn]] = deque()
         for path in (self.log_dir / LOG_NAME, *self.data_dir.glob(TREES)):
             with explained(path, ""):
                 database.revalidate_wal(path)
@@ -187,7 +170,9 @@ class Engine:
         self.durable = self.log.end
         self.committed = self.tree.zxid
         self.keeper = LogKeeper(self.log, settings)
-        self._pending = PendingRows(self.log, self.effects_of, self.tree, 0)
+        is_replayed_later = not (settings.commit_on_append or self.must_synchronise)
+        pending_upto = self.durable if is_replayed_later else 0
+        self._queue = FoldQueue(self.log, self.tree, self.effects_of, pending_upto)
         try:
             self._recover(opened, progress)
         except BaseException:
@@ -200,8 +185,6 @@ class Engine:
         if self.settings.commit_on_append:
             self.replayed = replay(opened, self.effects_of, self.settings, progress)
             self.committed = self.durable
-        elif not self.must_synchronise:
-            self._pending.upto = self.durable
         self._claim()
 
     def _configure(self, tree: TreeWriter) -> None:
@@ -260,7 +243,7 @@ class Engine:
     def open_incarnation(self) -> int:
         """The next incarnation, committed durably; its number. What was appended is kept, also
         what is not committed yet. LogFull while the disk is full."""
-        self._alive()
+        self._require_alive()
         self.learners_need_above = MAX_ZXID
         if self.owns_next_tree:
             self._remove_next_tree()
@@ -275,7 +258,7 @@ class Engine:
                 )
         else:
             self.reserve.make()
-        self._remember_small_files()
+        self._files.remember_small_files()
         number: int = self._guarded(self.log.open_incarnation)
         self._claim()
         self.accepting = True
@@ -296,7 +279,7 @@ class Engine:
         LogFull: nothing of it is in the log, and nothing is accepted until `open_incarnation`.
         LogFailed: this engine is dead."""
         if not self.accepting:
-            self._alive()
+            self._require_alive()
             raise LogFull(
                 f"{self.log_dir}: the disk is full: writes are suspended until space is freed"
             )
@@ -304,30 +287,25 @@ class Engine:
             self.log.append(txns, BODY)
             failpoints.hit("log.after-commit")
         except (apsw.Error, OSError) as e:
-            raise self._judge(e) from e
+            raise self._classify(e) from e
         self.durable = zxid = self._claims.zxid = self.log.end
         try:
             self.mark.write(self._claims)
         except OSError as e:
-            raise self._judge(e) from e
+            raise self._classify(e) from e
         failpoints.hit("log.after-mark")
         self.keeper.appended(len(txns), body_bytes(txns))
         if self.settings.commit_on_append:
-            self._unfolded.append(txns)
+            self._queue.add_committed(txns)
             self.committed = zxid
         else:
-            self._uncommitted.append(txns)
+            self._queue.add_uncommitted(txns)
         return zxid
 
     def commit(self, zxid: int) -> None:
         """In an ensemble: everything up to `zxid`, which is durable here, is committed."""
         assert zxid <= self.durable, (hex(zxid), hex(self.durable))
-        waiting = self._uncommitted
-        while waiting and waiting[0][0][0] <= zxid:
-            ready, rest = _split(waiting.popleft(), zxid)
-            self._unfolded.append(ready)
-            if rest:
-                waiting.appendleft(rest)
+        self._queue.commit(zxid)
         if zxid > self.committed:
             self.committed = zxid
 
@@ -338,10 +316,8 @@ class Engine:
             return False
         self._guarded(lambda: self.log.truncate(zxid))
         failpoints.hit("log.truncated")
-        kept = [_split(txns, zxid)[0] for txns in self._uncommitted]
-        self._uncommitted = deque(txns for txns in kept if txns)
         self.durable = self.log.end
-        self._pending.upto = min(self._pending.upto, self.durable)
+        self._queue.truncate(self.durable)
         self.keeper.recount()
         self._claim()
         return True
@@ -354,8 +330,6 @@ class Engine:
     def rescue(self, alive: Callable[[], None]) -> Path:
         """Before `switch_generation`: keep a copy of the tree with the whole log applied; the copy.
         Raises OperatorError."""
-        from zkd.storage.repair.saving import require_room, rescue
-
         require_room(self.tree.path)
         self.commit(self.durable)
         while self._fold(time.monotonic() + 1):
@@ -393,12 +367,10 @@ class Engine:
         new.version = old.version + 1
         old.close()
         remove_tree(old.path)
-        self._unfolded.clear()
-        self._uncommitted.clear()
         self.durable, self.committed = self.log.end, zxid
-        self._pending.close()
-        self._pending = PendingRows(self.log, self.effects_of, new, self.durable)
-        self._know_files()
+        self._queue.close()
+        self._queue = FoldQueue(self.log, new, self.effects_of, self.durable)
+        self._files.watch(new)
         self.keeper.recount()
         self.must_synchronise = ""
         self._claim()
@@ -406,19 +378,19 @@ class Engine:
 
     # -- errors --------------------------------------------------------------------------------
 
-    def _alive(self) -> None:
+    def _require_alive(self) -> None:
         if self.dead:
             raise LogFailed(self.dead)
 
     def _guarded(self, what: Callable[[], Any]) -> Any:
         """A transaction of the log other than append, with the same judgement of errors."""
-        self._alive()
+        self._require_alive()
         try:
             return what()
         except (apsw.Error, OSError) as e:
-            raise self._judge(e) from e
+            raise self._classify(e) from e
 
-    def _judge(self, error: Exception) -> LogFull | LogFailed:
+    def _classify(self, error: Exception) -> LogFull | LogFailed:
         """Full (rolled back; may end), without names (see `check_files`) or failed (dead for
         ever)."""
         self.accepting = False
@@ -438,77 +410,24 @@ class Engine:
 
     # -- files that lose their names -----------------------------------------------------------
 
-    def _know_files(self) -> None:
-        locks = [lock.path for lock in self._locks]
-        databases = [*database_files(self.log.path), *database_files(self.tree.path)]
-        self._presence = Presence([*databases, self.mark.path, *locks])
-
     def lost(self) -> dict[Path, str]:
-        """The names that do not lead to the open files any more; the name that each file has now,
-        "" if it was removed."""
-        return {path: self._presence.moved_to(path) for path in self._presence.lost()}
-
-    def _remember_small_files(self) -> None:
-        """Keep their contents. The peer makes the session key before it opens an incarnation."""
-        for path in (self.data_dir / name for name in SMALL_FILES):
-            if path not in self._small or path.suffix == ".json":  # those change
-                with suppress(OSError):  # not made yet, or not for this user to read
-                    self._small[path] = path.read_bytes()
+        """Return the open files that were removed or moved; see `OpenFiles.lost`."""
+        return self._files.lost()
 
     def check_files(self) -> list[Path]:
-        """Call it a few times a second. FilesLost for a file of the databases that was removed or
-        moved; lock and mark are made again then: those that were."""
-        lost = self._presence.lost()
-        if not lost:
-            self._remember_small_files()
-            return lost
-        databases = {*database_files(self.log.path), *database_files(self.tree.path)}
-        if not databases.isdisjoint(lost):
-            raise FilesLost(", ".join(map(str, lost)))
-        for lock in self._locks:
-            if lock.path in lost:
-                lock.renew()
-        if self.mark.path in lost:
-            self.mark.renew(self._claims)
-        self._know_files()
-        return lost
-
-    def touch_live_files(self) -> None:
-        """Call it now and then: no job that removes old files finds one of these."""
-        touch_live_files(dict.fromkeys((self.data_dir, self.log_dir)))
+        """Recreate a lost lock file or mark, and return their paths. Raises FilesLost if a file of
+        the log or the tree was removed or moved. Call this a few times a second."""
+        return self._files.check(self._claims)
 
     def save(self, alive: Callable[[], None]) -> list[Path]:
-        """After FilesLost: write what is open to where it belongs, whole and durable. Nothing more
-        is accepted; close this object and open the files again. OperatorError if it cannot be done
-        now. Returns the directories with other files that had taken the names. `alive`: is called
-        all the time."""
-        from zkd.storage.repair.saving import require_same_volume, save
-
+        """After FilesLost, stop all work and rewrite the lost files; see `OpenFiles.save`. The
+        caller must then close this engine and open a new one."""
         self.accepting = False
-        self.halted = True
-        self._pending.close()
+        self._halted = True
+        self._queue.close()
         self.keeper.close()
         self.tree.halt()
-        lost = set(self._presence.lost()) - self._saved
-        moved: list[Path] = []
-        for folder, device in self._volumes.items():
-            require_same_volume(folder, device)
-        for db, path in ((self.tree.db, self.tree.path), (self.log.db, self.log.path)):
-            if set(database_files(path)).isdisjoint(lost):
-                continue
-            if path in lost and path.exists():
-                self.data_dir.mkdir(parents=True, exist_ok=True)
-                others = [other for other in database_files(path) if other.exists()]
-                moved += put_aside(Folders(self.data_dir, self.log_dir), others, FOUND)
-            save(db, path, alive)
-            self._saved.update(database_files(path))
-        with explained(self.log_dir, ""):
-            if self.mark.path in lost:
-                self.mark.renew(self._claims)
-            for path, content in self._small.items():
-                if not path.exists():
-                    replace_bytes(path, content, sync="content and name")
-        return moved
+        return self._files.save(self._claims, alive)
 
     # -- work ----------------------------------------------------------------------------------
 
@@ -517,7 +436,7 @@ class Engine:
         `quiet`: no write waits; otherwise what can be put off is put off. True if there is more to
         do at once. LogFailed as for append. Call it at least every quarter of a second, also when
         nothing happens."""
-        self._alive()
+        self._require_alive()
         deadline = time.monotonic() + budget_s
         try:
             self.keeper.weigh(self.needed_above)
@@ -535,14 +454,14 @@ class Engine:
                 self.keeper.purge(self._purgeable(), quiet=True)
             return more
         except (apsw.Error, OSError) as e:
-            judged = self._judge(e)
-            if isinstance(judged, LogFull):
+            failure = self._classify(e)
+            if isinstance(failure, LogFull):
                 return False
-            raise judged from e
+            raise failure from e
 
     def fold_recent(self) -> None:
         """Fold a little of what is committed at once, while it is in the processor's cache."""
-        if not self._pending.open:
+        if not self._queue.has_pending_rows:
             self._fold(0.0)
 
     def _purgeable(self) -> int:
@@ -553,26 +472,14 @@ class Engine:
 
     def _fold(self, deadline: float) -> bool:
         """Fold what is committed into the tree's changes."""
-        if self._pending.open and self._pending.fold(self.committed, deadline):
-            return True
-        unfolded = self._unfolded
-        while unfolded:
-            txns = unfolded.popleft()
-            count = _portion(txns)
-            if len(txns) > count:
-                unfolded.appendleft(txns[count:])
-                txns = txns[:count]
-            self.tree.accumulate(txns)
-            if time.monotonic() >= deadline:
-                return bool(unfolded)
-        return False
+        return self._queue.fold(self.committed, deadline)
 
     # -- the end -------------------------------------------------------------------------------
 
     def close(self) -> None:
         """Flush everything, checkpoint, close. After a failure: just close."""
         try:
-            if not self.dead and not self.halted:
+            if not self.dead and not self._halted:
                 self._flush_all()
         except BaseException as e:
             self.dead = repr(e)  # SQLite's close would repeat a sync that has failed
@@ -591,13 +498,13 @@ class Engine:
         except apsw.FullError:
             return  # the log has it all
         self._claim()
-        if not self._presence.lost():  # as in SQLite's close
-            self._pending.close()
+        if not self.lost():  # as in SQLite's close
+            self._queue.close()
             self.keeper.finish()
             database.empty_wal(self.tree.db)
 
     def _close_files(self) -> None:
-        self._pending.close()
+        self._queue.close()
         self.keeper.close()
         if self.dead:  # a WAL may have the only copy of pages that its main file has lost
             self.tree.halt()
@@ -606,23 +513,3 @@ class Engine:
         self.tree.close()
         self.log.close()
         self.mark.close()
-
-
-def _split(txns: list[Txn], zxid: int) -> tuple[list[Txn], list[Txn]]:
-    """The transactions up to a zxid, and those above it."""
-    count = len(txns)
-    while count and txns[count - 1][0] > zxid:
-        count -= 1
-    return (txns, []) if count == len(txns) else (txns[:count], txns[count:])
-
-
-def _portion(txns: list[Txn]) -> int:
-    """How many of the first transactions are folded at once."""
-    effects = count = 0
-    for txn in txns[:FOLD]:
-        count += 1
-        some: list[Any] = txn[EFFECTS]
-        effects += len(some)
-        if effects >= FOLD_EFFECTS:
-            break
-    return count

@@ -69,7 +69,7 @@ def test_the_new_tree_replaces_tree_log_and_epochs(tmp_path: Path) -> None:
     new.zxid = ZXID
     engine.append([new.create("/after"), new.set("/after", b"x")])
     assert engine.tree.digest != 0
-    work_until(engine, lambda: engine.work(0.01) or not engine._unfolded)
+    work_until(engine, lambda: engine.work(0.01) or not engine._queue._committed)
     engine.close()
     engine = open_engine(tmp_path, SMALL)
     assert (engine.generation, engine.durable, engine.epochs) == (2, ZXID + 2, (5, 4))

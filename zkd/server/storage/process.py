@@ -56,6 +56,7 @@ from zkd.storage import database, formats, identity
 from zkd.storage.engine import Engine
 from zkd.storage.errors import FilesLost, LogFailed, LogFull
 from zkd.storage.files import LOG_NAME, TREES
+from zkd.storage.repair.presence import touch_live_files
 from zkd.storage.txnlog.replay import replayer
 from zkd.telemetry import logs
 
@@ -251,7 +252,7 @@ class Storage:
             self.warnings.history(engine.keeper.backlog_bytes, engine.keeper.hold_bytes)
         if now >= self.times_at:
             self.times_at = now + TIMES_EVERY_S
-            engine.touch_live_files()
+            touch_live_files(dict.fromkeys((engine.data_dir, engine.log_dir)))
         self.subscribers.tell_admin(now)
 
     # -- the way of a batch --------------------------------------------------------------------

@@ -61,7 +61,7 @@ from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.keeper import WAL_START_BYTES
 from zkd.storage.txnlog.log import MAX_ZXID, LogWriter
 from zkd.storage.txnlog.mark import Mark
-from zkd.storage.txnlog.replay import EffectsOf
+from zkd.storage.txnlog.replay import EffectsOf, replayed_txn
 from zkd.tree.effects import Effect
 
 Progress = Callable[[int, int], None]
@@ -199,9 +199,9 @@ def _open_files(
             database.extend_wal(log_path, min(settings.log_wal_bytes, WAL_START_BYTES))
         _remove_leftovers(data_dir, log_dir, log.meta.generation)
     except BaseException:
-        for it in (tree, log, mark):
-            if it is not None:
-                it.close()
+        for file in (tree, log, mark):
+            if file is not None:
+                file.close()
         raise
     return opened
 
@@ -474,7 +474,7 @@ def _replay_some(
 ) -> int:
     count = 0
     for zxid, body in opened.log.verify(opened.tree.taken):
-        opened.tree.accumulate([(zxid, 0, 0, 0, 0, body, apply(body), None)])
+        opened.tree.accumulate([replayed_txn(zxid, body, apply(body))])
         count += 1
         if progress is not None and (done + count) % PROGRESS_ROWS == 0:
             progress(done + count, total)

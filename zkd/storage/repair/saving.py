@@ -19,15 +19,100 @@ from typing import Final
 import apsw
 
 from zkd.base.errors import OperatorError
-from zkd.base.system.files import sync_file, sync_folder
+from zkd.base.system.files import replace_bytes, sync_file, sync_folder
 from zkd.storage import database, identity
-from zkd.storage.files import SAVED, WAL_SUFFIXES, database_files
-from zkd.storage.repair.aside import RESCUED, Folders, remove_empty
+from zkd.storage.errors import FilesLost
+from zkd.storage.files import SAVED, SMALL_FILES, WAL_SUFFIXES, DirectoryLock, database_files
+from zkd.storage.repair.aside import FOUND, RESCUED, Folders, put_aside, remove_empty
+from zkd.storage.repair.presence import Presence
+from zkd.storage.repair.recovery import explained
 from zkd.storage.treefile.generation import remove_tree
 from zkd.storage.treefile.schema import put_meta
+from zkd.storage.treefile.writer import TreeWriter
+from zkd.storage.txnlog.log import LogWriter
+from zkd.storage.txnlog.mark import Mark, MarkClaims
 
 PAGES: Final = 2048
 """Copied between two signs of life."""
+
+
+class OpenFiles:
+    """Notices when a running server's files are removed or moved, and writes them again."""
+
+    def __init__(
+        self, log: LogWriter, tree: TreeWriter, mark: Mark, locks: list[DirectoryLock]
+    ) -> None:
+        data_dir, log_dir = tree.path.parent, log.path.parent
+        self._folders = Folders(data_dir, log_dir)
+        self._log, self._mark, self._locks = log, mark, locks
+        self._volumes = {folder: folder.stat().st_dev for folder in (data_dir, log_dir)}
+        self._small: dict[Path, bytes] = {}
+        """The contents of SMALL_FILES, which are not kept open."""
+        self._saved: set[Path] = set()
+        """The database files that `save` has already written."""
+        self.watch(tree)
+
+    def watch(self, tree: TreeWriter) -> None:
+        """Record the present inodes of all files. `tree` replaces the previous generation."""
+        self._tree = tree
+        self._databases = [*database_files(self._log.path), *database_files(tree.path)]
+        locks = [lock.path for lock in self._locks]
+        self._presence = Presence([*self._databases, self._mark.path, *locks])
+
+    def lost(self) -> dict[Path, str]:
+        """Map the path of each lost file to its present name, or to "" if it was removed."""
+        return {path: self._presence.moved_to(path) for path in self._presence.lost()}
+
+    def remember_small_files(self) -> None:
+        """Read SMALL_FILES. The peer creates the session key before it opens an incarnation."""
+        for path in (self._folders.data / name for name in SMALL_FILES):
+            if path not in self._small or path.suffix == ".json":  # the JSON files change
+                with suppress(OSError):  # not created yet, or not readable by this user
+                    self._small[path] = path.read_bytes()
+
+    def check(self, claims: MarkClaims) -> list[Path]:
+        """Recreate a lost lock file or mark, and return their paths. Raises FilesLost if a file of
+        a database is lost."""
+        lost = self._presence.lost()
+        if not lost:
+            self.remember_small_files()
+            return lost
+        if not set(self._databases).isdisjoint(lost):
+            raise FilesLost(", ".join(map(str, lost)))
+        for lock in self._locks:
+            if lock.path in lost:
+                lock.renew()
+        if self._mark.path in lost:
+            self._mark.renew(claims)
+        self.watch(self._tree)
+        return lost
+
+    def save(self, claims: MarkClaims, alive: Callable[[], None]) -> list[Path]:
+        """Write the lost files to their original paths, durably. No thread may use the databases.
+
+        Other files that have taken those paths are moved aside; returns their new directories.
+        Calls `alive` regularly. Raises OperatorError, after which the caller may try again.
+        """
+        lost = set(self._presence.lost()) - self._saved
+        moved: list[Path] = []
+        for folder, device in self._volumes.items():
+            require_same_volume(folder, device)
+        for db, path in ((self._tree.db, self._tree.path), (self._log.db, self._log.path)):
+            if set(database_files(path)).isdisjoint(lost):
+                continue
+            if path in lost and path.exists():
+                self._folders.data.mkdir(parents=True, exist_ok=True)
+                others = [other for other in database_files(path) if other.exists()]
+                moved += put_aside(self._folders, others, FOUND)
+            save(db, path, alive)
+            self._saved.update(database_files(path))
+        with explained(self._folders.log, ""):
+            if self._mark.path in lost:
+                self._mark.renew(claims)
+            for path, content in self._small.items():
+                if not path.exists():
+                    replace_bytes(path, content, sync="content and name")
+        return moved
 
 
 def require_same_volume(folder: Path, device: int) -> None:

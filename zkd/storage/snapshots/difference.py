@@ -21,7 +21,7 @@ from contextlib import closing
 from itertools import chain, count, repeat
 from pathlib import Path
 from struct import Struct
-from typing import Final
+from typing import Final, NamedTuple
 
 import apsw
 
@@ -39,12 +39,37 @@ from zkd.tree.quota import STATS_NODE
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import CZXID, MTIME, MZXID
 
-_numbers: Final = Struct(">32xiiiq4xi8x").unpack
-"""Reads version, cversion, aversion, ephemeralOwner and numChildren of a raw stat."""
+_NUMBERS: Final = Struct(">32xiiiq4xi8x")
+_PARENT: Final = 0
+_DATA: Final = 2
+_STAT: Final = 3
+_ACL: Final = 4
+"""The indexes into a Row. Its first two fields are its key."""
+_NODE_DATA: Final = 0
+_NODE_STAT: Final = 1
+"""The indexes into a Node."""
 
 Leaves = Callable[[Row | None, Row | None], bool]
 """Whether to leave a znode alone, by its live row and the wanted one; None where there is none."""
 END: Final[Row] = ("\U0010ffff", "", None, b"", None)
+
+
+class _Numbers(NamedTuple):
+    """Some fields of a raw stat. `counter` is the raw cversion: the number of created children."""
+
+    version: int
+    counter: int
+    aversion: int
+    owner: int
+    children: int
+
+
+def _numbers(stat: bytes) -> _Numbers:
+    return _Numbers._make(_NUMBERS.unpack(stat))
+
+
+def _path(row: Row) -> str:
+    return join(*row[:2])
 
 
 def is_same_write(one: bytes, other: bytes) -> bool:
@@ -55,14 +80,14 @@ def is_same_write(one: bytes, other: bytes) -> bool:
 def _with_acl(parts: list[bytes], mine: Row, other: Row, aversion: int) -> list[bytes]:
     """Add the wanted ACL to the parts that write the wanted data, in an order that exposes neither
     the live data nor the wanted data."""
-    path = join(*mine[:2])
-    set_acl = rewrite.set_acl(path, other[4], aversion)
-    old, new = acls.parse(mine[4]), acls.parse(other[4])
-    if mine[2] == other[2] or admits_readers_of(new, old):
+    path = _path(mine)
+    set_acl = rewrite.set_acl(path, other[_ACL], aversion)
+    old, new = acls.parse(mine[_ACL]), acls.parse(other[_ACL])
+    if mine[_DATA] == other[_DATA] or admits_readers_of(new, old):
         return [*parts, set_acl]
     if admits_readers_of(old, new):
         return [set_acl, *parts]
-    closed = rewrite.set_acl(path, acls.encode(between(old, new)), _numbers(mine[3])[2])
+    closed = rewrite.set_acl(path, acls.encode(between(old, new)), _numbers(mine[_STAT]).aversion)
     return [closed, *parts, set_acl]
 
 
@@ -141,7 +166,7 @@ class Difference:
         below = self._below
         for path in (below[:at] for at in range(1, len(below)) if below[at] == "/"):
             if self._live.node(path) is None and (node := self._wanted.node(path)) is not None:
-                if is_omitted(node[0]):
+                if is_omitted(node[_NODE_DATA]):
                     what = "this ancestor is missing, and the history omits its value"
                     raise OperatorError(what, path, "create it first, or restore from a backup")
                 self.found += 1
@@ -152,15 +177,17 @@ class Difference:
         mine, other = next(live, END), next(wanted, END)
         while mine is not END or other is not END:
             here, there = mine[:2], other[:2]
-            if there <= here and self._kind(other)[0] == NORMAL:
+            if there <= here and self._is_ephemeral(other):
                 other = next(wanted, END)
                 continue
             parts: list[bytes] = []
             pair = mine if here <= there else None, other if there <= here else None
-            if there < here and there[0] in self._absent:
+            if there < here and other[_PARENT] in self._absent:
                 self._without_value(None, other)
-            elif not self._goes(min(here, there)[0]) and not (self._leaves and self._leaves(*pair)):
-                if there <= here and is_omitted(other[2]):
+            elif not self._goes(min(here, there)[_PARENT]) and not (
+                self._leaves and self._leaves(*pair)
+            ):
+                if there <= here and is_omitted(other[_DATA]):
                     parts = self._without_value(pair[0], other)
                 elif here == there:
                     parts = self._mend(mine, other)
@@ -177,21 +204,21 @@ class Difference:
 
     def _without_value(self, mine: Row | None, other: Row) -> list[bytes]:
         """The wanted value is omitted. Another value does not get the wanted ACL either."""
-        if mine is not None and is_same_write(mine[3], other[3]):
-            return self._mend(mine, (*other[:2], mine[2], *other[3:]))
-        self.omitted.append(path := join(*other[:2]))
+        if mine is not None and is_same_write(mine[_STAT], other[_STAT]):
+            return self._mend(mine, (*other[:2], mine[_DATA], *other[3:]))
+        self.omitted.append(path := _path(other))
         if mine is None:
             self._absent.add(path)
         return []
 
     def _mend(self, mine: Row, other: Row) -> list[bytes]:
         """The node is in both trees."""
-        path = join(*mine[:2])
+        path = _path(mine)
         if path == CONFIG:
             return []
-        is_kept = self._keeps_types and self._kind(mine)[0] != NORMAL
+        is_kept = self._keeps_types and not self._is_ephemeral(mine)
         if self._kind(mine) != self._kind(other) and not is_kept:
-            if any(is_omitted(row[2]) for row in subtree(self._wanted, path)):
+            if any(is_omitted(row[_DATA]) for row in subtree(self._wanted, path)):
                 raise OperatorError(
                     "this znode has another type now, and replacing it would delete values that "
                     "the history omits",
@@ -205,24 +232,24 @@ class Difference:
             if path not in self._spared:
                 return []
         parts = []
-        version, counter, aversion, _, _ = _numbers(mine[3])
-        its_version, its_counter, its_aversion, _, _ = _numbers(other[3])
+        version, counter, aversion, _, _ = _numbers(mine[_STAT])
+        its_version, its_counter, its_aversion, _, _ = _numbers(other[_STAT])
         counted = path.startswith(QUOTA) and path.endswith("/" + STATS_NODE)
-        if (mine[2] != other[2] or rewrite.is_ahead(its_version, version)) and not counted:
-            parts.append(rewrite.set_data(path, other[2], its_version))
+        if (mine[_DATA] != other[_DATA] or rewrite.is_ahead(its_version, version)) and not counted:
+            parts.append(rewrite.set_data(path, other[_DATA], its_version))
         if rewrite.is_ahead(its_counter, counter):
             parts.append(rewrite.set_counter(path, its_counter))
-        if mine[4] == other[4] and not rewrite.is_ahead(its_aversion, aversion):
+        if mine[_ACL] == other[_ACL] and not rewrite.is_ahead(its_aversion, aversion):
             return parts
         return _with_acl(parts, mine, other, its_aversion)
 
     def _only_live(self, row: Row) -> None:
-        path = join(*row[:2])
+        path = _path(row)
         if path in SPECIAL:
             return
-        if self._kind(row)[0] != NORMAL:
+        if not self._is_ephemeral(row):
             self._drop(path)
-        elif self._counter_of(row[0]) is None:
+        elif self._counter_of(row[_PARENT]) is None:
             self._in_the_way(row)
             if self._delete_ephemerals:
                 self._drop(path)
@@ -230,12 +257,12 @@ class Difference:
     def _note_ephemerals(self, path: str) -> None:
         """Note the ephemerals that keep a live node from being replaced."""
         for row in subtree(self._live, path):
-            if self._kind(row)[0] == NORMAL:
+            if self._is_ephemeral(row):
                 self._in_the_way(row)
 
     def _in_the_way(self, ephemeral: Row) -> None:
-        parent = ephemeral[0]
-        self.ephemerals[join(*ephemeral[:2])] = _numbers(ephemeral[3])[3]
+        parent = ephemeral[_PARENT]
+        self.ephemerals[_path(ephemeral)] = _numbers(ephemeral[_STAT]).owner
         while not self._delete_ephemerals and parent and parent not in self._spared:
             self._spared.add(parent)
             parent = split(parent)[0]
@@ -243,9 +270,9 @@ class Difference:
     def _again(self, top: str) -> Iterator[bytes]:
         """Create the wanted subtree at a node that was deleted for its kind."""
         for row in subtree(self._wanted, top):
-            if self._kind(row)[0] != NORMAL:
+            if not self._is_ephemeral(row):
                 self.found += 1
-                node = self._live.node(join(*row[:2]))
+                node = self._live.node(_path(row))
                 yield from (
                     self._replaced((*row[:2], *node), row) if node else self._only_wanted(row)
                 )
@@ -253,22 +280,22 @@ class Difference:
     def _replaced(self, mine: Row, other: Row) -> list[bytes]:
         """No version that a client has read of the live node is valid for its successor. A new
         child prevents the deletion, and the live node then gets the parts after the create."""
-        version, counter, aversion, _, _ = _numbers(mine[3])
-        its_version, its_counter, its_aversion, _, _ = _numbers(other[3])
-        if self._kind(other)[0] != CONTAINER or _numbers(other[3])[4]:
+        version, counter, aversion, _, _ = _numbers(mine[_STAT])
+        its_version, its_counter, its_aversion, _, _ = _numbers(other[_STAT])
+        if self._kind(other)[0] != CONTAINER or _numbers(other[_STAT]).children:
             its_counter = _highest(its_counter, counter)
         create = self._create(other, rewrite.later(its_version, version), its_counter)
-        is_exposed = mine[2] != other[2] and mine[4] != other[4]
-        data = [rewrite.set_data(join(*other[:2]), other[2], its_version)] * is_exposed
+        is_exposed = mine[_DATA] != other[_DATA] and mine[_ACL] != other[_ACL]
+        data = [rewrite.set_data(_path(other), other[_DATA], its_version)] * is_exposed
         return [create, *_with_acl(data, mine, other, rewrite.later(its_aversion, aversion))]
 
     def _only_wanted(self, row: Row) -> list[bytes]:
-        path = join(*row[:2])
+        path = _path(row)
         if path == CONFIG:
             return []
-        version, counter, aversion, _, _ = _numbers(row[3])
+        version, counter, aversion, _, _ = _numbers(row[_STAT])
         part = self._create(row, version, counter)
-        return [part, rewrite.set_acl(path, row[4], aversion)] if aversion else [part]
+        return [part, rewrite.set_acl(path, row[_ACL], aversion)] if aversion else [part]
 
     def _create(self, row: Row, version: int, counter: int) -> bytes:
         parent, name, data, stat, acl = row
@@ -278,7 +305,7 @@ class Difference:
             join(parent, name),
             data,
             acl,
-            raw_owner=_numbers(stat)[3],
+            raw_owner=_numbers(stat).owner,
             version=version,
             counter=0 if self._is_filled_container(stat) else counter,
             parents_counter=next(self._next_counters),
@@ -296,16 +323,19 @@ class Difference:
         live, wanted = self._live.node(parent or ROOT), self._wanted.node(parent or ROOT)
         counter = self._counter_of(parent) or 0
         if live is not None:
-            first = _highest(counter, _numbers(live[1])[1]) + 1
+            first = _highest(counter, _numbers(live[_NODE_STAT]).counter) + 1
             return (wrap_int(one) or 1 for one in count(first))
-        lacks_it = wanted is not None and self._is_filled_container(wanted[1])
+        lacks_it = wanted is not None and self._is_filled_container(wanted[_NODE_STAT])
         return chain([counter] * lacks_it, repeat(rewrite.KEEP_COUNTER))
+
+    def _is_ephemeral(self, row: Row) -> bool:
+        return self._kind(row)[0] == NORMAL
 
     def _kind(self, row: Row) -> tuple[int, int]:
         """Kind, and the life of a TTL node."""
         if row is END:
             return 0, 0
-        owner = _numbers(row[3])[3]
+        owner = _numbers(row[_STAT]).owner
         what = kind(owner, self._settings)
         return what, ttl_ms(owner) if what == TTL else 0
 
@@ -314,7 +344,7 @@ class Difference:
             node = self._wanted.node(parent or "/")
             self._parent, self._parents_counter = parent, None
             if node is not None:
-                _, counter, _, owner, _ = _numbers(node[1])
+                _, counter, _, owner, _ = _numbers(node[_NODE_STAT])
                 if kind(owner, self._settings) != NORMAL:
                     self._parents_counter = counter
         return self._parents_counter

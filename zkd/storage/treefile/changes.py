@@ -22,7 +22,14 @@ from zkd.tree.effects import ACL, CHANGED, CLOSED, CREATED, DELETED, QUOTA, SESS
 
 ENTRY_BYTES: Final = 400
 """Memory of one entry beside its path and data: tuple, stat, dict slot, object headers."""
-CLOSE_TYPE: Final = b"\xff\xff\xff\xf5"
+SESSION_BYTES: Final = 100
+"""The estimated memory of one change of a session."""
+_VALUE: Final = 3
+"""The index of the first field after an effect's stat: the data, if the effect has any."""
+_ACL: Final = -1
+"""The index of the ACL in the effects CREATED and ACL."""
+_TYPE_AT: Final = 28
+"""The offset of the type in a transaction's header."""
 
 
 def _length(value: bytes | None) -> int:
@@ -61,7 +68,7 @@ class Changes:
         txn = None
         for txn in txns:
             body: bytes = txn[BODY]
-            if len(body) < jute.HEADER_BYTES or read_i32_be(body, 28) != Op.ERROR:
+            if len(body) < jute.HEADER_BYTES or read_i32_be(body, _TYPE_AT) != Op.ERROR:
                 self._digest_body = body
                 self.effects(txn[EFFECTS])
             self.txns += 1
@@ -71,71 +78,77 @@ class Changes:
     def effects(self, effects: list[Effect]) -> None:
         """Take in the effects of one transaction."""
         nodes = self.nodes
+        path: str
+        data: bytes | None
+        acl: bytes | None
         for effect in effects:
             kind: int = effect[0]
             if kind == CREATED:
-                path: str = effect[1]
+                _, path, raw, data, acl = effect
                 nodes[path] = effect
-                data: bytes | None = effect[3]
-                acl: bytes | None = effect[4]
-                self.bytes += ENTRY_BYTES + len(path) + (len(data) if data else 0)
-                if acl is not None:
-                    self.bytes += len(acl)
-                owner = stat.owner(effect[2])
+                self.bytes += ENTRY_BYTES + len(path) + _length(data) + _length(acl)
+                owner = stat.owner(raw)
                 if owner:
                     self.owners[(owner, path)] = True
             elif kind == STAT:
-                path = effect[1]
-                old = nodes.get(path)
-                if old is None:
-                    nodes[path] = effect
-                    self.bytes += ENTRY_BYTES + len(path)
-                elif old[0] == STAT:
-                    nodes[path] = effect
-                elif old[0] != DELETED:
-                    nodes[path] = (old[0], path, effect[2], *old[3:])
+                self._stat(effect)
             elif kind == CHANGED or kind == QUOTA:  # noqa: SIM109  faster
                 self._data(effect)
             elif kind == DELETED:
-                path = effect[1]
+                _, path, former_owner = effect
                 if path not in nodes:
                     self.bytes += ENTRY_BYTES + len(path)
                 nodes[path] = effect
-                if effect[2]:
-                    self.owners[(effect[2], path)] = False
+                if former_owner:
+                    self.owners[(former_owner, path)] = False
             elif kind == ACL:
                 self._acl(effect)
             elif kind == SESSION:
-                self.sessions[effect[1]] = effect[2]
-                self.bytes += 100
+                _, session, timeout_ms = effect
+                self.sessions[session] = timeout_ms
+                self.bytes += SESSION_BYTES
             elif kind == CLOSED:
-                self.sessions[effect[1]] = None
-                self._closed_digest = effect[2]
-                self.bytes += 100
+                _, session, digest = effect
+                self.sessions[session] = None
+                self._closed_digest = digest
+                self.bytes += SESSION_BYTES
+
+    def _stat(self, effect: Effect) -> None:
+        path: str
+        _, path, raw = effect
+        old = self.nodes.get(path)
+        if old is None:
+            self.nodes[path] = effect
+            self.bytes += ENTRY_BYTES + len(path)
+            return
+        before: int = old[0]
+        if before == STAT:
+            self.nodes[path] = effect
+        elif before != DELETED:
+            self.nodes[path] = (before, path, raw, *old[_VALUE:])
 
     def _data(self, effect: Effect) -> None:
-        path: str = effect[1]
-        data: bytes | None = effect[3]
-        size = len(data) if data else 0
+        path: str
+        data: bytes | None
+        _, path, raw, data = effect
+        size = _length(data)
         old = self.nodes.get(path)
         if old is None:
             self.nodes[path] = effect
             self.bytes += ENTRY_BYTES + len(path) + size
             return
         before: int = old[0]
-        if before == CREATED:
-            self.nodes[path] = (CREATED, path, effect[2], data, old[4])
-        elif before == ACL:
-            self.nodes[path] = (CREATED, path, effect[2], data, old[3])
+        if before in (CREATED, ACL):
+            self.nodes[path] = (CREATED, path, raw, data, old[_ACL])
         elif before != DELETED:
             self.nodes[path] = effect
         if before in (CREATED, CHANGED, QUOTA):
-            size -= _length(old[3])
+            size -= _length(old[_VALUE])
         self.bytes += size
 
     def _acl(self, effect: Effect) -> None:
-        path, acl = effect[1], effect[3]
-        size = len(acl) if acl is not None else 0
+        _, path, raw, acl = effect
+        size = _length(acl)
         old = self.nodes.get(path)
         if old is None:
             self.nodes[path] = effect
@@ -143,12 +156,11 @@ class Changes:
             return
         before = old[0]
         if before in (CREATED, CHANGED, QUOTA):
-            self.nodes[path] = (CREATED, path, effect[2], old[3], acl)
+            self.nodes[path] = (CREATED, path, raw, old[_VALUE], acl)
         elif before != DELETED:
             self.nodes[path] = effect
         if before in (CREATED, ACL):
-            replaced = old[-1]
-            size -= len(replaced) if replaced is not None else 0
+            size -= _length(old[_ACL])
         self.bytes += size
 
     def digest(self) -> int | None:
@@ -162,6 +174,6 @@ class Changes:
             digest = jute.decode(body, len(body)).digest
         except Malformed:
             return 0
-        if digest is None and body[28:32] == CLOSE_TYPE:
+        if digest is None and read_i32_be(body, _TYPE_AT) == Op.CLOSE_SESSION:
             return self._closed_digest
         return digest or 0

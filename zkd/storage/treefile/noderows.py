@@ -75,16 +75,16 @@ class NodeRows:
                 deleted.setdefault(parent, []).append(name)
                 continue
             raw: bytes = entry[2]
-            if raw[36:40] > floor:
-                counters.note(path, raw[36:40])
+            if (cversion := raw[36:40]) > floor:
+                counters.note(path, cversion)
             if kind == STAT:
                 parent, _, name = path.rpartition("/")
                 stats.append((raw, stat_sum(path, raw), parent, name))
             elif kind == ACL:
                 parent, _, name = path.rpartition("/")
-                acl = entry[3]
+                _, _, _, acl = entry
                 acls.append((raw, stat_sum(path, raw), acl, sum_of(acl), parent, name))
-            elif kind == CREATED and raw[:8] > newest:
+            elif kind == CREATED and raw[:8] > newest:  # the czxid
                 fresh.append(entry)
             else:
                 rest.append(entry)
@@ -158,7 +158,7 @@ class NodeRows:
                 self.count += 1
                 self.size += _size([entry])
             else:
-                raw, data = entry[2], entry[3]
+                _, _, raw, data = entry
                 data_sets.append((data, sum_of(data), raw, stat_sum(path, raw), parent, name))
                 count, size = 0, 0 if data is None else len(data)
             if_there += (parent, name, count, size)
@@ -185,17 +185,18 @@ def _values_bytes(chunk: list[Effect]) -> int:
 def _size(created: list[Effect]) -> int:
     """The characters of the paths and the bytes of the data."""
     size = 0
+    path: str
+    data: bytes | None
     for entry in created:
-        path: str = entry[1]
-        data: bytes | None = entry[3]
+        _, path, _, data, _ = entry
         size += len(path) + (0 if data is None else len(data))
     return size
 
 
 def _row(entry: Effect) -> tuple[Any, ...]:
     """The values of PUT_NODE for a CREATED effect; the sums are written out, for speed."""
-    path: str = entry[1]
-    raw, data, acl = entry[2], entry[3], entry[4]
+    path: str
+    _, path, raw, data, acl = entry
     parent, _, name = path.rpartition("/")
     summed = adler32(raw, adler32(path.encode()))
     data_sum = None if data is None else adler32(data)

@@ -13,8 +13,8 @@ finds every change of fewer than eight neighbouring bits; SQLite's pages have no
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Mapping
+from typing import Final
 
 from zkd.base.checksums import adler32, crc32
 
@@ -22,23 +22,6 @@ SEALED: Final = (
     *("format", "id", "generation", "zxid", "digest", "node_count", "data_bytes"),
     "fuzzy_upto",  # only in a tree that came from another server
 )
-
-
-def chained(rows: Sequence[tuple[Any, ...]], place: int, end: int, crc: int) -> list[Any]:
-    """The zxid, body and checksum of each row of the log, in one list. The rows follow one that
-    ends at `end` with the checksum `crc`; each has its zxid first, its body at `place`."""
-    values: list[Any] = []
-    chain: Any = crc
-    for row in rows:
-        zxid: int = row[0]
-        body: bytes = row[place]
-        assert zxid == end + 1 or zxid >> 32 > end >> 32, (hex(end), hex(zxid))
-        chain = crc32(body, chain)
-        end = zxid
-        values.append(row[0])
-        values.append(body)
-        values.append(chain)
-    return values
 
 
 def sum_of(value: bytes | None) -> int | None:

@@ -30,7 +30,6 @@ from zkd.storage import database, formats
 from zkd.storage.errors import LogCorrupt
 from zkd.storage.paced_sync import PIECE_BYTES, Patience, write_back
 from zkd.storage.treefile.schema import PUT_META, put_meta, read_meta, require
-from zkd.storage.treefile.sums import chained
 
 READ_SLICE = 256
 READ_SLICE_BYTES = 8 << 20
@@ -123,6 +122,23 @@ def count_between(after: int, last: int) -> int:
     return last & 0xFFFF_FFFF if after < last else 0
 
 
+def chained(rows: Sequence[tuple[Any, ...]], place: int, end: int, crc: int) -> list[Any]:
+    """The zxid, body and checksum of each row of the log, in one list. The rows follow one that
+    ends at `end` with the checksum `crc`; each has its zxid first, its body at `place`."""
+    values: list[Any] = []
+    chain: Any = crc
+    for row in rows:
+        zxid: int = row[0]
+        body: bytes = row[place]
+        assert zxid == end + 1 or zxid >> 32 > end >> 32, (hex(end), hex(zxid))
+        chain = crc32(body, chain)
+        end = zxid
+        values.append(row[0])
+        values.append(body)
+        values.append(chain)
+    return values
+
+
 def insertion(values: list[Any]) -> list[tuple[str, Sequence[Any]]]:
     """The statements that insert the rows from `chained`, with their values."""
     statements: list[tuple[str, Sequence[Any]]] = []
@@ -193,7 +209,8 @@ class LogWriter:
         failpoints.hit("log.before-insert")
         statements = insertion(values)
         if len(statements) == 1 and not failpoints.armed():
-            self._execute(statements[0][0], statements[0][1])
+            sql, bound = statements[0]
+            self._execute(sql, bound)
         else:
             self._update(statements, "log.before-commit")
         self.end, self._crc = values[-3], values[-1]
@@ -567,12 +584,13 @@ class LogReader:
         """At most this many rows of `joined`, within a read transaction: the zxid before them, the
         last one, the bodies and their lengths."""
         before, crc = self._chain_at(after)
-        first: Any = self.db.execute(NEXT, (before, upto)).fetchone()
-        if first is None:
+        row: Any = self.db.execute(NEXT, (before, upto)).fetchone()
+        if row is None:
             return before, before, b"", []
+        (first,) = row
         found: Any = None
         while found is None:
-            end = min(upto, first[0] + rows - 1)
+            end = min(upto, first + rows - 1)
             longest = self.db.limit(apsw.SQLITE_LIMIT_LENGTH, JOINED_BYTES_MAX if rows > 1 else -1)
             try:
                 found = self.db.execute(JOINED, (before, end)).fetchone()
@@ -582,11 +600,12 @@ class LogReader:
                 rows = max(1, rows // 16)
             finally:
                 self.db.limit(apsw.SQLITE_LIMIT_LENGTH, longest)
-        last: Any = self.db.execute(CRC_UP_TO, (end,)).fetchone()
-        if crc32(found[0], crc) != last[1]:
+        piece, lengths = found
+        last, last_crc = self._chain_at(end)
+        if crc32(piece, crc) != last_crc:
             bodies = [body for _, body in _checked(self.db, self.path, before, end, crc)]
-            return before, last[0], b"".join(bodies), list(map(len, bodies))
-        return before, last[0], found[0], json.loads(found[1])
+            return before, last, b"".join(bodies), list(map(len, bodies))
+        return before, last, piece, json.loads(lengths)
 
     def backwards(self) -> Iterator[tuple[int, bytes]]:
         """(zxid, body) of every row, the newest first. Raises LogCorrupt at a damaged row."""
@@ -595,7 +614,7 @@ class LogReader:
             with self.db:
                 rows, more = _slice(self.db, BACKWARDS, (before,))
                 first = self._chain_at(rows[-1][0] - 1) if rows else (0, 0)
-            earlier = [*((row[0], row[2]) for row in rows[1:]), first]
+            earlier = [*((zxid, crc) for zxid, _, crc in rows[1:]), first]
             for (zxid, body, stored), (good, crc) in zip(rows, earlier, strict=False):
                 if not isinstance(body, bytes) or crc32(body, crc) != stored:
                     raise _corrupt(self.path, zxid, good)

@@ -1,10 +1,21 @@
-"""The interface by which the engine computes the effects of transactions in the log."""
+"""The way of transactions from the log into the tree writer.
+
+To *fold* a transaction is to add its effects to the changes of the next flush. Only committed
+transactions are folded, in zxid order. A transaction from the peer brings its effects along. A row
+that a member finds in its log at startup, or receives with a snapshot, does not: such *pending
+rows* are read again when they are committed, and their effects are computed over the tree at T.
+
+    T <= tree.taken <= pending_upto        while any pending row is left
+"""
 
 from __future__ import annotations
 
 import time
+from collections import deque
 from collections.abc import Callable
+from typing import Any, Final
 
+from zkd.base.bus.txns import EFFECTS, ZXID
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.writer import TreeWriter
@@ -17,8 +28,12 @@ EffectsOf = Callable[[TreeReader], Callable[[bytes], list[Effect]]]
 REPLAY_CACHE_BYTES = 16 << 20
 """Nodes kept while the log is replayed."""
 
-SLICE = 64
-"""Transactions between two looks at the clock."""
+FOLD_TXNS: Final = 64
+"""The maximum number of transactions that are folded between two checks of the deadline."""
+FOLD_EFFECTS: Final = 256
+"""The number of effects at which the deadline is checked earlier."""
+Txn = tuple[Any, ...]
+"""A transaction in the layout of zkd/base/bus/txns.py."""
 
 
 def replayer(settings: StorageSettings) -> EffectsOf:
@@ -30,35 +45,85 @@ def replayer(settings: StorageSettings) -> EffectsOf:
     return over
 
 
-class PendingRows:
-    """The rows of `log` above the zxid of `tree`, up to `upto`."""
+def replayed_txn(zxid: int, body: bytes, effects: list[Effect]) -> Txn:
+    """Return the Txn for a row of the log, which belongs to no client's request."""
+    return zxid, 0, 0, 0, 0, body, effects, None
 
-    def __init__(self, log: LogWriter, effects_of: EffectsOf, tree: TreeWriter, upto: int) -> None:
-        self.upto = upto
+
+class FoldQueue:
+    """The durable transactions that the tree writer does not have yet.
+
+    In zxid order: the pending rows up to `pending_upto`, committed batches, uncommitted batches.
+    """
+
+    def __init__(
+        self, log: LogWriter, tree: TreeWriter, effects_of: EffectsOf, pending_upto: int
+    ) -> None:
         self._log, self._tree = log, tree
         self._effects_of = effects_of
+        self._pending_upto = pending_upto
+        self._committed: deque[list[Txn]] = deque()
+        self._uncommitted: deque[list[Txn]] = deque()
         self._reader: TreeReader | None = None
+        """The tree at T, while the effects of pending rows are computed over it."""
         self._apply: Callable[[bytes], list[Effect]] | None = None
 
     @property
-    def open(self) -> bool:
-        """Whether there is something left, committed or not."""
-        return self._tree.taken < self.upto
+    def has_pending_rows(self) -> bool:
+        """Whether any pending row is left, committed or not."""
+        return self._tree.taken < self._pending_upto
+
+    def add_committed(self, txns: list[Txn]) -> None:
+        self._committed.append(txns)
+
+    def add_uncommitted(self, txns: list[Txn]) -> None:
+        self._uncommitted.append(txns)
+
+    def commit(self, zxid: int) -> None:
+        """Release the uncommitted transactions up to `zxid` for folding."""
+        waiting = self._uncommitted
+        while waiting and waiting[0][0][ZXID] <= zxid:
+            ready, rest = _split(waiting.popleft(), zxid)
+            self._committed.append(ready)
+            if rest:
+                waiting.appendleft(rest)
+
+    def truncate(self, zxid: int) -> None:
+        """Drop the transactions above `zxid`. None of them may be committed."""
+        kept = [_split(txns, zxid)[0] for txns in self._uncommitted]
+        self._uncommitted = deque(txns for txns in kept if txns)
+        self._pending_upto = min(self._pending_upto, zxid)
 
     def fold(self, committed: int, deadline: float) -> bool:
-        """Give to the tree what is committed. True if the time was not enough."""
-        upto = min(committed, self.upto)
+        """Fold committed transactions until the monotonic `deadline`, but at least one slice.
+        Returns True if the deadline ended the work."""
+        if self.has_pending_rows and self._fold_pending(committed, deadline):
+            return True
+        batches = self._committed
+        while batches:
+            txns = batches.popleft()
+            count = _slice_length(txns)
+            if len(txns) > count:
+                batches.appendleft(txns[count:])
+                txns = txns[:count]
+            self._tree.accumulate(txns)
+            if time.monotonic() >= deadline:
+                return bool(batches)
+        return False
+
+    def _fold_pending(self, committed: int, deadline: float) -> bool:
+        upto = min(committed, self._pending_upto)
         more = self._tree.taken < upto
         while more:
-            more = self._slice(upto)
+            more = self._fold_rows(upto)
             if time.monotonic() >= deadline:
                 break
-        if not self.open:
+        if not self.has_pending_rows:
             self.close()
         return more
 
-    def _slice(self, upto: int) -> bool:
-        """Some rows; True if there may be more."""
+    def _fold_rows(self, upto: int) -> bool:
+        """Fold one slice of the pending rows up to `upto`. Returns True if there may be more."""
         if self._apply is None:
             settings = self._tree.settings
             self._reader = TreeReader(
@@ -69,15 +134,35 @@ class PendingRows:
         for zxid, body in self._log.verify(self._tree.taken):
             if zxid > upto:
                 break
-            txns.append((zxid, 0, 0, 0, 0, body, self._apply(body), None))
-            if len(txns) == SLICE:
+            txns.append(replayed_txn(zxid, body, self._apply(body)))
+            if len(txns) == FOLD_TXNS:
                 break
         self._tree.accumulate(txns)
-        return len(txns) == SLICE
+        return len(txns) == FOLD_TXNS
 
     def close(self) -> None:
-        """Let go of the tree."""
+        """Close the reader of the tree, whose read transaction would hold up checkpoints."""
         self._apply = None
         if self._reader is not None:
             self._reader.close()
             self._reader = None
+
+
+def _split(txns: list[Txn], zxid: int) -> tuple[list[Txn], list[Txn]]:
+    """Return the transactions up to `zxid`, and the transactions above it."""
+    count = len(txns)
+    while count and txns[count - 1][ZXID] > zxid:
+        count -= 1
+    return (txns, []) if count == len(txns) else (txns[:count], txns[count:])
+
+
+def _slice_length(txns: list[Txn]) -> int:
+    """Return how many of the first transactions are folded at once."""
+    total = count = 0
+    for txn in txns[:FOLD_TXNS]:
+        count += 1
+        effects: list[Any] = txn[EFFECTS]
+        total += len(effects)
+        if total >= FOLD_EFFECTS:
+            break
+    return count
