@@ -1,10 +1,10 @@
-"""Opening each SQLite file with the right options, and classifying SQLite's errors.
+"""SQLite connections with the right options, the handling of WAL files, and SQLite's errors.
 
-Nobody but the writer's two connections (one for transactions, one for checkpoints in a thread)
-ever writes or checkpoints. Readers open read-only; all of them use WAL with normal locking.
+Only the writer's two connections ever write or checkpoint: one for transactions, and one for
+checkpoints in a thread. Readers open read-only. All connections use WAL mode with normal locking.
 
-A process must never open a database's main file or its `-shm` by other means: closing such a
-descriptor drops the POSIX locks of the whole process. The `-wal` file carries no locks.
+A process must never open a database's main file or its `-shm` by other means, because closing such
+a descriptor drops the POSIX locks of the whole process. The `-wal` file carries no locks.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ CLOSING_WAIT_MS = 200
 """How long the last checkpoint waits for a reader's open transaction."""
 WRITER_FLAGS = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE
 STATEMENTS = 512
-"""Prepared statements that are kept, as many as apsw allows: the log has one for each size of a
-batch, and of 100 those would go that were just needed less often."""
+"""The size of the cache of prepared statements, which is apsw's maximum. The log has a statement
+for each batch size, and the default of 100 would evict some that are still in use."""
 VALUES_BYTES = 128 << 10
-"""A statement for several rows gets at most this many bytes of values. A prepared statement keeps
-a copy of its last values, and there is one for each number of rows."""
+"""The maximum bytes of values in a statement for several rows. A prepared statement keeps a copy of
+its last values, and there is a statement for each number of rows."""
 ZEROS = bytes(64 * 1024)
 WAL_KEPT_BYTES = 128 << 20
-"""A WAL that has grown beyond this, because somebody read an old state for long while much was
-written, is cut back when it begins again."""
+"""The size to which a larger WAL is cut back when it restarts. A WAL grows that large when a reader
+holds an old state during heavy writes."""
 PAGE_BYTES = 4096
 """The page size of a new database. Releases before 0.8 assume it after a failed sync."""
 FRAME_HEADER_BYTES = 24
-"""What precedes a page in a WAL. It begins with the number of the page."""
+"""The size of the header before each page in a WAL. It begins with the page number."""
 WAL_HEADER_BYTES = 32
 FRAMES_AT_ONCE = 32
 """The number of frames of a WAL that are read at once."""
@@ -50,10 +50,11 @@ _FLOCK = Struct("hhqqi4x")
 """Linux's `struct flock`: type, whence, start, length, process."""
 
 _in_use: dict[Path, bool] | None = None
-"""In `leaving_no_trace`: whether another process has a database open, once it was looked at."""
+"""Within `leaving_no_trace`, whether another process has each database open, as first determined.
+Otherwise None."""
 
 INDEX_HEADER_BYTES = 96
-"""The two copies of the header, at the start of a `-shm`."""
+"""The size of the two copies of the WAL index header, at the start of a `-shm`."""
 _INDEX_FRAMES = Struct("=14xHI")
 """`szPage` and `mxFrame` in that header, in the byte order of the machine."""
 REWRITE_BYTES = 1 << 20
@@ -68,9 +69,11 @@ def open_writer(
     page_size: int = PAGE_BYTES,
     second: bool = False,
 ) -> apsw.Connection:
-    """A connection that may write: WAL, no automatic checkpoint, WAL file kept and reused.
-    `second`: beside another one of this process, so all files must be there (FileNotFoundError).
-    SQLite would make an empty one in the place of one that was removed."""
+    """Open a connection that may write, in WAL mode and without automatic checkpoints.
+
+    `second` means that this process already has the database open. A missing file then raises
+    FileNotFoundError, because SQLite would create an empty file in place of a removed one.
+    """
     if second:
         for file in database_files(path):
             file.stat()
@@ -91,10 +94,12 @@ def open_writer(
 
 @contextlib.contextmanager
 def leaving_no_trace() -> Iterator[None]:
-    """Readers that are opened meanwhile make, change and lock no file of a stopped server. SQLite
-    would leave a `-wal` and a `-shm` there. For a command that only looks, in a process of its own:
-    finding out whether a database is in use drops the locks that this process has on it, so an
-    inner use keeps what the outer one has found."""
+    """Within the block, open readers without creating, changing or locking a stopped server's
+    files. SQLite would otherwise leave a `-wal` and a `-shm` behind.
+
+    Use this only in a process that does not write: the test whether a database is in use drops this
+    process's locks on it. For the same reason, a nested block reuses the results of the outer one.
+    """
     global _in_use
     before, _in_use = _in_use, {} if _in_use is None else _in_use
     try:
@@ -104,7 +109,7 @@ def leaving_no_trace() -> Iterator[None]:
 
 
 def open_reader(path: Path, cache_bytes: int, vfs: str = "") -> apsw.Connection:
-    """A read-only connection with a page cache of at most `cache_bytes`."""
+    """Open a read-only connection with a page cache of at most `cache_bytes`."""
     flags = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
     name = str(path)
     if _at_rest(path):
@@ -117,8 +122,8 @@ def open_reader(path: Path, cache_bytes: int, vfs: str = "") -> apsw.Connection:
 
 
 def _open_without_locks(path: Path, flags: int, cache_bytes: int) -> apsw.Connection:
-    """Read a database with its WAL, of which the index is made in memory: SQLite does that for the
-    only user of a database."""
+    """Open a database and its WAL without a `-shm`. In exclusive locking mode, SQLite builds the
+    WAL's index in memory."""
     db = apsw.Connection(str(path), flags=flags, vfs="unix-none")
     keep_wal(db)
     db.pragma("locking_mode", "exclusive")
@@ -134,14 +139,14 @@ def _prepared(db: apsw.Connection, cache_bytes: int) -> apsw.Connection:
 
 
 def _keep_plans(db: apsw.Connection) -> None:
-    """Have each statement compiled once. Otherwise SQLite compiles many again whenever other values
-    are bound, because they could call for another plan: 17 us for a query that takes 3 us."""
+    """Make SQLite compile each statement only once. By default it recompiles many when other values
+    are bound, in case another plan is better, which turns a query of 3 us into 17 us."""
     db.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)
 
 
 def _is_in_use(path: Path, known: dict[Path, bool]) -> bool:
-    """Whether another process has the database open. Only the first time it is looked at: then
-    this process has no lock on it that could be dropped."""
+    """Whether another process has the database open. This is tested only once for each path, before
+    this process has a lock that the test would drop."""
     path = path.absolute()
     if path not in known:
         known[path] = has_connections(path)
@@ -156,14 +161,14 @@ def has_connections(path: Path) -> bool:
         return False
     try:
         wanted = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, IN_USE_BYTE, 1, 0)
-        found = fcntl.fcntl(fd, fcntl.F_GETLK, wanted)
+        holder = fcntl.fcntl(fd, fcntl.F_GETLK, wanted)
     finally:
         os.close(fd)
-    return int(_FLOCK.unpack(found)[0]) != fcntl.F_UNLCK
+    return int(_FLOCK.unpack(holder)[0]) != fcntl.F_UNLCK
 
 
 def has_wal(path: Path) -> bool:
-    """Whether something may stand in the WAL."""
+    """Whether the database has a WAL file that is not empty."""
     try:
         return wal_path(path).stat().st_size > 0
     except FileNotFoundError:
@@ -171,10 +176,8 @@ def has_wal(path: Path) -> bool:
 
 
 def _at_rest(path: Path) -> bool:
-    """Whether a database lies in a directory where nothing can be written, and no process has it
-    open. SQLite could not make its WAL there; it needs none if it knows that the file does not
-    change.
-    """
+    """Whether a database is in a read-only directory and no process has it open. SQLite cannot
+    create a WAL there, so the file must be opened as immutable."""
     if os.access(path.parent, os.W_OK):
         return False
     main, *beside = database_files(path)
@@ -182,15 +185,15 @@ def _at_rest(path: Path) -> bool:
 
 
 def wal_path(path: Path) -> Path:
-    """The WAL file of a database."""
+    """Return the path of a database's WAL file."""
     return path.with_name(path.name + "-wal")
 
 
 def settle_wal(path: Path) -> None:
-    """Before SQLite reads a WAL: make what is in it durable, and read it from the disk itself.
+    """Sync a WAL and drop it from the page cache. Call this before SQLite reads the WAL.
 
-    After a failed fsync Linux takes the pages for clean, so the page cache may show rows that the
-    disk does not have. Dropping the cache shows the disk's own bytes.
+    After a failed fsync, Linux marks the pages as clean, so the page cache may show rows that the
+    disk does not have.
     """
     try:
         fd = os.open(wal_path(path), os.O_RDWR)
@@ -204,9 +207,11 @@ def settle_wal(path: Path) -> None:
 
 
 def extend_wal(path: Path, size: int, *, sync: bool = True) -> None:
-    """Bring a quiet WAL file to `size` bytes by zeros behind its end: an fsync of a file that does
-    not grow costs half of one that does. Zeros are no frame, SQLite stops there. `sync`: at once,
-    not with the next commit. A full disk leaves it as it is."""
+    """Pad a WAL with zeros to `size` bytes, while no commit is in progress.
+
+    An fsync takes half as long if the file does not grow, and SQLite stops reading at the zeros. If
+    `sync` is false, the next commit syncs them. A full disk is not an error.
+    """
     fd = os.open(wal_path(path), os.O_RDWR | os.O_CLOEXEC)
     try:
         at = os.fstat(fd).st_size
@@ -222,8 +227,8 @@ def extend_wal(path: Path, size: int, *, sync: bool = True) -> None:
 
 
 def pages_in_wal(path: Path, page_bytes: int, first: int, end: int) -> set[int]:
-    """The pages that the frames from `first` up to `end` (0 is the first one of the WAL) hold; the
-    first page of a database is 1."""
+    """Return the numbers of the pages in the WAL's frames from `first` to before `end`. Frames
+    count from 0, and pages from 1."""
     pages: set[int] = set()
     frame_bytes = FRAME_HEADER_BYTES + page_bytes
     with open_descriptor(wal_path(path), os.O_RDONLY | os.O_CLOEXEC) as fd:
@@ -236,8 +241,8 @@ def pages_in_wal(path: Path, page_bytes: int, first: int, end: int) -> set[int]:
 
 
 def sync_wal(path: Path, begin: int, end: int, patience: Patience) -> None:
-    """Make everything committed to a database with synchronous=NORMAL durable. What is new in the
-    file, from `begin` to `end`, is written in pieces before."""
+    """Make all commits to a database with synchronous=NORMAL durable. The new part of the WAL, from
+    offset `begin` to `end`, is first written in paced pieces."""
     with open_descriptor(wal_path(path), os.O_RDWR) as fd, never_repeated(wal_path(path)):
         write_back(fd, begin, end, patience)
         os.fdatasync(fd)
@@ -245,8 +250,8 @@ def sync_wal(path: Path, begin: int, end: int, patience: Patience) -> None:
 
 @contextlib.contextmanager
 def never_repeated(path: Path) -> Iterator[None]:
-    """Report every failure of a sync as EIO, also a full disk. The next sync would succeed, but
-    without the pages that this one has lost."""
+    """Report every failure of a sync as EIO, even a full disk, so that no caller retries. The next
+    sync would succeed, but without the pages that this one has lost."""
     try:
         yield
     except OSError as e:
@@ -259,7 +264,8 @@ def keep_wal(db: apsw.Connection) -> None:
 
 
 def checkpoint(db: apsw.Connection) -> tuple[int, int]:
-    """A PASSIVE checkpoint: (frames in the WAL, frames that are in the main file too)."""
+    """Run a PASSIVE checkpoint. Returns the number of frames in the WAL, and how many of them are
+    now in the main file."""
     try:
         return db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_PASSIVE)
     except apsw.BusyError:
@@ -267,8 +273,8 @@ def checkpoint(db: apsw.Connection) -> tuple[int, int]:
 
 
 def checkpoint_after_readers(db: apsw.Connection, wait_ms: int) -> bool:
-    """Checkpoint the whole WAL, and wait for its readers at most `wait_ms`. True if the next
-    transaction will begin the WAL again."""
+    """Checkpoint the whole WAL, waiting at most `wait_ms` for its readers. Returns True if the next
+    transaction will restart the WAL."""
     db.set_busy_timeout(wait_ms)
     try:
         db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_RESTART)
@@ -280,15 +286,16 @@ def checkpoint_after_readers(db: apsw.Connection, wait_ms: int) -> bool:
 
 
 def empty_wal(db: apsw.Connection) -> None:
-    """Move the whole WAL into the main file, before a close. SQLite itself does so only for the
-    last connection of all processes. An open transaction or a full disk makes the WAL stay."""
+    """Move the whole WAL into the main file before a close; SQLite does that only for the last
+    connection of all processes. The WAL stays if a reader is active or the disk is full."""
     db.set_busy_timeout(CLOSING_WAIT_MS)
     with contextlib.suppress(apsw.BusyError, apsw.FullError):
         db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
 
 
 def is_full(error: BaseException) -> bool:
-    """Whether an error means that the disk is full (rolled back, may be tried again)."""
+    """Whether an error means that the disk is full. Such a write was rolled back and may be
+    retried."""
     if isinstance(error, OSError):
         return error.errno in (errno.ENOSPC, errno.EDQUOT)
     if isinstance(error, apsw.FullError):
@@ -300,7 +307,16 @@ def is_full(error: BaseException) -> bool:
 
 
 def revalidate_wal(path: Path) -> None:
-    """Prepare a database for a new writer. This process must not have the database open."""
+    """Make SQLite rebuild the index of a WAL that other processes have kept open. Call this before
+    a new writer opens the database in this process.
+
+    The `-shm` counts the frames in the WAL and the frames that are in the main file. After a failed
+    sync, both counts may include pages that never reach the disk, because Linux marks them as
+    clean. SQLite rebuilds the counts only if no process has the database open, or if the header of
+    the `-shm` is invalid (`walIndexReadHdr` and `walIndexRecover` in wal.c). So this function
+    invalidates that header. The rebuilt index ends at the last frame with a valid checksum, and the
+    next checkpoint copies the whole WAL again.
+    """
     if not has_connections(path) or not wal_path(path).exists():
         return
     with open_descriptor(f"{path}-shm", os.O_RDWR | os.O_CLOEXEC) as index:

@@ -2,16 +2,13 @@
 
     tree.zxid (T) <= committed <= durable = end of the log
 
-`append` is one commit and one fsync; what it returned from is on the disk. Everything slower
-(folding, flushing, checkpoints, purging) happens in `work`, in slices, and in two threads.
+`append` is one commit and one fsync: when it returns, the batch is on the disk. Everything slower
+(folding, flushing, checkpoints, purging) happens in slices of `work`, and in two threads.
 
-Files that are removed or moved while they are open are noticed by `check_files`, and written again
-by `save`; then this object is closed, and another one opens them.
-
-States: before `open_incarnation` nothing is accepted. A full disk rolls the batch back and closes
-the incarnation until `open_incarnation` succeeds again, which takes room for the reserve. A failed
-write or fsync is the end of this object: it is never tried again, the next process reads what is
-there.
+Nothing is accepted before `open_incarnation`. A full disk rolls the batch back, releases the
+reserve and closes the incarnation; `open_incarnation` succeeds again when the reserve fits. A
+failed write or fsync is never retried: the engine is dead, and the next process reads what is on
+the disk.
 """
 
 from __future__ import annotations
@@ -61,7 +58,7 @@ from zkd.storage.txnlog.mark import MarkClaims
 from zkd.storage.txnlog.replay import EffectsOf, FoldQueue, Txn
 
 ROOM_BYTES = 1 << 20
-"""Least room beside the reserve with which a server goes on whose disk was full."""
+"""The minimum free space, in addition to the reserve, for resuming after a full disk."""
 
 
 class Engine:
@@ -77,19 +74,22 @@ class Engine:
         progress: Progress | None = None,
         migrating: Progress | None = None,
     ) -> None:
-        """Lock, open, check and replay. `migrating`: see `open_files`. OperatorError (LogBehind,
-        LogCorrupt, TreeDamaged are some) if the files are not fit to go on with; see
-        recovery.py."""
+        """Lock the directories, open and check the files, and replay the log.
+
+        `progress` and `migrating` are as in `open_files`. Raises OperatorError, such as LogBehind,
+        LogCorrupt or TreeDamaged, if the server cannot continue from these files.
+        """
         self.settings = settings
         self.data_dir, self.log_dir = Path(data_dir), Path(log_dir)
         self.effects_of = effects_of
         self.needed_above = MAX_ZXID
-        """The history has not got the rows above this zxid yet: they are purged last."""
+        """The history has not copied the rows above this zxid yet, so the purge spares them."""
         self.learners_need_above = MAX_ZXID
-        """The same for the rows that the peer of this incarnation has yet to send to learners."""
+        """The peer has yet to send the rows above this zxid to learners, so the purge spares
+        them."""
         self.owns_next_tree = False
-        """The next generation was handed over for `switch_generation`. If that does not happen or
-        is refused, `open_incarnation` removes the file."""
+        """Whether the peer has passed the next generation's file to storage. If `switch_generation`
+        does not install the file, `open_incarnation` removes it."""
         self._migrating = migrating
         began = time.monotonic()
         log_path = find_log(self.log_dir)
@@ -139,7 +139,7 @@ class Engine:
         folder.mkdir(parents=True, exist_ok=True)
 
     def _open_with_room(self, progress: Progress | None) -> None:
-        """Open; if the disk is full, with what the reserve gives."""
+        """Open the files. If the disk is full, release the reserve and try once more."""
         try:
             self._open(progress)
         except DiskFull:
@@ -152,10 +152,15 @@ class Engine:
     def _open(self, progress: Progress | None) -> None:
         settings = self.settings
         self.accepting = False
+        """Whether an incarnation is open, so that `append` may be called."""
         self.full = False
+        """Whether the reserve is released because the disk is full."""
         self.dead = ""
-        self._halted = False
+        """The error that has ended this engine; "" while it works."""
+        self.halted = False
+        """Whether `save` has stopped all work, so that `close` must not flush."""
         self.replayed = 0
+        """The number of transactions that were replayed at startup."""
         self._claims = MarkClaims()
         for path in (self.log_dir / LOG_NAME, *self.data_dir.glob(TREES)):
             with explained(path, ""):
@@ -163,14 +168,14 @@ class Engine:
         opened = open_files(self.data_dir, self.log_dir, settings, self._migrating, progress)
         self.log, self.tree, self.mark = opened.log, opened.tree, opened.mark
         self.created = opened.created
-        self.must_synchronise = opened.must_synchronise
+        self.must_synchronize = opened.must_synchronize
         self.notes = opened.notes
         self.given_up = opened.given_up
         self.migration = opened.migration
         self.durable = self.log.end
         self.committed = self.tree.zxid
         self.keeper = LogKeeper(self.log, settings)
-        is_replayed_later = not (settings.commit_on_append or self.must_synchronise)
+        is_replayed_later = not (settings.commit_on_append or self.must_synchronize)
         pending_upto = self.durable if is_replayed_later else 0
         self._queue = FoldQueue(self.log, self.tree, self.effects_of, pending_upto)
         try:
@@ -188,8 +193,8 @@ class Engine:
         self._claim()
 
     def _configure(self, tree: TreeWriter) -> None:
-        """A member shows its own configuration, and each server stores its settings, whatever the
-        tree comes from. Afterwards the tree is durable: no log could repeat these changes."""
+        """Write the server's settings, and a member's /zookeeper/config, into a tree of any origin.
+        The changes are synced, because the log could not repeat them."""
         settings = self.settings
         stored_settings.store(tree.db, self.data_dir, self.log_dir, settings)
         if settings.configuration:
@@ -199,7 +204,7 @@ class Engine:
         database.settle_wal(tree.path)
 
     def _claim(self) -> None:
-        """Write the mark from what is durable now."""
+        """Write the current durable state to the mark."""
         meta, claims = self.log.meta, self._claims
         claims.log_id, claims.cut, claims.incarnation = meta.id, meta.cut, meta.incarnation
         claims.accepted_epoch, claims.current_epoch = meta.accepted_epoch, meta.current_epoch
@@ -207,21 +212,22 @@ class Engine:
         claims.zxid = self.durable
         self.mark.write(claims)
 
-    # -- what others ask -----------------------------------------------------------------------
+    # -- state ---------------------------------------------------------------------------------
 
     @property
     def tree_zxid(self) -> int:
-        """T: what readers of the tree see after a refresh."""
+        """T, the zxid at which readers see the tree after a refresh."""
         return self.tree.zxid
 
     @property
     def tree_version(self) -> int:
-        """Grows whenever readers of the tree should refresh, also when T is the same."""
+        """A number that grows whenever readers of the tree should refresh, even if T is the
+        same."""
         return self.tree.version
 
     @property
     def incarnation(self) -> int:
-        """The number of the present incarnation; 0 before the first."""
+        """The number of the current incarnation; 0 before the first."""
         return self.log.meta.incarnation
 
     @property
@@ -231,25 +237,26 @@ class Engine:
 
     @property
     def epochs(self) -> tuple[int, int]:
-        """(accepted, current) epoch."""
+        """The accepted epoch and the current epoch."""
         return self.log.meta.accepted_epoch, self.log.meta.current_epoch
 
     # -- the log -------------------------------------------------------------------------------
 
     def reconfigure(self, settings: StorageSettings) -> None:
-        """Take new times and sizes of flushing and purging; the rest waits for the next start."""
+        """Apply new limits for flushing and purging. Other settings take effect at the next
+        start."""
         self.settings = self.tree.settings = self.keeper.settings = settings
 
     def open_incarnation(self) -> int:
-        """The next incarnation, committed durably; its number. What was appended is kept, also
-        what is not committed yet. LogFull while the disk is full."""
+        """Start the next incarnation durably, and return its number. All appended transactions are
+        kept, even uncommitted ones. Raises LogFull while the disk is full."""
         self._require_alive()
         self.learners_need_above = MAX_ZXID
         if self.owns_next_tree:
             self._remove_next_tree()
         if self.full:
-            # More than the room that the reserve itself has just given up: what goes on in nothing
-            # but that is full again at once, and a voter that comes and goes unseats every leader.
+            # Require more than the space that the reserve has just released. With only that, the
+            # disk is full again at once, and a voter that comes and goes unseats every leader.
             size = self.reserve.size
             if not self.reserve.make(beside=max(size // 4, ROOM_BYTES)):
                 raise LogFull(
@@ -274,10 +281,11 @@ class Engine:
         self.owns_next_tree = False
 
     def append(self, txns: list[Txn]) -> int:
-        """Commit a batch of Txns, consecutive and not empty; the durable zxid.
+        """Write a non-empty batch of consecutive transactions durably, and return the last zxid.
 
-        LogFull: nothing of it is in the log, and nothing is accepted until `open_incarnation`.
-        LogFailed: this engine is dead."""
+        Raises LogFull if nothing was written; nothing is then accepted until `open_incarnation`.
+        Raises LogFailed if the engine is dead.
+        """
         if not self.accepting:
             self._require_alive()
             raise LogFull(
@@ -303,15 +311,15 @@ class Engine:
         return zxid
 
     def commit(self, zxid: int) -> None:
-        """In an ensemble: everything up to `zxid`, which is durable here, is committed."""
+        """In an ensemble, mark the transactions up to `zxid` as committed. They must be durable."""
         assert zxid <= self.durable, (hex(zxid), hex(self.durable))
         self._queue.commit(zxid)
         if zxid > self.committed:
             self.committed = zxid
 
     def truncate(self, zxid: int) -> bool:
-        """TRUNC: the log ends at `zxid` from now on, durably. False, and nothing is changed, if
-        that is below what is committed here or the log has no such row."""
+        """Remove the transactions above `zxid` durably, for TRUNC. Returns False and changes
+        nothing if a committed transaction would be lost, or if the log does not contain `zxid`."""
         if zxid < max(self.committed, self.tree.zxid) or not self.log.has(zxid):
             return False
         self._guarded(lambda: self.log.truncate(zxid))
@@ -323,13 +331,13 @@ class Engine:
         return True
 
     def set_epochs(self, accepted: int, current: int) -> None:
-        """Both epochs, durably: a promise may be sent when this has returned."""
+        """Write both epochs durably. The peer may acknowledge an epoch only after this returns."""
         self._guarded(lambda: self.log.set_epochs(accepted, current))
         self._claim()
 
     def rescue(self, alive: Callable[[], None]) -> Path:
-        """Before `switch_generation`: keep a copy of the tree with the whole log applied; the copy.
-        Raises OperatorError."""
+        """Save a copy of the tree with the whole log applied, and return its path. Call this before
+        `switch_generation` discards committed data. Raises OperatorError."""
         require_room(self.tree.path)
         self.commit(self.durable)
         while self._fold(time.monotonic() + 1):
@@ -345,10 +353,13 @@ class Engine:
         rows: Sequence[tuple[int, bytes]] = (),
         fuzzy_upto: int = 0,
     ) -> None:
-        """The tree that a `GenerationWriter` finished at `zxid` is the tree from now on: the log is
-        `rows`, (zxid, body) above `zxid`, which are not committed yet; what was logged, pending or
-        unflushed is gone, (accepted, current) epochs are set, all in one durable transaction.
-        Readers open the new file. It may hold changes of the rows up to `fuzzy_upto` already."""
+        """Install the tree that a `GenerationWriter` has finished at `zxid`.
+
+        One durable transaction names the new tree, sets `epochs` (accepted, current), and replaces
+        the whole log by `rows`, the uncommitted (zxid, body) above `zxid`. Unflushed changes are
+        dropped, and readers must open the new file. The tree may already contain changes of the
+        rows up to `fuzzy_upto`.
+        """
         number = self.generation + 1
         path = tree_path(self.data_dir, number)
         new: TreeWriter = self._guarded(lambda: TreeWriter(path, self.settings))
@@ -372,7 +383,7 @@ class Engine:
         self._queue = FoldQueue(self.log, new, self.effects_of, self.durable)
         self._files.watch(new)
         self.keeper.recount()
-        self.must_synchronise = ""
+        self.must_synchronize = ""
         self._claim()
         self.mark.sync()
 
@@ -382,17 +393,20 @@ class Engine:
         if self.dead:
             raise LogFailed(self.dead)
 
-    def _guarded(self, what: Callable[[], Any]) -> Any:
-        """A transaction of the log other than append, with the same judgement of errors."""
+    def _guarded(self, write: Callable[[], Any]) -> Any:
+        """Run a write other than an append, and raise its errors as LogFull or LogFailed."""
         self._require_alive()
         try:
-            return what()
+            return write()
         except (apsw.Error, OSError) as e:
             raise self._classify(e) from e
 
     def _classify(self, error: Exception) -> LogFull | LogFailed:
-        """Full (rolled back; may end), without names (see `check_files`) or failed (dead for
-        ever)."""
+        """Stop accepting, and return the exception to raise for an error of SQLite or the system.
+
+        FilesLost means that open files were removed or moved. LogFull means that the write was
+        rolled back on a full disk. Any other LogFailed means that the engine is dead.
+        """
         self.accepting = False
         if isinstance(error, FileNotFoundError | apsw.CantOpenError) and self.lost():
             return FilesLost(str(error))
@@ -408,7 +422,7 @@ class Engine:
         self.reserve.release()
         self.keeper.became_full()
 
-    # -- files that lose their names -----------------------------------------------------------
+    # -- removed or moved files ----- -----------------------------------------------------------
 
     def lost(self) -> dict[Path, str]:
         """Return the open files that were removed or moved; see `OpenFiles.lost`."""
@@ -423,7 +437,7 @@ class Engine:
         """After FilesLost, stop all work and rewrite the lost files; see `OpenFiles.save`. The
         caller must then close this engine and open a new one."""
         self.accepting = False
-        self._halted = True
+        self.halted = True
         self._queue.close()
         self.keeper.close()
         self.tree.halt()
@@ -432,10 +446,12 @@ class Engine:
     # -- work ----------------------------------------------------------------------------------
 
     def work(self, budget_s: float, *, quiet: bool = True) -> bool:
-        """Slices of folding, flushing, checkpoints and purging for about `budget_s` seconds.
-        `quiet`: no write waits; otherwise what can be put off is put off. True if there is more to
-        do at once. LogFailed as for append. Call it at least every quarter of a second, also when
-        nothing happens."""
+        """Fold, flush, checkpoint and purge for about `budget_s` seconds.
+
+        `quiet` means that no write is waiting; otherwise optional work is postponed. Returns True
+        if more work is ready. Raises LogFailed. Call this at least four times a second, even when
+        idle.
+        """
         self._require_alive()
         deadline = time.monotonic() + budget_s
         try:
@@ -460,26 +476,27 @@ class Engine:
             raise failure from e
 
     def fold_recent(self) -> None:
-        """Fold a little of what is committed at once, while it is in the processor's cache."""
+        """Fold one slice of committed transactions while they are still in the CPU cache."""
         if not self._queue.has_pending_rows:
             self._fold(0.0)
 
     def _purgeable(self) -> int:
-        """The last zxid that the log may lose. Nothing can hold a large or full log."""
+        """Return the last zxid that may be purged. If the log is large or the disk is full, the
+        purge waits for neither the history nor the learners."""
         if self.full or self.keeper.used_bytes > self.keeper.hold_bytes:
             return self.tree.synced
         return min(self.tree.synced, self.needed_above, self.learners_need_above)
 
     def _fold(self, deadline: float) -> bool:
-        """Fold what is committed into the tree's changes."""
+        """Fold committed transactions until `deadline`. Returns True if some are left."""
         return self._queue.fold(self.committed, deadline)
 
-    # -- the end -------------------------------------------------------------------------------
+    # -- closing -------------------------------------------------------------------------------
 
     def close(self) -> None:
-        """Flush everything, checkpoint, close. After a failure: just close."""
+        """Flush, checkpoint and close the files. After a failure, only close them."""
         try:
-            if not self.dead and not self._halted:
+            if not self.dead and not self.halted:
                 self._flush_all()
         except BaseException as e:
             self.dead = repr(e)  # SQLite's close would repeat a sync that has failed
@@ -496,7 +513,7 @@ class Engine:
         try:
             self.tree.flush()
         except apsw.FullError:
-            return  # the log has it all
+            return  # the log has every transaction
         self._claim()
         if not self.lost():  # as in SQLite's close
             self._queue.close()

@@ -1,7 +1,7 @@
-"""The errors of a server's files.
+"""The exceptions of storage.
 
-`LogFull` is a state that ends by itself, `LogFailed` is the end of the process, the others are for
-the operator: each names its file, and the zxid where there is one.
+`LogFull` is temporary, and `LogFailed` ends the process. The others are for the operator: each
+names its file, and the zxid if there is one.
 """
 
 from __future__ import annotations
@@ -32,18 +32,18 @@ class LogFull(Exception):
 
 
 class LogFailed(Exception):
-    """An fsync or a write failed (EIO). What is on disk is unknown: never tried again, the engine
-    is dead, and the next process finds out by reading."""
+    """An fsync or a write failed (EIO), so the contents of the disk are unknown. The write is never
+    retried: the process exits, and the next one reads the files."""
 
 
 class FilesLost(LogFailed):
-    """Files that are open were removed or moved. What was committed is in them: `Engine.save`
-    writes it to where it belongs."""
+    """Open files were removed or moved. They still contain all committed data, and `Engine.save`
+    writes them back to their paths."""
 
 
 class LogCorrupt(OperatorError):
-    """A row of the log does not agree with its CRC, or a row is missing: `zxid` is the first bad
-    one, `good` the last zxid before it."""
+    """A row of the log is missing or does not match its CRC. `zxid` is the first bad row, and
+    `good` is the last zxid before it."""
 
     def __init__(self, what: str, where: str, *, zxid: int, good: int, mend: str = "") -> None:
         super().__init__(what, where, mend)
@@ -56,8 +56,8 @@ class LogMissing(OperatorError):
 
 
 class LogBehind(OperatorError):
-    """The log ends before what this server has said to be durable (or before its own tree):
-    `end` is where it ends, `promised` where it should."""
+    """The log ends before a zxid that this server has reported as durable, or before its own tree.
+    It ends at `end`, and should reach `promised`."""
 
     def __init__(self, what: str, where: str, *, end: int, promised: int, mend: str = "") -> None:
         super().__init__(what, where, mend)
@@ -73,13 +73,13 @@ class DiskFull(OperatorError):
 
 
 class TreeDamaged(OperatorError):
-    """tree-N.db cannot be read, is older than what was known to be on disk, or lacks log rows to
-    go on from."""
+    """tree-N.db is unreadable, is older than it was known to be, or needs rows that the log no
+    longer has."""
 
 
 class RowDamaged(TreeDamaged, ClientRefusal):
-    """A row of the tree does not agree with its checksum, or its page cannot be read. Whoever asked
-    for it on a client's behalf refuses that client (DATAINCONSISTENCY); nobody else is harmed."""
+    """A row of the tree does not match its checksum, or its page cannot be read. Only the request
+    that needs the row is refused, with DATAINCONSISTENCY."""
 
     def __init__(self, what: str, where: str, mend: str = MEND_ROW) -> None:
         Exception.__init__(self, what, where, mend)
@@ -88,8 +88,8 @@ class RowDamaged(TreeDamaged, ClientRefusal):
 
 
 def inaccessible(path: Path, error: BaseException) -> OperatorError | None:
-    """The error to raise if the disk, the mount or the permissions keep a file from being read.
-    Such an error says nothing about the content of the file. None for any other error."""
+    """Return the error to raise if the disk, the mount or the permissions keep a file from being
+    read, which does not mean that the file is damaged. Returns None for any other error."""
     if is_full(error):
         return DiskFull(str(path))
     if isinstance(error, apsw.CantOpenError | apsw.ReadOnlyError | apsw.PermissionsError):

@@ -1,11 +1,10 @@
-"""The names of a server's files, and the small files beside the databases: lock and reserve.
+"""The names of a server's files, the directory lock, and the disk reserve.
 
 No name of a live file matches what scheduled jobs remove from the directories of Apache ZooKeeper
 (`log.*`, `snapshot.*`, `*log*`, `version-2/*`, `*.tmp`, `*.bak`); test_file_names.py has the list.
-Files that an earlier version has named otherwise are renamed in renaming.py.
+repair/renaming.py renames the files of earlier versions.
 
-`zkd.lock` is held by flock as long as the process lives: one writer for one directory. The
-directory itself is locked too, where its file system allows it, because the file can be removed.
+Each directory has one writer, which holds a `DirectoryLock`.
 """
 
 from __future__ import annotations
@@ -30,20 +29,21 @@ TREE_FILE = re.compile(r"tree-(\d+)\.db(-wal|-shm)?$")
 TREES = "tree-*.db"
 """In dataDir: the tree's generations."""
 WAL_SUFFIXES = ("-wal", "-shm")
-"""What SQLite adds to the name of an open database."""
+"""The suffixes of the files that SQLite keeps beside an open database."""
 LOCK_NAME = "zkd.lock"
 RESERVE_NAME = "reserve"
 SNAPSHOTS_NAME = "snapshots"
 HISTORY_NAME = "history"
 """In dataDir: the archive of past transactions (zkd/ops/archive)."""
 SAVED = ".saved"
-"""Ends the name of a database that is being written in the place of a lost one."""
+"""The suffix of a database that is being written to replace a lost one."""
 MEMBERS_NAME = "members.json"
 IDENTITY_NAME = "identity.json"
 PERMIT_NAME = "initialize"
 """In dataDir: lets a server with db.autocreate=false start without data, once."""
 END_SESSIONS_NAME = "end-sessions"
-"""In dataDir: the next process that opens the data ends their sessions, and removes this file."""
+"""In dataDir: tells the next process that opens the data to end all sessions, and then to remove
+this file."""
 SMALL_FILES: tuple[str, ...] = ("myid", "session.key", MEMBERS_NAME, IDENTITY_NAME)
 """In dataDir: files that the next start needs, a few bytes each."""
 LIVE_FILES = (
@@ -53,47 +53,46 @@ LIVE_FILES = (
 )
 """The files that a running server uses, or needs at its next start."""
 UNPACKED = "snapshot-*.tmp*"
-"""In dataDir, while a restore reads a snapshot: what it decompresses."""
+"""In dataDir: the decompressed copy of a snapshot that a restore is reading."""
 PENDING_RESTORES = "restore-*.pending"
-"""In dataDir: snapshots that the next start makes its files of, as a running server was asked."""
+"""In dataDir: snapshots that a running server was asked to restore at its next start."""
 LOCK_RETRIES = 5
 LOCK_RETRY_S = 0.01
 
 
 def tree_path(folder: Path, generation: int) -> Path:
-    """The file of one generation of the tree."""
+    """Return the path of one generation of the tree."""
     return folder / f"tree-{generation}.db"
 
 
 def pending_restore(folder: Path, ident: str) -> Path:
-    """Where the snapshot lies that one request wants restored."""
+    """Return the path of the snapshot for the restore request with the ID `ident`."""
     return folder / PENDING_RESTORES.replace("*", ident)
 
 
 def database_files(path: Path) -> list[Path]:
-    """The files of one database."""
+    """Return the paths of a database's main file, WAL and shared memory, in this order."""
     return [path, *(path.with_name(path.name + suffix) for suffix in WAL_SUFFIXES)]
 
 
 def find_log(folder: Path) -> Path:
-    """The log in dataLogDir, for a command that only reads: a stopped server's files may still have
-    their old names. If there is no log, the path where it would be."""
+    """Return the path of the log in dataLogDir, even if no log exists. Use this in commands that
+    only read, because a stopped server's files may still have their old names."""
     path, old = folder / LOG_NAME, folder / OLD_LOG_NAME
     return old if old.exists() and not path.exists() else path
 
 
 def find_mark(folder: Path) -> Path:
-    """The mark that belongs to `find_log`."""
+    """Return the path of the mark that belongs to the log from `find_log`."""
     return folder / (OLD_MARK_NAME if find_log(folder).name == OLD_LOG_NAME else MARK_NAME)
 
 
 class DirectoryLock:
-    """The right to write to a directory, until `release` or the process's end. Both the file in it
-    and the directory are locked: the file can be removed, and some file systems cannot lock a
-    directory.
+    """The exclusive right to write to a directory, until `release` or the end of the process.
 
-    A forked child (a snapshot's) gives up its copy at once, so that it does not hold the lock
-    longer than the process that it comes from.
+    Both `zkd.lock` and the directory are locked with flock: the file can be removed, and some file
+    systems cannot lock a directory. A forked child closes its copy at once, so that the lock does
+    not outlive the parent.
     """
 
     _held: weakref.WeakSet[DirectoryLock] = weakref.WeakSet()
@@ -119,7 +118,7 @@ class DirectoryLock:
             holder = os.pread(fd, 32, 0).decode("ascii", "replace").strip()
             os.close(fd)
             raise self._taken(holder or "unknown") from e
-        with contextlib.suppress(OSError):  # a full disk: the lock counts, not the name
+        with contextlib.suppress(OSError):  # on a full disk, the lock works without the process ID
             os.ftruncate(fd, 0)
             os.pwrite(fd, b"%d\n" % os.getpid(), 0)
         return fd
@@ -132,13 +131,15 @@ class DirectoryLock:
         )
 
     def renew(self) -> None:
-        """Make and lock the file again, which was removed. OperatorError if another server has."""
+        """Recreate and lock the lock file after its removal. Raises OperatorError if another server
+        has locked it."""
         fd = self._locked_file()
         os.close(self._fd)
         self._fd = fd
 
     def release(self) -> None:
-        """Let go. The file stays: removing it would let two servers lock two files."""
+        """Release the lock. The file stays, because removing it would let two servers lock two
+        different files."""
         for fd in (self._fd, self._folder_fd):
             if fd >= 0:
                 os.close(fd)
@@ -155,8 +156,8 @@ def _lock_file(fd: int) -> None:
 
 
 def is_locked(directory: Path) -> bool:
-    """Whether a process has the lock of a data directory, also one in
-    another container. Raises PermissionError."""
+    """Whether any process, even in another container, holds the lock of a data directory. Raises
+    PermissionError."""
     try:
         with (directory / LOCK_NAME).open("rb") as file:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -176,7 +177,8 @@ os.register_at_fork(after_in_child=_forget_locks)
 
 
 class DiskReserve:
-    """A file that holds room for an emergency: given up when the disk is full, made again later."""
+    """A file that reserves disk space. It is released when the disk is full, and recreated
+    later."""
 
     def __init__(self, folder: Path, size: int) -> None:
         self.path = folder / RESERVE_NAME
@@ -184,14 +186,15 @@ class DiskReserve:
 
     @property
     def held(self) -> bool:
-        """Whether the whole reserve is there."""
+        """Whether the file exists with its full size."""
         try:
             return self.path.stat().st_size >= self.size
         except FileNotFoundError:
             return self.size == 0
 
     def make(self, *, beside: int = 0) -> bool:
-        """Take the reserve (again). False if there is no room for it, and `beside` bytes more."""
+        """Allocate the reserve unless it is held. Returns False if there is no room for the reserve
+        and `beside` more bytes."""
         if beside and self._free() < beside + (0 if self.held else self.size):
             return False
         if self.held:
@@ -207,11 +210,11 @@ class DiskReserve:
         return True
 
     def _free(self) -> int:
-        """What this user may still write there, in bytes."""
-        found = os.statvfs(self.path.parent)
-        blocks = found.f_bfree if os.geteuid() == 0 else found.f_bavail
-        return blocks * found.f_frsize
+        """Return the bytes that this user may still write to the reserve's file system."""
+        disk = os.statvfs(self.path.parent)
+        blocks = disk.f_bfree if os.geteuid() == 0 else disk.f_bavail
+        return blocks * disk.f_frsize
 
     def release(self) -> None:
-        """Give the room up."""
+        """Remove the file to free its space."""
         self.path.unlink(missing_ok=True)

@@ -1,12 +1,12 @@
-"""The storage formats that this version of zkd reads, and which of them it writes.
+"""The storage formats that this version of zkd reads and writes.
 
-A format is the tables of a file, with the meaning of what they hold. Rows of `meta` that an earlier
-version can ignore are no new format. One count of numbers serves log and tree: each file names the
-format that its own tables began with. Who makes a new format adds it here and to the table of
+A format is the set of tables in a file, and their meaning. A row of `meta` that earlier versions
+can ignore does not need a new format. The log and the tree share one sequence of numbers: each file
+records the format in which its own tables last changed. Add a new format here and to the table in
 docs/operations.md.
 
-migration.py writes the tree of an earlier format anew at a start. Columns keep their names from
-format to format, so a reader's statements serve all of them.
+migration.py rewrites a tree of an earlier format at startup. Columns keep their names between
+formats, so the same statements read all of them.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ class Format:
     """The tables of a log or of a tree."""
 
     since: str
-    """The first commit that writes it. It stands in each file, for versions that do not know the
-    format."""
+    """The first commit that writes this format. Each file records it, so that an older zkd can name
+    the version that the file needs."""
     tables: str
 
 
@@ -72,13 +72,13 @@ TREE: Final = max(TREES)
 """The format of a new tree."""
 
 
-def refusal(found: Mapping[str, Any], known: Mapping[int, Format]) -> tuple[str, str]:
-    """What to say of a file whose `meta` names a format that is not `known`, and what to do."""
-    if "format" not in found:
+def refusal(meta: Mapping[str, Any], known: Mapping[int, Format]) -> tuple[str, str]:
+    """Return the error text and the remedy for a file whose `meta` names no `known` format."""
+    if "format" not in meta:
         return "it is empty, or is not a file of zkd", "put back its -wal file if it had one"
     served = ", ".join(map(str, sorted(known)))
-    what = f"it has storage format {found.get('format')!r}, but this version of zkd reads {served}"
-    since = found.get("since")
+    what = f"it has storage format {meta.get('format')!r}, but this version of zkd reads {served}"
+    since = meta.get("since")
     if since:
         return what, f"use zkd at commit {since} or later"
     return what, "use the version of zkd that wrote it"

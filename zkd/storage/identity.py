@@ -17,12 +17,12 @@ META_KEY: Final = "ensemble"
 
 
 def new_id() -> str:
-    """A random ensemble ID."""
+    """Return a random ensemble ID."""
     return secrets.token_hex(8)
 
 
 def read(data_dir: Path) -> EnsembleIdentity:
-    """The identity of a data directory, empty if it has none. Raises OperatorError."""
+    """Return the identity of a data directory, empty if it has none. Raises OperatorError."""
     path = data_dir / IDENTITY_NAME
     try:
         return EnsembleIdentity.parse(path.read_bytes())
@@ -39,7 +39,8 @@ def read(data_dir: Path) -> EnsembleIdentity:
 
 
 def read_or_empty(data_dir: Path) -> EnsembleIdentity:
-    """The identity of a data directory, empty if it cannot be read: for saving and repairing."""
+    """Return the identity of a data directory, or an empty one if it is missing or unreadable. For
+    backups and repairs, which must work on damaged data."""
     try:
         return read(data_dir)
     except OperatorError:
@@ -67,7 +68,7 @@ def settle(data_dir: Path) -> EnsembleIdentity:
 
 
 def of_snapshot(meta: Mapping[str, object], where: str) -> EnsembleIdentity:
-    """The identity in a snapshot's `meta`, empty if it has none. Raises OperatorError."""
+    """Return the identity in a snapshot's `meta`, empty if it has none. Raises OperatorError."""
     try:
         return EnsembleIdentity.parse(str(meta.get(META_KEY, "{}")))
     except ValueError as error:

@@ -1,8 +1,8 @@
 """Paced syncs of many pages, which do not hold up the syncs of other files.
 
-A disk serves all files together: a sync of a few KB that comes behind one of 40 MB takes as long as
-that. So a large amount is written piece by piece, with pauses in between, and the sync itself has
-little left to do.
+A disk serves all files together: the log's sync of a few KB, for which clients wait, is as slow as
+a sync of 40 MB that is ahead of it. So flushes and checkpoints write in pieces, with pauses in
+between, and their final sync has little left to do.
 """
 
 from __future__ import annotations
@@ -17,22 +17,23 @@ from typing import Final
 
 PIECE_BYTES: Final = 256 << 10
 WRITTEN_S: Final = 0.0001
-"""A piece that took less time had nothing to write."""
+"""A piece that was written in less time had no dirty pages, and needs no pause."""
 WRITE_AND_WAIT: Final = 7
 """The flags of sync_file_range(2)."""
 PAUSE_MAX_S: Final = 0.1
-"""A piece may seem to have taken hours, if this process was stopped meanwhile."""
+"""The longest pause. A piece can seem to take hours if this process was suspended."""
 UNSUPPORTED: Final = (errno.ENOSYS, errno.EPERM, errno.EINVAL, errno.ESPIPE)
 _libc = ctypes.CDLL(None, use_errno=True)
 
 Patience = Callable[[], float]
-"""How long a pause is, compared with the writing before it. At 0 or below the rest is left to the
-sync: somebody waits for its end."""
+"""Returns the length of the next pause, as a share of the time that the last piece took. At 0 or
+below, the rest is left to the sync, because a caller is waiting."""
 
 
 def write_back(fd: int, begin: int, end: int, patience: Patience) -> None:
-    """Have the system write what has changed between two places of a file, in pieces. OSError if
-    that fails: a sync by the same descriptor would not report it again."""
+    """Write the dirty pages between two offsets of a file to the disk, in pieces. The caller must
+    still sync, and must treat an OSError as a failed sync: the descriptor reports an error only
+    once."""
     write = getattr(_libc, "sync_file_range", None)
     if write is None:
         return

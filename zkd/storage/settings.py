@@ -16,62 +16,66 @@ class StorageSettings:
     """The settings of the engine. Sizes are bytes, times are seconds."""
 
     commit_on_append: bool = True
-    """Standalone: what is durable is committed. In an ensemble False: `Engine.commit` says it."""
+    """Whether a durable transaction is also committed, as on a standalone server. In an ensemble,
+    `Engine.commit` commits."""
     autocreate: bool = True
-    """Make an empty database where there is none. If False only when `<dataDir>/initialize` is
-    there (it is removed then), as Apache ZooKeeper's db.autocreate."""
+    """Whether an empty database is created if none exists (db.autocreate). If False, this requires
+    the file `initialize` in dataDir, which is then removed."""
     must_exist: bool = False
-    """This server has had data since it was started: where there is none, it was removed."""
+    """Whether this server has already served, so that missing data must have been removed."""
     create_folders: bool = True
-    """Make dataDir and dataLogDir where they are missing (zookeeper.datadir.autocreate)."""
+    """Whether a missing dataDir or dataLogDir is created (zookeeper.datadir.autocreate)."""
     trust_empty: bool = False
-    """Make a missing tree anew from the log, where that is whole (snapshot.trust.empty)."""
+    """Whether a missing tree is rebuilt from a log that was never purged (snapshot.trust.empty)."""
     force_sync: bool = True
-    """Bring the log to the disk before `append` returns; False loses answered writes with the
-    machine's power (forceSync=no)."""
+    """Whether `append` syncs the log (forceSync). If False, a power failure can lose acknowledged
+    writes."""
     accept_log_end: bool = False
-    """The operator's word that the log may end where it does: `zkd check --accept-log-end`."""
+    """Whether the operator accepts the loss of the log's end (`zkd check --accept-log-end`)."""
     before_giving_up: Callable[[int, int], None] | None = field(
         default=None, compare=False, repr=False
     )
-    """Called with `GivenUp.end` and `GivenUp.promised` while a start still refuses the log."""
+    """Called with `GivenUp.end` and `GivenUp.promised` just before the loss of the log's end is
+    made permanent."""
     configuration: str = ""
-    """The text of the ensemble's configuration, for /zookeeper/config; "" leaves that alone,"""
+    """The text of the ensemble's configuration, for /zookeeper/config. "" leaves that znode
+    unchanged."""
     configuration_version: int = 0
-    """and its version."""
+    """The version of `configuration`."""
     rank: Callable[[], tuple[int, int]] | None = field(default=None, compare=False, repr=False)
-    """Returns this member's rank and the number of members, which a reconfiguration may change at
-    any time. They give it its slots (stagger.py). None for a standalone server."""
+    """Returns this member's rank and the number of members, which determine its slots (stagger.py).
+    A reconfiguration may change both at any time. None for a standalone server."""
     tree: TreeSettings = field(default_factory=TreeSettings)
-    """Which owners are sessions, which are TTLs."""
+    """The settings that tell whether a znode's ephemeralOwner is a session or a TTL."""
     flush_interval_s: float = 2.0
-    """The tree is flushed when its oldest unflushed transaction is this old,"""
+    """The age of the oldest unflushed transaction at which the tree is flushed."""
     flush_count: int = 50_000
-    """or when this many nodes have changed,"""
+    """The number of changed znodes at which the tree is flushed earlier."""
     flush_bytes: int = 32 * MIB
-    """or when the unflushed changes hold this much memory."""
+    """The memory of unflushed changes at which the tree is flushed earlier."""
     log_wal_bytes: int = 32 * MIB
-    """The log's WAL grows to this size while it is written to, and is checkpointed when full."""
+    """The size to which the log's WAL grows, and at which it is checkpointed and reused."""
     tree_wal_bytes: int = 16 * MIB
-    """The tree's WAL is checkpointed beyond this."""
+    """The size of the tree's WAL at which it is checkpointed."""
     tree_cache_bytes: int = 8 * MIB
     """Page cache of the tree's writer."""
     log_cache_bytes: int = 2 * MIB
     """Page cache of the log's writer."""
     purge: bool = True
-    """Remove old log rows."""
+    """Whether old rows are removed from the log."""
     log_retain: int = 100_000
-    """Rows that are kept, whatever the tree holds."""
+    """The number of log rows that are kept even if the tree already contains them."""
     log_retain_bytes: int = 1024 * MIB
-    """Rows go before `log_retain` is reached when the log holds more than this."""
+    """The size of the log above which fewer than `log_retain` rows are kept."""
     reserve_bytes: int = 8 * MIB
-    """Size of the file that is given up when the disk is full; 0 for none."""
+    """The size of the file that is released when the disk is full; 0 for none."""
     vfs: str = ""
-    """SQLite VFS (tests)."""
+    """The name of the SQLite VFS, by which tests inject faults; "" for the default."""
 
     @classmethod
     def of(cls, config: object) -> StorageSettings:
-        """The settings of a server's configuration; an attribute it lacks keeps its default."""
+        """Return the settings from a server's configuration. A missing attribute keeps its
+        default."""
         names = {
             "commit_on_append": "standalone",
             "create_folders": "datadir_autocreate",

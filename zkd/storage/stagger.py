@@ -1,10 +1,16 @@
 """Wall clock slots in which the members of an ensemble take turns at heavy work.
 
 All members get the same transactions, so they would flush, checkpoint and take snapshots together,
-and the whole quorum would be slow at once. Unix time is divided into cycles of one slot for each
-member, in the order of their ids. This needs no message between servers, only clocks that agree to
-a fraction of a slot. No function here keeps a state, so a clock that jumps moves the next slot by
-less than one cycle.
+and the whole quorum would be slow at once. Unix time is therefore divided into cycles of one slot
+for each member, in the order of their IDs. This needs no messages, only clocks that agree to a
+fraction of a slot. No state is kept, so a clock that jumps moves the next slot by less than a
+cycle.
+
+    work              starts                          does not wait if
+    tree flush        in its slot of a 2 s cycle      the memory limit or snapCount is reached
+    tree checkpoint   one second after that slot      the WAL has tripled, or the disk is full
+    log checkpoint    in its slot of 150 ms           the WAL has grown by half, or a full disk
+    timed snapshot    in its slot of snapshot.slot    snapshot.slot=0
 """
 
 from __future__ import annotations
@@ -12,20 +18,20 @@ from __future__ import annotations
 from typing import Final
 
 OPEN_SHARE: Final = 0.5
-"""Work may begin in this first part of a slot. The rest of the slot is left for it to end."""
+"""The first part of a slot, in which work may begin. The rest is left for the work to finish."""
 
 
 def wait_for_slot(rank: int, members: int, slot_s: float, now: float) -> float:
-    """The seconds from the Unix time `now` until the member of this rank (from 0) may begin its
-    work. It is 0.0 in the first half of the member's slot, for a standalone server and for slots
-    without a length, and always less than `members * slot_s`."""
+    """Return the seconds from the Unix time `now` until the member of this rank (from 0) may begin
+    its work. The result is less than `members * slot_s`. It is 0.0 in the first half of the
+    member's slot, for a standalone server, and if `slot_s` is 0."""
     since = since_slot(rank, members, slot_s, now)
     return 0.0 if since <= slot_s * OPEN_SHARE else members * slot_s - since
 
 
 def since_slot(rank: int, members: int, slot_s: float, now: float) -> float:
-    """The seconds from the last beginning of this member's slot to the Unix time `now`; 0.0 for a
-    server alone and for slots without a length."""
+    """Return the seconds from the last start of this member's slot to the Unix time `now`; 0.0 for
+    a standalone server, and if `slot_s` is 0."""
     if members < 2 or slot_s <= 0:
         return 0.0
     return (now - rank * slot_s) % (members * slot_s)

@@ -49,7 +49,7 @@ def remove_abandoned(folder: Path, temporary: re.Pattern[str]) -> list[Path]:
     matches the name that a writer claims. Raises OSError."""
     groups: dict[str, list[Path]] = defaultdict(list)
     with suppress(FileNotFoundError):
-        for name in os.listdir(folder):  # noqa: PTH208  a path for each takes long
+        for name in os.listdir(folder):  # noqa: PTH208  a Path for each name is slow
             if match := temporary.match(name):
                 groups[match[0]].append(folder / name)
     removed = []
@@ -63,7 +63,7 @@ def remove_abandoned(folder: Path, temporary: re.Pattern[str]) -> list[Path]:
                 pass
             except OSError:  # it is locked, or that cannot be tested
                 continue
-            for path in sorted(paths, key=lambda one: one.suffix == LOCK_SUFFIX):
+            for path in sorted(paths, key=lambda file: file.suffix == LOCK_SUFFIX):
                 path.unlink(missing_ok=True)
             removed += paths
     return removed

@@ -195,7 +195,7 @@ def test_a_disk_is_told_when_it_becomes_low_and_when_it_no_longer_is(tmp_path: P
     assert mark == 1 << 30
     assert low_water(1 << 30) == (1 << 30) // 20
     for free in (mark, mark - 1, mark - 2, mark + 1, mark * 2, mark - 1):
-        early.disk(tmp_path, free, total)
+        early.check_disk(tmp_path, free, total)
     assert log.events == ["disk.low", "disk.enough", "disk.low"]
 
 

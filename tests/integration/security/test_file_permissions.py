@@ -111,13 +111,13 @@ def test_a_warning_is_logged_once_until_the_files_are_private_again(tmp_path: Pa
         patch.setattr("zkd.config.exposures.readable", found(starts=False))
         patch.setattr("zkd.config.exposures.writable", found(starts=True))
         for turn in range(3):
-            exposed.look(turn * EXPOSED_EVERY_S)
+            exposed.check(turn * EXPOSED_EVERY_S)
         assert log.events == ["files.exposed", "files.exposed"]
         assert exposed.counts() == {"read": 1, "write": 1}
         ways.clear()
-        exposed.look(2.5 * EXPOSED_EVERY_S)
+        exposed.check(2.5 * EXPOSED_EVERY_S)
         assert len(log.events) == 2
-        exposed.look(3 * EXPOSED_EVERY_S)
+        exposed.check(3 * EXPOSED_EVERY_S)
     assert log.events[2:] == ["files.private"]
     assert exposed.counts() == {}
 

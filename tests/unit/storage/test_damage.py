@@ -217,11 +217,11 @@ def test_a_log_that_ends_before_the_tree_is_refused(image: Image) -> None:
     engine.close()
 
 
-def test_a_member_of_an_ensemble_opens_and_must_synchronise(image: Image) -> None:
+def test_a_member_of_an_ensemble_opens_and_must_synchronize(image: Image) -> None:
     copy = image.copy()
     missing_rows(copy, "zxid > 40")
     engine = open_engine(copy, replace(NO_RESERVE, commit_on_append=False))
-    assert "0x3c was durable" in engine.must_synchronise
+    assert "0x3c was durable" in engine.must_synchronize
     engine.close()
 
 

@@ -138,12 +138,12 @@ def restored(
                 gone = tmp_path / f"gone-{count}"
                 difference = Difference(mine, other, SETTINGS, gone, delete_ephemerals=deletes)
                 parts = list(difference.parts())
-                assert bool(parts) == bool(difference.found)
+                assert bool(parts) == bool(difference.differing)
                 if not parts:
                     break
                 live = written(mine, parts, states)
         else:
-            pytest.fail(f"still {difference.found} nodes differ")
+            pytest.fail(f"still {difference.differing} nodes differ")
     return live
 
 

@@ -174,7 +174,7 @@ def _member(tmp_path: Path) -> Live:
 def may_vote(directory: Path, settings: StorageSettings = MEMBER) -> bool:
     with closing(started(directory, settings)) as engine:
         assert engine.tree_zxid == 10
-        return not engine.must_synchronise
+        return not engine.must_synchronize
 
 
 def install_snapshot(directory: Path) -> None:

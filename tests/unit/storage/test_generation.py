@@ -109,11 +109,11 @@ def test_a_member_behind_its_own_promises_may_vote_after_snap(tmp_path: Path) ->
     settings = replace(SMALL, commit_on_append=False)
     engine = open_engine(tmp_path, settings)
     engine.open_incarnation()
-    engine.must_synchronise = "rows are missing"
+    engine.must_synchronize = "rows are missing"
     writer = new_generation(engine)
     writer.finish(ZXID)
     engine.switch_generation(ZXID, (5, 5))
-    assert engine.must_synchronise == ""
+    assert engine.must_synchronize == ""
     engine.close()
     open_engine(tmp_path, settings).close()
 

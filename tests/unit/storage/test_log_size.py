@@ -79,7 +79,7 @@ def test_a_lagging_history_is_logged_once_until_it_has_caught_up(tmp_path):
 
     def warned_after(count):
         write(engine, model, count)
-        warnings.history(engine.keeper.backlog_bytes, engine.keeper.hold_bytes)
+        warnings.check_history(engine.keeper.backlog_bytes, engine.keeper.hold_bytes)
         return log.warning.call_count
 
     with closing(engine):

@@ -68,7 +68,7 @@ def test_a_truncated_log_is_no_lost_one(tmp_path: Path) -> None:
     engine.close()
     assert read_mark(engine.mark.path)[0].zxid == 10
     engine = open_engine(tmp_path, MEMBER)
-    assert (engine.durable, engine.must_synchronise) == (4, "")
+    assert (engine.durable, engine.must_synchronize) == (4, "")
     engine.close()
 
 
@@ -82,7 +82,7 @@ def test_epochs_survive_and_a_lost_promise_is_noticed(tmp_path: Path) -> None:
     engine._claim()
     engine.close()
     engine = open_engine(tmp_path, MEMBER)
-    assert "epoch or incarnation" in engine.must_synchronise
+    assert "epoch or incarnation" in engine.must_synchronize
     engine.close()
 
 

@@ -81,7 +81,7 @@ def test_every_row_is_in_the_new_tree(tmp_path: Path, model: Model) -> None:
     told: list[tuple[int, int]] = []
     engine = open_engine(tmp_path, migrating=lambda done, total: told.append((done, total)))
     assert engine.migration is not None
-    assert (engine.migration.found, engine.migration.refusal) == (1, None)
+    assert (engine.migration.old_format, engine.migration.refusal) == (1, None)
     assert all(done <= total for done, total in told)
     assert dump(tmp_path) == expected(model)
     reader = open_tree(tmp_path / "data", tmp_path / "log", cache_bytes=1 << 20)

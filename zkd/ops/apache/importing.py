@@ -172,7 +172,7 @@ def import_folders(
         logged = islice(logged_above(source.log_dir, reader.zxid), state.transactions)
         standalone = settings.commit_on_append and not any(epochs)
         identity_at = partial(Renewal().of_import, job.folders, standalone=standalone)
-        job.anew(logged, fuzzy=True, identity_at=identity_at, epochs=epochs, verify=compare)
+        job.with_new_log(logged, fuzzy=True, identity_at=identity_at, epochs=epochs, verify=compare)
         needed = model.needed_settings()
     _, _, refusal = restore.recover_once(data_dir, log_dir, settings, replayer(settings))
     my_id, sessions = _keep_my_id(data_dir, source_id), len(model.sessions)

@@ -35,7 +35,7 @@ from zkd.storage.snapshots.recognition import SQLITE_MAGIC
 from zkd.storage.treefile.schema import unsigned
 from zkd.storage.treefile.stored_settings import log_dir_of
 from zkd.storage.txnlog.log import ALL_ZXIDS, MAX_ZXID, LogReader
-from zkd.storage.txnlog.scan import ApacheLog, Row, ScannedLog, Tell, ZkdLog
+from zkd.storage.txnlog.scan import ApacheLog, OnFault, Row, ScannedLog, ZkdLog
 from zkd.tree.paths import is_below
 
 
@@ -93,7 +93,7 @@ class Selection:
     path: str | None = None
     session: int | None = None
 
-    def transactions(self, log: ScannedLog, tell: Tell) -> Iterator[Transaction]:
+    def transactions(self, log: ScannedLog, tell: OnFault) -> Iterator[Transaction]:
         """Yield the wanted transactions in their order. Raises OperatorError."""
         for _, body in self._candidates(log, tell):
             transaction = Transaction.decode(body)
@@ -102,7 +102,7 @@ class Selection:
             ):
                 yield transaction
 
-    def last(self, count: int, log: ScannedLog, tell: Tell) -> Iterator[Transaction]:
+    def last(self, count: int, log: ScannedLog, tell: OnFault) -> Iterator[Transaction]:
         """Yield the last `count` wanted transactions. The log is read twice, so that only their
         zxids have to be kept in memory."""
         if self.path is None:
@@ -118,7 +118,7 @@ class Selection:
                 if candidate.header.zxid in chosen:
                     yield candidate
 
-    def _candidates(self, log: ScannedLog, tell: Tell) -> Iterator[Row]:
+    def _candidates(self, log: ScannedLog, tell: OnFault) -> Iterator[Row]:
         """Yield the rows whose header is wanted and whose bytes contain the path."""
         since, until = self.since or Moment(), self.until or Moment()
         after = ALL_ZXIDS if since.zxid is None else since.zxid - 1

@@ -63,10 +63,10 @@ def put_back(
                     reader, wanted, settings, gone, delete_ephemerals=delete_ephemerals
                 )
                 write(session, difference.parts(), config.jute_maxbuffer)
-            if not difference.found:
+            if not difference.differing:
                 kept = len(difference.ephemerals)
                 return {"zxid": zxid, "nodes": changed, "rounds": count, "ephemerals_kept": kept}
-            changed += difference.found
+            changed += difference.differing
             if live.parent == scratch:
                 live.unlink()
             live = scratch / f"live-{count}.zkd"
@@ -74,7 +74,7 @@ def put_back(
             # only change what is there need not be quiet for this to end.
             take(config, DEFAULT_FORMAT, live, committed=session.zxid)
     raise OperatorError(
-        f"clients kept writing: the last pass had to revert {plural(difference.found, 'znode')}",
+        f"clients kept writing: the last pass had to revert {plural(difference.differing, 'znode')}",
         "the ensemble",
         "stop the clients that keep creating znodes, then " + AGAIN,
     )

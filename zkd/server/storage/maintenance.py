@@ -1,10 +1,15 @@
-"""A restore that was requested from a running server and runs when the storage process restarts.
+"""The storage process's work on its files while it does not serve.
 
-    admin: file restore-ID.pending --> supervisor: stops front-ends, peer, storage; starts them
-    storage: makes its files out of the snapshot, removes it, tells the result when asked
+Before the engine opens, it runs a restore that was requested from the running server:
 
-Nothing is changed if it fails: the server goes on with what it had. A start that was interrupted
-begins again.
+    admin       writes the snapshot to restore-ID.pending
+    supervisor  stops the front-ends, the peer and storage, and starts them again
+    storage     creates its files from the snapshot, removes it, and reports the result when asked
+
+If the restore fails, the server continues with its old data. An interrupted restore is repeated.
+
+At startup, a standalone server also gives its data an identity, which members get from an election.
+After the main loop, the process saves data files that were removed or moved under it.
 """
 
 from __future__ import annotations
@@ -33,20 +38,22 @@ if TYPE_CHECKING:
     from zkd.telemetry.logs import Log
 
 ALIVE_EVERY_S: Final = 0.5
+"""The interval between signs of life to the supervisor during a restore."""
 
 RETRY_S: Final = 1.0
-"""The pause after an attempt that failed, for instance on a full disk."""
+"""The pause after a failed attempt to save lost files, for example on a full disk."""
 ASK_AGAIN_S: Final = 5.0
 """The pause between two requests to the supervisor for a restart: one may be lost."""
 POLL_S: Final = 0.02
-"""How often the control channel is read meanwhile."""
+"""The interval between reads of the control channel during those pauses."""
 
 
 def run_pending_restores(
     config: Config, settings: StorageSettings, log: Log, alive: Callable[[], None]
 ) -> dict[str, Any]:
-    """Do what is pending, before the engine is opened. {"ident", "zxid"} or {"ident", "error"} of
-    the last one, {} if there is none. `alive`: is called all the time."""
+    """Run the pending restores. Call this before the engine is opened. Returns the result of the
+    last one, as {"ident", "zxid", "before"} or {"ident", "error"}, or {} if none was pending. Calls
+    `alive` regularly."""
     if (config.data_dir / JOURNAL).exists():
         from zkd.storage.snapshots.restore import roll_back_interrupted
 
@@ -57,7 +64,7 @@ def run_pending_restores(
         ident = path.name.removeprefix("restore-").removesuffix(".pending")
         result = {"ident": ident, **_restore(path, config, settings, log, alive)}
         remove_tree(path)
-        sync_folder(config.data_dir)  # back after a power loss, it would undo what is written now
+        sync_folder(config.data_dir)  # or a power loss would bring the request back
     return result
 
 
@@ -111,8 +118,8 @@ def _restore(
 
 
 def seal_before_fork(config: Config) -> None:
-    """Complete the history of a member's data: the fork begins a new timeline. This process must
-    not have the databases open."""
+    """If a standalone server starts on a member's data, complete their history, because the fork
+    begins a new timeline. This process must not have the databases open."""
     with suppress(OperatorError):  # `settle_identity` reports it
         if _is_of_member(config.data_dir, identity.read(config.data_dir)):
             from zkd.ops.archive.recording import seal_history
@@ -120,17 +127,18 @@ def seal_before_fork(config: Config) -> None:
             seal_history(config)
 
 
-def _is_of_member(data_dir: Path, found: EnsembleIdentity) -> bool:
+def _is_of_member(data_dir: Path, ensemble: EnsembleIdentity) -> bool:
     kept = remembered.read(data_dir)
-    return found.settled and kept is not None and len(kept.active.voters()) > 1
+    return ensemble.settled and kept is not None and len(kept.active.voters()) > 1
 
 
 def settle_identity(data_dir: Path, epoch: int, log: Log) -> None:
-    """Give the data an ID. Data of a member become a fork, because the other members continue
-    under the old ID with the same zxids. `epoch`: the highest that the data know.
+    """Give a standalone server's data an ID. A member's data become a fork, because the other
+    members continue under the old ID with the same zxids. `epoch` is the accepted epoch.
 
-    The server also starts if the disk is too full for that, and tries again at its next start.
-    Raises OperatorError if the identity is damaged."""
+    If the disk is too full, the server starts anyway and tries again at its next start. Raises
+    OperatorError if the identity is damaged.
+    """
     before = identity.read(data_dir)
     try:
         if _is_of_member(data_dir, before):
@@ -143,8 +151,8 @@ def settle_identity(data_dir: Path, epoch: int, log: Log) -> None:
 
 
 def save_lost_files(engine: Engine, child: Child, log: Log) -> None:
-    """Write the open files to where they belong, then ask for a restart of the processes that still
-    read the old ones. Returns when the supervisor says stop."""
+    """Write the open files to their original paths, then ask for a restart of the processes, which
+    still read the lost files. Returns when the supervisor orders a stop."""
     began = time.monotonic()
     lost = engine.lost()
     log.error(
@@ -180,7 +188,7 @@ def save_lost_files(engine: Engine, child: Child, log: Log) -> None:
 
 
 def _wait(child: Child, seconds: float) -> None:
-    """Do nothing, unless the supervisor says stop."""
+    """Sleep for `seconds`, or until the supervisor orders a stop."""
     end = time.monotonic() + seconds
     while not child.stopping and time.monotonic() < end:
         child.read_control()

@@ -21,7 +21,7 @@ from zkd.telemetry.metrics.namespace_writes import NamespaceWrites
 from zkd.telemetry.metrics.registry import Dump, Metrics
 from zkd.telemetry.metrics.shares import Pace, Pick, Shares, path_pick
 from zkd.telemetry.metrics.top_keys import TopKeys, TopKeysLog, shortened
-from zkd.tree.effects import CHANGED
+from zkd.tree.effects import CHANGED, Effect
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -29,18 +29,20 @@ if TYPE_CHECKING:
     from zkd.storage.engine import Engine
     from zkd.telemetry.logs import Log
 
-GATHERED_MAX: Final = 64
+BATCHES_MAX: Final = 64
+"""The number of batches that are recorded before they are counted."""
 TICK_S: Final = 0.25
-"""The tick of the samples for the most written paths."""
+"""The length of one sampling period for the most written paths."""
 TREND_S: Final = 3600.0
 TREND_STEP_S: Final = 60.0
+"""The free disk space is recorded at this interval, and its trend is taken over TREND_S."""
 
 
 class StorageMetrics(Metrics):
     """The metrics of the storage process.
 
-    The stages that Apache ZooKeeper has in its sync processor are one here: a batch waits for the
-    end of the one before, and all of it takes as long as its commit.
+    The stages of Apache ZooKeeper's SyncRequestProcessor are a single stage here: a batch waits for
+    the previous batch, and each of its transactions takes as long as the batch's commit.
     """
 
     def __init__(self, config: Config, log: Log, engine: Engine, exposed: ExposedFiles) -> None:
@@ -48,14 +50,16 @@ class StorageMetrics(Metrics):
         self._engine = engine
         self._folders = sorted({config.data_dir, config.data_log_dir})
         self._log, self._data = config.data_log_dir, config.data_dir
-        self._gathered: list[tuple[float, int, int, int, float]] = []
-        """(seconds of the commit, transactions, ms since the first was prepared, last zxid, end)"""
+        self._batches: list[tuple[float, int, int, int, float]] = []
+        """The batches that are not counted yet: the duration of the commit in s, the number of
+        transactions, the age of the first one in ms, the last zxid, and the monotonic end time."""
         self._marks = {"append": Marks(), "durable": Marks()}
         self._took_ms = 0
-        """The commit before: longer than that nothing waits here."""
+        """The duration of the previous commit, which is the longest that a batch can have
+        queued."""
         self.stalls = Stalls(self, config, log)
         self._flushes = 0
-        self._free: dict[Path, deque[tuple[float, int]]] = {one: deque() for one in self._folders}
+        self._free: dict[Path, deque[tuple[float, int]]] = {path: deque() for path in self._folders}
         self._fsync = self.summary("fsynctime")
         self._fsync_seconds = self.histogram("zkd_fsync_seconds")
         self._flush_seconds = self.histogram("zkd_tree_flush_seconds")
@@ -66,14 +70,14 @@ class StorageMetrics(Metrics):
         self._writes_by = self.summary_set("write_per_namespace")
         self._tally = NamespaceWrites()
         self._paths = TopKeys(config)
-        self._told = TopKeysLog(config, log, writes=self._paths)
+        self._top_log = TopKeysLog(config, log, writes=self._paths)
         self._depth = config.path_stats_max_depth
         self._samples = config.metrics_sampling
         self._shares, self._pace = Shares(self._paths), Pace()
-        self._unseen = self._gap = 0
-        """Transactions since the last sample, and how many lead to the next sample."""
+        self._unsampled = self._gap = 0
+        """The transactions since the last sample, and the number at which the next is taken."""
         self._in_tick = 0
-        """Transactions of this tick up to its last sample."""
+        """The number of transactions in this tick, up to its last sample."""
         self._tick_began = -math.inf
         self.gauge_set("zkd_top_path_writes", lambda: self._paths.top(time.monotonic()))
         self.gauge_set("zkd_top_path_writes_rate", lambda: self._paths.rates(time.monotonic()))
@@ -89,48 +93,52 @@ class StorageMetrics(Metrics):
             self.summary("startup_txns_loaded").add(engine.replayed)
             self.summary("startup_txns_load_time").add(round(engine.recovery_s * 1000))
 
-    # -- fed -----------------------------------------------------------------------------------
+    # -- recording-----------------------------------------------------------------------------
 
     def appended(self, batch: list[tuple[Any, ...]], took_s: float) -> None:
-        """A batch has been committed and announced."""
+        """Record a batch after its commit, which took `took_s`, and its announcement."""
         prepared_ms = time_of(batch[0][BODY])
         late_ms = max(0, int(time.time() * 1000) - prepared_ms)
         now = time.monotonic()
-        self._gathered.append((took_s, len(batch), late_ms, batch[-1][ZXID], now))
+        self._batches.append((took_s, len(batch), late_ms, batch[-1][ZXID], now))
         self._tally.add(batch)
         if self._samples:
             if now >= self._tick_began + TICK_S:
                 self._begin_tick(now)
-            self._unseen += len(batch)
-            if self._unseen >= self._gap:
+            self._unsampled += len(batch)
+            if self._unsampled >= self._gap:
                 self._sample(batch, now)
-        if len(self._gathered) >= GATHERED_MAX:
+        if len(self._batches) >= BATCHES_MAX:
             self._count()
 
     def _begin_tick(self, now: float) -> None:
-        if self._unseen:  # they belong to the last tick, which may be long past
-            self._shares.divide(self._unseen, self._tick_began + TICK_S)
+        if self._unsampled:  # they belong to the last tick, which may be long past
+            self._shares.divide(self._unsampled, self._tick_began + TICK_S)
         self._pace.begin()
-        self._unseen = self._gap = self._in_tick = 0
+        self._unsampled = self._gap = self._in_tick = 0
         self._tick_began = now
-        self._told.look(now)
+        self._top_log.look(now)
 
     def _sample(self, batch: list[tuple[Any, ...]], now: float) -> None:
-        """Let some transactions of a batch stand for all since the last sample."""
+        """Pick a few transactions of a batch to represent all transactions since the last
+        sample."""
         picks, offset = self._pace.picks(len(batch)), random()
         places = [min(int((n + offset) * len(batch) / picks), len(batch) - 1) for n in range(picks)]
         self._shares.picked([self._pick(batch[place]) for place in places])
-        self._shares.divide(self._unseen, now)
-        self._in_tick += self._unseen
-        self._unseen, self._gap = 0, self._pace.gap(self._in_tick)
+        self._shares.divide(self._unsampled, now)
+        self._in_tick += self._unsampled
+        self._unsampled, self._gap = 0, self._pace.gap(self._in_tick)
 
     def _pick(self, txn: tuple[Any, ...]) -> Pick:
-        if txn[EFFECTS] and txn[EFFECTS][0][0] <= CHANGED:
-            return path_pick(shortened(txn[EFFECTS][0][1], self._depth))
+        effects: list[Effect] = txn[EFFECTS]
+        if effects:
+            kind, path = effects[0][:2]
+            if kind <= CHANGED:
+                return path_pick(shortened(path, self._depth))
         return ()
 
     def tree_changed(self) -> None:
-        """The tree's file has another version, perhaps after a flush."""
+        """Record the duration of a flush, if one caused the tree's new version."""
         tree = self._engine.tree
         if tree.flushes != self._flushes:
             self._flushes = tree.flushes
@@ -138,24 +146,24 @@ class StorageMetrics(Metrics):
             self.summary("snapshottime").add(round(tree.flush_s * 1000))
 
     def _count(self) -> None:
-        """Count the batches that have been gathered."""
-        gathered, self._gathered = self._gathered, []
-        if not gathered:
+        """Add the recorded batches to the metrics."""
+        batches, self._batches = self._batches, []
+        if not batches:
             return
         for name, sums in self._tally.take().items():
             self._writes_by.add_sum(name, *sums)
-        times_ms = [round(one[0] * 1000) for one in gathered]
-        sizes = [one[1] for one in gathered]
+        times_ms = [round(took_s * 1000) for took_s, _, _, _, _ in batches]
+        sizes = [size for _, size, _, _, _ in batches]
         self._fsync.add_all(times_ms)
-        self._fsync_seconds.add_all([one[0] for one in gathered])
+        self._fsync_seconds.add_all([took_s for took_s, _, _, _, _ in batches])
         self.summary("sync_process_time").add_all(times_ms)
         self.summary("sync_processor_batch_size").add_all(sizes)
         self.summary("sync_processor_queue_size").add_all(sizes)
         self.counter("sync_processor_request_queued").value += sum(sizes)
-        for took_s, _, _, zxid, end in gathered:
+        for took_s, _, _, zxid, end in batches:
             self._marks["append"].add(zxid, end - took_s)
             self._marks["durable"].add(zxid, end)
-        late_ms = [one[2] for one in gathered]
+        late_ms = [late for _, _, late, _, _ in batches]
         before_ms, self._took_ms = [self._took_ms, *times_ms], times_ms[-1]
         queued_ms = [
             max(0, min(late - ms, before))
@@ -167,29 +175,30 @@ class StorageMetrics(Metrics):
         self._propagation.add_batches(late_ms, sizes)
 
     def steps(self, zxids: list[int]) -> dict[int, dict[str, float]]:
-        """What is known of these transactions (frontend/slow_requests.py)."""
+        """Return when these transactions were appended and became durable, for the report of a slow
+        request. A zxid that is no longer known has no times."""
         self._count()
         return known(self._marks, zxids)
 
-    # -- asked ---------------------------------------------------------------------------------
+    # -- reporting-----------------------------------------------------------------------------
 
     def dump(self) -> Dump:
-        """All values, up to date."""
+        """Return the current values of all metrics."""
         self._count()
         return super().dump()
 
     def fsync_counts(self) -> list[int]:
-        """The number of the log's syncs in each bucket of their durations."""
+        """Return the number of the log's syncs in each bucket of `zkd_fsync_seconds`."""
         self._count()
         return list(self._fsync_seconds.counts)
 
     def reset(self) -> None:
-        """What `srst` does."""
+        """Reset the metrics, as the four-letter word `srst` does."""
         self._count()
         super().reset()
 
     def _sequence(self) -> dict[str, int]:
-        """The highest counter of all znodes that make sequential names (or had many children)."""
+        """Return the path and value of the highest creation counter; empty if none is known."""
         path, counter = self._engine.tree.counters.highest()
         return {path: counter} if path else {}
 
@@ -197,37 +206,38 @@ class StorageMetrics(Metrics):
         return {str(folder): free_bytes(folder) for folder in self._folders}
 
     def _disk_full(self) -> dict[str, float]:
-        """Where the room shrinks: until it is gone, at the rate of the last hour."""
+        """Return the seconds until each shrinking disk is full, at the rate of the last hour."""
         now = time.monotonic()
-        found: dict[str, float] = {}
-        for folder, seen in self._free.items():
+        seconds: dict[str, float] = {}
+        for folder, samples in self._free.items():
             free = free_bytes(folder)
-            left_s = seconds_left(seen, now, free)
+            left_s = seconds_left(samples, now, free)
             if left_s is not None:
-                found[str(folder)] = left_s
-            if not seen or now - seen[-1][0] >= TREND_STEP_S:
-                seen.append((now, free))
-        return found
+                seconds[str(folder)] = left_s
+            if not samples or now - samples[-1][0] >= TREND_STEP_S:
+                samples.append((now, free))
+        return seconds
 
 
-def seconds_left(seen: deque[tuple[float, int]], now: float, free: int) -> float | None:
-    """How long `free` bytes last, at the rate since the oldest of `seen` (s, bytes) that is not
-    older than an hour; None if that is too short a time, or nothing shrinks."""
-    while seen and now - seen[0][0] > TREND_S:
-        seen.popleft()
-    if not seen or now - seen[0][0] < TREND_STEP_S or seen[0][1] <= free:
+def seconds_left(samples: deque[tuple[float, int]], now: float, free: int) -> float | None:
+    """Return how long `free` bytes last at the rate of the last hour, or None if the samples cover
+    too short a time or the space is not shrinking. `samples` are (time in s, free bytes); older
+    ones are removed."""
+    while samples and now - samples[0][0] > TREND_S:
+        samples.popleft()
+    if not samples or now - samples[0][0] < TREND_STEP_S or samples[0][1] <= free:
         return None
-    return free * (now - seen[0][0]) / (seen[0][1] - free)
+    return free * (now - samples[0][0]) / (samples[0][1] - free)
 
 
 def free_bytes(folder: Path) -> int:
-    """What this user may still write there."""
+    """Return the bytes that an ordinary user may still write to the file system of `folder`."""
     disk = os.statvfs(folder)
     return disk.f_bavail * disk.f_frsize
 
 
 def size_of(folder: Path, pattern: str) -> int:
-    """Bytes of the files of a directory that match."""
+    """Return the total size in bytes of the files in `folder` that match a glob pattern."""
     total = 0
     for path in folder.glob(pattern):
         with contextlib.suppress(FileNotFoundError):

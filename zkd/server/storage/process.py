@@ -1,17 +1,17 @@
-"""The storage process: the only writer of the log and of the tree's file, driven by messages.
+"""The main loop of the storage process, and its handlers of bus messages.
 
-    peer -- TXNS --> _receive: one batch of all that has arrived
+    peer -- TXNS --> _receive: collects all transactions that have arrived into one batch
                      _append: one commit of the log, one fsync
                      Subscribers.announce -- DURABLE --> front-ends, peer
-                     _work, in slices: gather changes for the tree, purge; begin flushes and
-                     checkpoints, which run in threads
+                     _work, in short slices: folds transactions into the tree, purges the log,
+                     and starts flushes and checkpoints, which run in threads
 
-Alone, what is durable is committed. In an ensemble the peer says what is committed (COMMITTED), and
-orders changes of the history: epochs, truncation, a snapshot's tree for the present one. Each is
-answered when it and everything before it is durable.
+On a standalone server, a durable transaction is committed. In an ensemble, the peer reports commits
+(COMMITTED) and orders changes of the history: new epochs, a truncation, or the installation of a
+snapshot. Each order is answered when it and everything before it is durable.
 
-After a failed append nothing is accepted until the peer opens the next incarnation; what belongs to
-an older incarnation is dropped.
+After an append has failed on a full disk, nothing is accepted until the peer opens the next
+incarnation. Messages of an older incarnation are dropped.
 """
 
 from __future__ import annotations
@@ -63,31 +63,31 @@ from zkd.telemetry import logs
 if TYPE_CHECKING:
     from zkd.server.child import Child
 
-LOOK_S: Final = 0.02
-"""How often the control channel is read, and the longest wait for a message."""
+UPKEEP_EVERY_S: Final = 0.02
+"""The interval of `_upkeep`, which is also the longest wait for a message."""
 WORK_EVERY_S: Final = 0.001
-"""How often background work gets a slice while messages keep coming."""
+"""The interval between slices of background work while messages keep arriving."""
 REST_S: Final = 0.005
-"""The same when the last slice left nothing to do."""
+"""The interval after a slice that left no background work to do."""
 SLICE_S: Final = 0.0003
-"""How long a slice may take, and so how long a write may wait for its end."""
+"""The maximum duration of a slice of background work, which a write may have to wait for."""
 PAUSE_S: Final = 0.001
 """The wait for a message between two slices. The scheduler lets a process that never sleeps keep
 its core for milliseconds, and the peer or a front-end may be waiting for that core. (epoll counts
 whole milliseconds.)"""
 FILES_EVERY_S: Final = 0.25
-"""How often storage looks whether its files still have their names."""
-TOLD_EVERY_S: Final = 1.0
+"""The interval between checks for data files that were removed or moved."""
+REPORT_EVERY_S: Final = 1.0
 """The interval between reports on the progress of a migration."""
 TIMES_EVERY_S: Final = 600.0
-"""How often the files get new times, for jobs that remove old files."""
+"""The interval between calls of `touch_live_files`."""
 WAL_MEND: Final = (
     "another process was reading the database, or the disk is full; no data was lost, but do not "
     "delete this file, and do not copy the database without it"
 )
 
 
-class Storage:
+class StorageProcess:
     """The storage process: its main loop, its messages, and the engine that it drives."""
 
     def __init__(self, child: Child) -> None:
@@ -96,10 +96,10 @@ class Storage:
         config = child.config
         settings = replace(storage_settings(config), must_exist=child.served)
         self.began = time.monotonic()
-        self._told_at = 0.0
-        """When the log has last been told how far the start is."""
+        self._reported_at = 0.0
+        """The monotonic time of the last report on the progress of a migration."""
         self.restored = maintenance.run_pending_restores(config, settings, self.log, child.alive)
-        """What came of a restore that this launch began with."""
+        """The result of the restore that ran at the start of this launch; empty if none ran."""
         if not config.distributed:
             maintenance.seal_before_fork(config)
         self.engine = Engine(
@@ -107,26 +107,27 @@ class Storage:
             config.data_log_dir,
             settings,
             effects_of=replayer(settings),
-            progress=self._progress,
-            migrating=self._migrating,
+            progress=self._report_replay,
+            migrating=self._report_migration,
         )
         if config.history_retain:
             self.engine.needed_above = 0
-        self._tell_migration()
+        self._log_migration()
         if not config.distributed:
             maintenance.settle_identity(config.data_dir, self.engine.epochs[0], self.log)
         for note in self.engine.notes:
             self.log.warning("storage.note", note=note)
         self.bus = child.join_bus()
         self.inbox = self.bus.inbox
-        self.subscribers = Subscribers(self.bus, self.engine, alone=not config.distributed)
+        self.subscribers = Subscribers(self.bus, self.engine, standalone=not config.distributed)
         self.accepting = False
-        """Whether transactions of the present incarnation go into the log."""
+        """Whether transactions of the current incarnation are appended to the log."""
         self.committed = 0
-        """What the peer has committed and `_commit` has not given to the engine yet, or 0."""
+        """The last zxid from COMMITTED, until `_commit` passes it to the engine; otherwise 0."""
         self.slow_commits = 0
         self.delay_s = self.poll_s = 0.0
-        """How long a batch waits for more transactions, and for each of them."""
+        """The longest wait to fill a batch (flushDelay), and the longest wait for one more
+        message."""
         self.slow_commit_s = 0.0
         self.batch_max = 1
         self._configure()
@@ -135,12 +136,12 @@ class Storage:
         folders = {config.data_dir, config.data_log_dir}
         self.warnings = EarlyWarnings(self.log, folders, self.exposed)
         self.files_at = self.times_at = 0.0
-        """When the names of the files, and their times, are looked at again."""
+        """The monotonic times of the next check of the files and the next `touch_live_files`."""
         child.on_launches = self.subscribers.forget_ended
         child.on_reload = self._configure
 
     def _configure(self) -> None:
-        """Take from the configuration what may change while the server runs."""
+        """Apply the settings that a reload can change."""
         config = self.child.config
         self.delay_s = config.flush_delay / 1000
         poll_ms = config.max_write_queue_poll_time
@@ -150,27 +151,27 @@ class Storage:
         self.batch_max = config.max_batch_size or sys.maxsize
         self.engine.reconfigure(storage_settings(config))
 
-    def _progress(self, done: int, total: int) -> None:
-        """The log above the tree is being replayed: tell the operator how far it is."""
+    def _report_replay(self, done: int, total: int) -> None:
+        """Report to the supervisor how much of the log has been replayed at startup."""
         self.child.alive()
         took_s = time.monotonic() - self.began
         left_s = took_s / done * (total - done) if done else 0.0
         progress = f"Recovering: {done * 100 // total} %, {done} of {total} transactions replayed"
         self.child.say(status=f"{progress}, {left_s:.0f} s left")
 
-    def _migrating(self, done: int, total: int) -> None:
-        """The tree is being copied into the present storage format: tell how far that is."""
+    def _report_migration(self, done: int, total: int) -> None:
+        """Report to the supervisor how much of the tree has been copied to the new format."""
         self.child.alive()
         now = time.monotonic()
-        if now < self._told_at + TOLD_EVERY_S:
+        if now < self._reported_at + REPORT_EVERY_S:
             return
-        self._told_at = now
+        self._reported_at = now
         left_s = (now - self.began) / done * (total - done)
         progress = f"Migrating the data to storage format {formats.TREE}: {done * 100 // total} %"
         self.child.say(status=f"{progress}, {left_s:.0f} s left")
 
-    def _tell_migration(self) -> None:
-        """Log what has become of a tree of an earlier storage format."""
+    def _log_migration(self) -> None:
+        """Log the result of the migration from an earlier storage format, if one was attempted."""
         done = self.engine.migration
         if done is None:
             return
@@ -180,7 +181,7 @@ class Storage:
             return
         self.log.info(
             "storage.migrated",
-            old=done.found,
+            old=done.old_format,
             new=formats.TREE,
             znodes=done.nodes,
             seconds=round(done.seconds, 3),
@@ -189,7 +190,7 @@ class Storage:
     # -- the main loop -------------------------------------------------------------------------
 
     def run(self) -> None:
-        """Serve until the supervisor says stop, or until the log fails for good."""
+        """Serve until the supervisor orders a stop, then close the files. Raises LogFailed."""
         try:
             self._serve()
             self.engine.check_files()
@@ -203,14 +204,14 @@ class Storage:
                 )
 
     def _serve(self) -> None:
-        """Messages come first; then a slice of background work, and now and then the rest."""
+        """Run the main loop. Messages have priority over background work and upkeep."""
         child = self.child
         work_at = upkeep_at = 0.0
         more_work = True
         child.ready()
         now = time.monotonic()
         while not child.stopping:
-            wait_s = PAUSE_S if more_work else LOOK_S
+            wait_s = PAUSE_S if more_work else UPKEEP_EVERY_S
             frame = self.inbox.recv(wait_s)
             if frame:
                 self._receive(frame)
@@ -221,26 +222,27 @@ class Storage:
             if not frame or now >= work_at:
                 more_work = self._work(quiet=not frame)
                 work_at = now + (WORK_EVERY_S if more_work else REST_S)
-            self.subscribers.tell_peer(now)
+            self.subscribers.notify_peer(now)
             if now >= upkeep_at:
-                upkeep_at = now + LOOK_S
+                upkeep_at = now + UPKEEP_EVERY_S
                 self._upkeep(now)
         while self._receive(b""):
             pass
 
     def _work(self, *, quiet: bool) -> bool:
-        """A slice of taking changes into the tree, checkpoints and purging; whether there is more
-        to do."""
+        """Do one slice of background work. Returns True if more is ready. `quiet` means that no
+        message was waiting."""
         engine = self.engine
         more = engine.work(SLICE_S, quiet=quiet)
         if engine.tree_version != self.subscribers.tree_version:
-            engine.check_files()  # the others will open them by name
+            engine.check_files()  # the other processes will open the files by name
             self.subscribers.announce()
             self.metrics.tree_changed()
         return more
 
     def _upkeep(self, now: float) -> None:
-        """What has time: the supervisor, the names and times of the files, early warnings."""
+        """Do the periodic tasks: read the control channel, check the files, and log early
+        warnings."""
         child, engine = self.child, self.engine
         child.read_control()
         child.alive(now)
@@ -248,21 +250,22 @@ class Storage:
             self.files_at = now + FILES_EVERY_S
             if made := engine.check_files():
                 self.log.warning("storage.files_made_again", files=[str(path) for path in made])
-            self.warnings.look(now, engine.tree.counters.highest())
-            self.warnings.history(engine.keeper.backlog_bytes, engine.keeper.hold_bytes)
+            self.warnings.check(now, engine.tree.counters.highest())
+            self.warnings.check_history(engine.keeper.backlog_bytes, engine.keeper.hold_bytes)
         if now >= self.times_at:
             self.times_at = now + TIMES_EVERY_S
             touch_live_files(dict.fromkeys((engine.data_dir, engine.log_dir)))
-        self.subscribers.tell_admin(now)
+        self.subscribers.notify_admin(now)
 
-    # -- the way of a batch --------------------------------------------------------------------
+    # -- appending a batch ---------------------------------------------------------------------
 
     def _receive(self, frame: bytes | memoryview) -> bool:
-        """Handle a message and all that have arrived behind it; b"" for only the latter.
+        """Handle `frame`, unless it is empty, and all other messages that have arrived.
 
-        Their transactions become one batch, which is appended at the end, or before a message that
-        must come after it. True if a batch was full: more may have arrived, but the main loop goes
-        on first."""
+        Their transactions form one batch, which is appended at the end, or before a message that
+        must follow it. Returns True if a batch reached maxBatchSize: more messages may then be
+        waiting, but the main loop gets a turn first.
+        """
         batch: list[tuple[Any, ...]] = []
         incarnation = self.engine.incarnation
         deadline = 0.0
@@ -277,9 +280,7 @@ class Storage:
                             full = True
                             self._append(batch[: self.batch_max])
                             batch = batch[self.batch_max :]
-                elif isinstance(
-                    message, CommittedMessage
-                ):  # waits for the end of the batch, and does not part it
+                elif isinstance(message, CommittedMessage):  # takes effect after the batch
                     if message.incarnation == incarnation:
                         self.committed = message.zxid
                 elif isinstance(message, KeepMessage):
@@ -292,7 +293,7 @@ class Storage:
                     incarnation = self.engine.incarnation
             if full:
                 break
-            # One read has taken all that has arrived, unless it is much.
+            # A single read of the socket returns all waiting messages, unless they are large.
             frame = self.inbox.recv() if polls or self.inbox.unread else self.inbox.read()
             if not frame and batch and self.delay_s:  # flushDelay: wait for more
                 deadline = deadline or time.monotonic() + self.delay_s
@@ -308,7 +309,7 @@ class Storage:
         return full
 
     def _append(self, batch: list[tuple[Any, ...]]) -> None:
-        """Write a batch with one commit of the log (one fsync), and say that it is durable."""
+        """Write a batch with one commit of the log (one fsync), and announce that it is durable."""
         if not self.accepting:
             return
         began = time.perf_counter()
@@ -326,13 +327,14 @@ class Storage:
             self.log.warning("log.slow_commit", ms=round(took_s * 1000), rows=len(batch))
 
     def _commit(self) -> None:
-        """In an ensemble: take what the peer has committed into the tree."""
+        """In an ensemble, pass the peer's last committed zxid to the engine."""
         zxid, self.committed = self.committed, 0
         failpoints.hit("member.before-commit")
         self.engine.commit(zxid)
 
     def _refuse(self, reason: str) -> None:
-        """The disk is full: nothing is accepted until the peer opens the next incarnation."""
+        """Report a full disk to the peer, and accept nothing until it opens the next
+        incarnation."""
         self.accepting = False
         engine, peer = self.engine, self.subscribers.peer
         self.log.error("log.full", reason=reason, durable=hex(engine.durable))
@@ -366,8 +368,7 @@ class Storage:
                 self._refuse(str(e))
 
     def _change_history(self, message: EpochsMessage | TruncateMessage | InstallMessage) -> None:
-        """In an ensemble: epochs, a shorter log, or a snapshot's tree for the present one. The
-        answer goes out when that is durable."""
+        """Carry out an order of a member's peer, and answer when the change is durable."""
         engine, peer = self.engine, self.subscribers.peer
         assert peer is not None
         if isinstance(message, EpochsMessage):
@@ -381,7 +382,7 @@ class Storage:
         else:
             zxid, rows = message.zxid, message.rows
             if message.put_aside:
-                self._put_aside(message.put_aside)
+                self._rescue(message.put_aside)
             engine.switch_generation(
                 zxid, (message.accepted, message.current), rows, message.fuzzy_upto
             )
@@ -390,8 +391,9 @@ class Storage:
             self.log.info("snapshot.installed", zxid=hex(zxid), rows=len(rows))
             self.subscribers.announce()
 
-    def _put_aside(self, reason: str) -> None:
-        """Keep the data that the leader's snapshot is about to replace."""
+    def _rescue(self, reason: str) -> None:
+        """Keep a copy of the data that the leader's snapshot is about to replace, and log its
+        path."""
         kept = self.engine.rescue(self.child.alive)
         config = self.child.config.source or "CONFIG"
         self.log.error(
@@ -403,7 +405,7 @@ class Storage:
         )
 
     def _open(self, peer_launch: int) -> None:
-        """A peer begins (again): what came before belongs to an older incarnation."""
+        """Open the next incarnation for a peer that has started or resumes after a full disk."""
         peer = self.subscribers.connect_peer(peer_launch)
         engine = self.engine
         try:
@@ -427,7 +429,7 @@ class Storage:
                 engine.tree_zxid,
                 engine.generation,
                 *engine.epochs,
-                engine.must_synchronise,
+                engine.must_synchronize,
                 engine.committed,
             )
         )
@@ -474,10 +476,10 @@ class Storage:
 
 
 def main(child: Child) -> None:
-    """Run the storage process. After a failed write or fsync it ends, without a word to the
-    peer: the next launch reads what the disk holds, and the peer goes on from there."""
+    """Run the storage process. After a failed write or fsync it exits without notifying the peer.
+    The next launch reads what is on the disk, and the peer continues from there."""
     try:
-        Storage(child).run()
+        StorageProcess(child).run()
     except LogFailed as e:
         raise OperatorError(
             f"a write or an fsync failed: {e}",

@@ -1,10 +1,12 @@
-"""The processes that are notified of durable transactions, and when each is notified.
+"""Notifies the other processes of durable transactions (DURABLE).
 
-A standalone server: front-ends after each commit of the log, because their clients wait for it. The
-peer only drops what the disk holds, so it is not woken for each batch.
-A member of an ensemble: the peer after each commit of the log, because it acknowledges to the
-leader; front-ends when the tree's file has another version, which they read from then on.
-The admin process: now and then, and what is committed instead.
+On a standalone server, front-ends are notified after each commit of the log, because their clients
+are waiting. The peer only frees memory in response, so it is not woken for each batch.
+
+On a member of an ensemble, the peer is notified after each commit of the log, because it
+acknowledges to the leader. Front-ends are notified only when the tree's file has a new version.
+
+The admin process is notified at intervals, of the committed zxid instead of the durable one.
 """
 
 from __future__ import annotations
@@ -21,36 +23,36 @@ if TYPE_CHECKING:
     from zkd.storage.engine import Engine
 
 PEER_EVERY_S: Final = 0.01
-"""How often the peer of a standalone server hears what is durable, while that changes."""
+"""The minimum interval between notifications of a standalone server's peer."""
 ADMIN_EVERY_S: Final = 0.1
-"""How often the admin process hears what is committed, while that changes."""
+"""The minimum interval between notifications of the admin process."""
 
 
 class Subscribers:
-    """The outboxes to these processes; `announce` is called after each commit of the log."""
+    """The outboxes to the peer, the front-ends and the admin process."""
 
-    def __init__(self, bus: Bus, engine: Engine, *, alone: bool) -> None:
-        """`alone`: this server is no member of an ensemble, so what is durable is committed."""
+    def __init__(self, bus: Bus, engine: Engine, *, standalone: bool) -> None:
         self._bus = bus
         self._engine = engine
-        self._alone = alone
+        self._standalone = standalone
         self.peer: Outbox | None = None
         self._frontends: dict[str, Outbox] = {}
         self._admin: Outbox | None = None
         self._sequence = 0
         self.tree_version = 0
-        """The one that was announced last."""
-        self._peer_waits = False
-        """Something is durable of which the peer has not heard."""
+        """The version of the tree in the last announcement."""
+        self._peer_is_behind = False
+        """Whether there is an announcement that the peer has not been sent."""
         self._peer_at = 0.0
         self._admin_zxid = -1
-        """The last committed zxid that the admin process has heard of."""
+        """The last committed zxid that was sent to the admin process."""
         self._admin_at = 0.0
 
-    # -- who they are --------------------------------------------------------------------------
+    # -- subscriptions -------------------------------------------------------------------------
 
     def connect_peer(self, launch: int) -> Outbox:
-        """The outbox to this launch of the peer."""
+        """Return the outbox to this launch of the peer, and close the outbox to any other
+        launch."""
         if self.peer is None or self.peer.launch != launch:
             if self.peer is not None:
                 self.peer.close()
@@ -58,7 +60,7 @@ class Subscribers:
         return self.peer
 
     def join(self, name: str, launch: int) -> None:
-        """A front-end or the admin process wants to hear what is durable."""
+        """Subscribe a launch of a front-end or of the admin process."""
         if name == "admin":
             if self._admin is not None:
                 if self._admin.launch >= launch:
@@ -76,7 +78,8 @@ class Subscribers:
         self.announce()
 
     def forget_ended(self, launches: dict[str, int]) -> None:
-        """Close the outboxes to those that have begun another launch: they join again."""
+        """Close the outboxes to processes that have been restarted; those subscribe again.
+        `launches` has the current launch number of each process."""
         if self._admin is not None and launches.get("admin", 0) > self._admin.launch:
             self._admin.close()
             self._admin = None
@@ -85,44 +88,46 @@ class Subscribers:
                 outbox.close()
                 del self._frontends[name]
 
-    # -- what they hear ------------------------------------------------------------------------
+    # -- notifications -------------------------------------------------------------------------
 
     def begin_incarnation(self) -> None:
-        """The numbers of announcements begin anew."""
+        """Restart the sequence numbers of announcements, and send the first one."""
         self._sequence = 0
         self.announce()
 
     def announce(self) -> None:
-        """Something more is durable, or the tree's file has another version."""
+        """Announce the durable zxid. Call this after each commit of the log, and when the tree has
+        a new version."""
         engine = self._engine
         self._sequence += 1
         tree_changed = self.tree_version != engine.tree_version
         self.tree_version = engine.tree_version
-        self._peer_waits = True
-        if not self._alone:
+        self._peer_is_behind = True
+        if not self._standalone:
             self._send_peer(0.0)  # first: the leader waits for its ack
-        if self._alone or tree_changed:
+        if self._standalone or tree_changed:
             frame = self._durable(engine.durable)
             for outbox in self._frontends.values():
                 outbox.send_frame(frame)
                 failpoints.hit("storage.between-announcements")
-        if self._alone and tree_changed:
+        if self._standalone and tree_changed:
             self._send_peer(time.monotonic())
 
-    def tell_peer(self, now: float) -> None:
-        """Send the peer what is durable, if it has not heard of it and its time has come."""
-        if self._peer_waits and now >= self._peer_at:
+    def notify_peer(self, now: float) -> None:
+        """Send the durable zxid to the peer, if the peer is behind and PEER_EVERY_S has passed."""
+        if self._peer_is_behind and now >= self._peer_at:
             self._send_peer(now)
 
     def _send_peer(self, now: float) -> None:
-        self._peer_waits = False
+        self._peer_is_behind = False
         self._peer_at = now + PEER_EVERY_S
         if self.peer is not None:
             failpoints.hit("storage.before-peer-hears")
             self.peer.send_frame(self._durable(self._engine.durable))
 
-    def tell_admin(self, now: float) -> None:
-        """Send the admin process what is committed, if that has changed and its time has come."""
+    def notify_admin(self, now: float) -> None:
+        """Send the committed zxid to the admin process, if it has changed and ADMIN_EVERY_S has
+        passed."""
         committed = self._engine.committed
         if self._admin is None or self._admin_zxid == committed or now < self._admin_at:
             return

@@ -1,9 +1,15 @@
-"""Writes an Apache ZooKeeper snapshot, from a file or from a leader, into a new tree file.
+"""Converts between tree files and Apache ZooKeeper's snapshots, in files or after a SNAP packet.
 
 Apache ZooKeeper keeps serving while it writes a snapshot, so the file is fuzzy: it has the tree at
 the zxid in its name, and some later changes. Two things in it may not fit its znodes: the list of
-ACLs, which was written before them, and the usage of quotas. Source: `DataTree.deserialize` of
-Apache ZooKeeper; docs/development/storage-formats.md 3.
+ACLs, which was written before them, and the usage of quotas.
+
+The stream after a SNAP packet has the sessions, ACLs and znodes of a snapshot, then SIGNATURE. It
+has no header, checksum or length, so only parsing finds its end. All functions hold only a few
+znodes at a time.
+
+Sources: `DataTree.java`, `Learner.java` and `LearnerHandler.java` of Apache ZooKeeper;
+docs/development/storage-formats.md 3 and quorum-protocol.md 3.
 """
 
 from __future__ import annotations
@@ -39,8 +45,8 @@ from zkd.tree import quota
 from zkd.tree.settings import TreeSettings
 
 UNKNOWN_ACL: Final = acls.encode([(0, "digest", "unknown:unknown")])
-"""Stands for an ACL that was first used while the snapshot was written, until a transaction sets
-that ACL again. It grants nothing."""
+"""The placeholder for an ACL that was first used while the snapshot was written, until a
+transaction sets that ACL again. It grants nothing."""
 GROUP_NODES: Final = 500
 GROUP_BYTES: Final = 1 << 20
 
@@ -125,7 +131,7 @@ def write_nodes(writer: GenerationWriter, nodes: Iterable[NodeRow]) -> int:
 
 
 def _groups(nodes: Iterator[NodeRow]) -> Iterator[list[NodeRow]]:
-    """A few nodes, and not too many bytes, at a time."""
+    """Yield the znodes in groups that end at GROUP_NODES znodes or GROUP_BYTES of data."""
     group: list[NodeRow] = []
     size = 0
     for node in nodes:
@@ -156,19 +162,19 @@ class StreamEnd:
 
     nodes: int
     size: int
-    """Bytes of the stream."""
+    """The length of the stream in bytes."""
     rest: bytes
-    """Read beyond its end."""
+    """The bytes that were read beyond the end of the stream."""
 
 
 def read_stream(
     file: Readable, writer: GenerationWriter, *, limit: int = DEFAULT_LIMIT
 ) -> StreamEnd:
-    """Put a stream into the next generation, which the caller finishes at the SNAP's zxid.
+    """Read a SNAP stream into a new generation, which the caller then finishes at the SNAP's zxid.
 
-    `file.read` may give less than it is asked for. FormatError, with the place, for a stream that
-    ends too early, makes no sense or has a string or buffer longer than `limit`; OperatorError
-    from the writer. The caller abandons the writer then."""
+    Raises FormatError if the stream is truncated, is malformed, or has a string or buffer longer
+    than `limit`, and OperatorError for a duplicate path. The caller must then abandon the writer.
+    """
     advice = f"this server accepts {limit} bytes; set jute.maxbuffer as on the other servers"
     source = SummingReader(file, "the snapshot from the leader", limit, advice)
     try:

@@ -1,8 +1,10 @@
-"""The transactions that an Apache ZooKeeper server has logged since a snapshot.
+"""Reads and writes Apache ZooKeeper's transaction logs, the files `version-2/log.ZXID`.
 
-It writes one when it starts, and then every snapCount transactions, but none when it stops: what it
-has acknowledged since then is in the files `log.ZXID` of its dataLogDir alone. In `version-2` they
-lie beside the snapshots, unless dataLogDir is another directory.
+A file has a header, then records of checksum, length, transaction and END_OF_RECORD, then zeros as
+padding. Apache ZooKeeper writes no snapshot when it stops, so its latest transactions are only in
+these files. They are beside the snapshots, unless dataLogDir is another directory.
+
+Source: `FileTxnLog.java` of Apache ZooKeeper.
 """
 
 from __future__ import annotations
@@ -41,7 +43,7 @@ _RECORD = Struct(">qi")
 FOLDER = "version-2"
 _OTHER_MEMBER = "use the directories of another member, or a copy of this file"
 TAIL_BYTES = 16 << 20
-"""How much is examined behind the last whole record of the log."""
+"""The number of bytes after the log's last intact record that are searched for further records."""
 
 
 class LogDamaged(OperatorError):
@@ -130,7 +132,8 @@ def read_txn_log(file: BinaryIO, name: str = "log") -> Iterator[LogRecord]:
 
 
 def has_record(content: bytes, zxid: int) -> bool:
-    """Whether a whole record of this transaction is anywhere in some bytes of a log file."""
+    """Whether `content`, any part of a log file, contains an intact record of transaction
+    `zxid`."""
     wanted = _LONG.pack(zxid)
     at = content.find(wanted, _RECORD.size + _ZXID_AT)
     while at >= 0:
@@ -152,12 +155,12 @@ def write_txn_log(file: Writable, bodies: Iterable[bytes]) -> None:
 
 def newest_snapshot(folder: Path) -> Path | None:
     """Return the last snapshot that the server of this dataDir has written."""
-    found = [path for path in (folder / FOLDER).glob("snapshot.*") if zxid_of(path.name) >= 0]
-    return max(found, key=lambda path: zxid_of(path.name), default=None)
+    snapshots = [path for path in (folder / FOLDER).glob("snapshot.*") if zxid_of(path.name) >= 0]
+    return max(snapshots, key=lambda path: zxid_of(path.name), default=None)
 
 
 def refuse_folders(data_dir: Path, log_dir: Path) -> None:
-    """Raises OperatorError if Apache ZooKeeper has its data in one of these."""
+    """Raise OperatorError if either directory contains data of Apache ZooKeeper."""
     for folder in (data_dir, log_dir):
         old = folder / FOLDER
         if old.is_dir() and any(old.iterdir()):
@@ -171,10 +174,10 @@ def refuse_folders(data_dir: Path, log_dir: Path) -> None:
 
 
 def rows_above(snapshot: Path, zxid: int) -> Iterator[tuple[int, bytes]]:
-    """The transactions above the snapshot's zxid, (zxid, body as zkd logs it), from beside it.
+    """Yield (zxid, body) of the transactions above `zxid` from the log files beside a snapshot.
 
-    None if it does not lie in a server's directory: then it is restored as it is. OperatorError if
-    it does and the log is elsewhere, or has a gap.
+    Yields nothing if the snapshot is not in a `version-2` directory. Raises OperatorError if it is,
+    but the log is elsewhere or has a gap.
     """
     if snapshot.parent.name != FOLDER:
         return
@@ -192,7 +195,7 @@ def rows_above(snapshot: Path, zxid: int) -> Iterator[tuple[int, bytes]]:
 def logged_above(
     folder: Path, zxid: int, warn: Callable[[str], None] = lambda text: None
 ) -> Iterator[tuple[int, bytes]]:
-    """(zxid, body) of the transactions above `zxid` in the log files of a directory.
+    """Yield (zxid, body) of the transactions above `zxid` in the log files of a directory.
 
     `warn` is called if the last file ends with a part of a record. Raises LogDamaged.
     """
@@ -225,7 +228,8 @@ def logged_above(
 
 
 def _require_next(zxid: int, last: int, path: Path) -> None:
-    """The first transaction of an epoch has the counter 1."""
+    """Raise LogDamaged unless `zxid` follows `last`, or is the first transaction of a later
+    epoch."""
     if zxid != last + 1 and not (zxid >> 32 > last >> 32 and zxid & 0xFFFFFFFF <= 1):
         raise LogDamaged(
             f"the transactions between 0x{last:x} and 0x{zxid:x} are missing",
@@ -237,12 +241,12 @@ def _require_next(zxid: int, last: int, path: Path) -> None:
 def log_files(folder: Path, zxid: int) -> list[Path]:
     """Return the log files in order, from the one that may hold the transaction after `zxid`."""
     paths = folder.iterdir() if folder.is_dir() else ()  # glob would hide a PermissionError
-    found = sorted((_first(path), path) for path in paths if _first(path) >= 0)
-    begun = [index for index, (first, _) in enumerate(found) if first <= zxid + 1]
-    return [path for _, path in found[begun[-1] if begun else 0 :]]
+    logs = sorted((_first(path), path) for path in paths if _first(path) >= 0)
+    begun = [index for index, (first, _) in enumerate(logs) if first <= zxid + 1]
+    return [path for _, path in logs[begun[-1] if begun else 0 :]]
 
 
 def _first(path: Path) -> int:
-    """The zxid with which a log file begins, by its name; -1 if it is not a log."""
-    found = re.fullmatch(r"log\.([0-9a-f]{1,16})", path.name)
-    return int(found[1], 16) if found else -1
+    """Return the first zxid of a log file, by its name; -1 for any other name."""
+    match = re.fullmatch(r"log\.([0-9a-f]{1,16})", path.name)
+    return int(match[1], 16) if match else -1

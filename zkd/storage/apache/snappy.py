@@ -3,7 +3,7 @@
     82 'SNAPPY' 00, int version, int compatible version, then blocks: int length, raw snappy block
     raw block: varint of the decoded length, then elements: literals, and copies of earlier bytes
 
-Reading needs no library; compression is left to cramjam, which only those install who want it.
+Reading needs no library. Writing needs the optional package cramjam.
 Sources: the format description of google/snappy; `SnappyOutputStream` of xerial/snappy-java.
 """
 
@@ -26,7 +26,7 @@ VERSION = 1
 
 
 class SnappyError(ValueError):
-    """The bytes are no snappy stream, or end too early."""
+    """The bytes are not a snappy stream, or are truncated."""
 
 
 class SnappyCutOff(SnappyError, EOFError):
@@ -42,7 +42,7 @@ def decode_block(block: bytes) -> bytes:
 
 
 def _decoded_length(block: bytes) -> tuple[int, int]:
-    """The number with which a block begins, and the position behind it."""
+    """Return the decoded length with which a block begins, and the offset after it."""
     length = 0
     for at in range(LENGTH_BYTES_MAX):
         length |= (block[at] & 0x7F) << 7 * at
@@ -118,7 +118,7 @@ class SnappyReader(io.RawIOBase):
         return True
 
     def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]
-        """Fill `buffer` from the present block; 0 at the end."""
+        """Fill `buffer` from the current block, and return the number of bytes; 0 at the end."""
         while self._at == len(self._block):
             head = self._source.read(4)
             if not head:
@@ -128,13 +128,14 @@ class SnappyReader(io.RawIOBase):
             if len(head) < 4 or len(block) < size:
                 raise SnappyCutOff("the stream ends within a block")
             self._block, self._at = decode_block(block), 0
-        some = self._block[self._at : self._at + len(buffer)]
-        buffer[: len(some)] = some
-        self._at += len(some)
-        return len(some)
+        piece = self._block[self._at : self._at + len(buffer)]
+        buffer[: len(piece)] = piece
+        self._at += len(piece)
+        return len(piece)
 
     def _read(self, size: int) -> bytes:
-        """Read in pieces: a file reserves what it is asked for, and `size` may be wrong."""
+        """Read up to `size` bytes in pieces, because `read` allocates the requested size, which may
+        be wrong."""
         parts = []
         while size and (part := self._source.read(min(size, READ_BYTES))):
             parts.append(part)
@@ -166,7 +167,7 @@ class SnappyWriter(io.RawIOBase):
         return True
 
     def write(self, data: bytes) -> int:  # type: ignore[override]
-        """Keep `data`; whole blocks leave at once."""
+        """Buffer `data`, and compress and write each complete block."""
         buffer = self._buffer
         buffer += data
         at = 0

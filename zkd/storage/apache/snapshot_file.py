@@ -1,12 +1,11 @@
-"""Apache ZooKeeper's files: snapshots and transaction logs, read and written.
+"""Reads and writes Apache ZooKeeper's snapshots as streams, without holding the znodes in memory.
 
-Both are streams: neither the nodes nor the records are held in memory. Snapshot: header, sessions,
-ACLs, nodes (parents first, the root as ""), then up to three sections, each closed by a seal, the
-Adler-32 of all bytes before it. Older servers write fewer sections: a file may end after a seal.
-Sessions, ACLs and nodes by themselves (`read_sessions` and so on, `write_tree`) are what a leader
-sends too: see conversion.py.
-Sources: `FileSnap.java`, `FileTxnLog.java`, `DataTree.java`, `SnapStream.java` of Apache ZooKeeper;
-docs/development/storage-formats.md 10 and 11.
+A snapshot has a header, sessions, ACLs and znodes (parents first, the root as ""), then the digest
+and the last zxid. The znodes and each later section end with a *seal*, the Adler-32 of all bytes
+before it. Older servers write fewer sections, so a file may end after any seal. A leader sends the
+same sessions, ACLs and znodes after a SNAP packet (conversion.py).
+
+Sources: `FileSnap.java`, `DataTree.java` and `SnapStream.java` of Apache ZooKeeper.
 """
 
 from __future__ import annotations
@@ -33,10 +32,11 @@ SNAPSHOT_MAGIC = b"ZKSN"
 GZIP_MAGIC = b"\x1f\x8b"
 FILE_VERSION = 2
 NO_ACL = -1
-"""The id of world:anyone:31, which is in no list."""
+"""The ID of the ACL world:anyone:31, which a snapshot does not list."""
 FIELD_MAX = 1 << 30
+"""The maximum length of a string, a buffer or a transaction, in bytes."""
 ACLS_MAX = 256 << 20
-"""Bytes of all lists of ACLs: they are held in memory while the nodes are read."""
+"""The maximum bytes of all ACLs together, which are held in memory while the znodes are read."""
 CHUNK = 1 << 18
 
 _INT = Struct(">i")
@@ -48,38 +48,39 @@ _END_OF_NODES = b"\0\0\0\1/"
 
 
 class Readable(Protocol):
-    """What is read from."""
+    """A file or socket stream with a `read` method."""
 
     def read(self, size: int, /) -> bytes: ...
 
 
 class Writable(Protocol):
-    """What is written to."""
+    """A file or socket stream with a `write` method."""
 
     def write(self, data: bytes, /) -> object: ...
 
 
 class FormatError(OperatorError):
-    """A file is not what its format says."""
+    """A snapshot or log violates Apache ZooKeeper's format."""
 
     def __init__(self, what: str, where: str) -> None:
         super().__init__(what, where, "use another snapshot or log of the same server")
 
 
 class EndsTooEarly(FormatError):
-    """A file lacks its end."""
+    """A snapshot or log is truncated."""
 
 
 class SummingReader:
-    """Reads from a file, keeping the Adler-32 of all that was taken.
+    """A buffered reader that keeps the Adler-32 of all consumed bytes.
 
-    Only `read` of the file is used; it may give less than was asked for, and nothing at its end.
+    The file's `read` may return fewer bytes than requested, and must return b"" at the end.
     """
 
     def __init__(
         self, file: Readable, name: str, field_max: int = FIELD_MAX, advice: str = ""
     ) -> None:
-        """`field_max`: the longest string or buffer that is taken. `advice`: for a longer one."""
+        """`field_max` is the longest string or buffer that is accepted. `advice` is added to the
+        error for a longer one."""
         self._advice = advice
         self._file = file
         self.name = name
@@ -95,28 +96,29 @@ class SummingReader:
         return self._before + self._at
 
     def adler(self) -> int:
-        """The Adler-32 of everything taken so far."""
+        """Return the Adler-32 of all bytes consumed so far."""
         self._sum = adler32(memoryview(self._buffer)[self._summed : self._at], self._sum)
         self._summed = self._at
         return self._sum
 
     def has(self, size: int) -> bool:
-        """Whether `size` more bytes are there; they are in the buffer then."""
+        """Buffer `size` more bytes without consuming them. Returns False if the file ends before
+        that."""
         if len(self._buffer) - self._at >= size:
             return True
         self.adler()
         parts = [self._buffer[self._at :]]
-        there = len(parts[0])
+        buffered = len(parts[0])
         self._before += self._at
-        while there < size:
-            part = self._read(CHUNK)  # not `size`, which may be wrong: a file would reserve it
+        while buffered < size:
+            part = self._read(CHUNK)  # not `size`, which may be wrong: `read` would allocate it
             if not part:
                 break
             parts.append(part)
-            there += len(part)
+            buffered += len(part)
         self._buffer = b"".join(parts)
         self._at = self._summed = 0
-        return there >= size
+        return buffered >= size
 
     def _read(self, size: int) -> bytes:
         try:
@@ -151,13 +153,13 @@ class SummingReader:
         return self.take(size)
 
     def text(self) -> str:
-        found = self.field()
-        if found is None:
+        encoded = self.field()
+        if encoded is None:
             raise self.error("a string is missing")
-        return found.decode("utf-8", "replace")
+        return encoded.decode("utf-8", "replace")
 
     def rest(self) -> bytes:
-        """What was read from the file and not taken."""
+        """Return the bytes that were read from the file but not consumed."""
         return self._buffer[self._at :]
 
     def error(self, what: str) -> FormatError:
@@ -165,15 +167,15 @@ class SummingReader:
 
 
 def read_sessions(source: SummingReader) -> Iterator[tuple[int, int]]:
-    """(session, timeout in ms)."""
+    """Yield (session, timeout in ms) for each session of a snapshot."""
     for _ in range(source.int_()):
         session, timeout = _SESSION.unpack(source.take(_SESSION.size))
         yield session, timeout
 
 
 def read_acls(source: SummingReader) -> dict[int, bytes | None]:
-    """The lists by their number."""
-    found: dict[int, bytes | None] = {NO_ACL: None}
+    """Read a snapshot's ACLs, and return the encoded ACL for each ID."""
+    lists: dict[int, bytes | None] = {NO_ACL: None}
     start = source.offset
 
     def require_room() -> None:
@@ -186,17 +188,17 @@ def read_acls(source: SummingReader) -> dict[int, bytes | None]:
         for _ in range(source.int_()):
             entries.append((source.int_(), source.text(), source.text()))
             require_room()
-        found[number] = acls.compact(acls.encode(entries))
+        lists[number] = acls.compact(acls.encode(entries))
         require_room()
-    return found
+    return lists
 
 
 def read_nodes(
     source: SummingReader, lists: Mapping[int, bytes | None], unknown_acl: bytes | None = None
 ) -> Iterator[NodeRow]:
-    """(path, data, raw stat, acl), parents first; numChildren is 0 in every stat.
+    """Yield a snapshot's znodes, parents first, with numChildren 0 in every stat.
 
-    A node whose ACL is not in `lists` gets `unknown_acl`; without that it raises FormatError.
+    A znode whose ACL is not in `lists` gets `unknown_acl`. If that is None, FormatError is raised.
     """
     while True:
         path = source.text()
@@ -223,16 +225,17 @@ class ZxidDigest:
 
 
 class SnapshotReader:
-    """A snapshot being read: `sessions` at once, then `nodes()` to the end, then the rest.
+    """Reads a snapshot. `sessions` is available at once; `digest` and `last_zxid` after `nodes` has
+    been exhausted.
 
-    Raises FormatError with the place; the seals are checked on the way, so what `nodes` has
-    handed out is proven only when it has ended.
+    Raises FormatError with the offset. The checksum follows the znodes, so the caller must not
+    trust them before `nodes` has ended.
     """
 
     def __init__(
         self, file: BinaryIO, name: str = "snapshot", *, unknown_acl: bytes | None = None
     ) -> None:
-        """`unknown_acl`: as in `read_nodes`."""
+        """Read the header, the sessions and the ACLs. `unknown_acl` is as in `read_nodes`."""
         self._unknown_acl = unknown_acl
         self._source = source = SummingReader(file, name)
         magic, _, _ = _HEADER.unpack(source.take(_HEADER.size))
@@ -242,12 +245,14 @@ class SnapshotReader:
         self._acls = read_acls(source)
 
         self.digest: ZxidDigest | None = None
-        """Known when `nodes` has ended, if the file has it."""
+        """The tree's digest; None if the file has none or `nodes` has not ended."""
         self.last_zxid: int | None = None
-        """The zxid when the snapshot was complete, if the file has it."""
+        """The zxid at which the snapshot was completed; None if the file lacks it or `nodes` has
+        not ended."""
 
     def nodes(self) -> Iterator[NodeRow]:
-        """(path, data, raw stat, acl), parents first, once; numChildren is 0 in every stat."""
+        """Yield the znodes as `read_nodes` does, then read the rest of the file. Call this only
+        once."""
         source = self._source
         yield from read_nodes(source, self._acls, self._unknown_acl)
         self._seal()
@@ -268,7 +273,7 @@ class SnapshotReader:
 
 
 def open_snapshot(path: Path) -> BinaryIO:
-    """The uncompressed bytes of a snapshot file, however it is compressed."""
+    """Open a snapshot file for reading, and decompress gzip or snappy if necessary."""
     file = path.open("rb")
     head = file.read(len(SNAPPY_MAGIC))
     file.seek(0)
@@ -285,7 +290,7 @@ def open_snapshot(path: Path) -> BinaryIO:
 
 
 def is_snapshot(path: Path) -> bool:
-    """Whether this looks like an Apache ZooKeeper snapshot, compressed or not."""
+    """Whether a file begins like an Apache ZooKeeper snapshot, compressed or not."""
     try:
         with open_snapshot(path) as file:
             return file.read(len(SNAPSHOT_MAGIC)) == SNAPSHOT_MAGIC
@@ -294,13 +299,15 @@ def is_snapshot(path: Path) -> bool:
 
 
 def zxid_of(name: str) -> int:
-    """What the name of a snapshot says, as Java reads it; -1 for another name."""
-    found = re.match(r"snapshot\.([0-9a-f]{1,16})(?![0-9a-zA-Z])", name)
-    return int(found[1], 16) if found else -1
+    """Return the zxid in a snapshot's file name, as Apache ZooKeeper parses it; -1 for any other
+    name."""
+    match = re.match(r"snapshot\.([0-9a-f]{1,16})(?![0-9a-zA-Z])", name)
+    return int(match[1], 16) if match else -1
 
 
 class SummingWriter:
-    """Writes to a file in large pieces, keeping the Adler-32 of everything."""
+    """A buffered writer that keeps the Adler-32 of all written bytes. The caller must call `flush`
+    at the end."""
 
     def __init__(self, file: Writable) -> None:
         self._file = file
@@ -333,7 +340,8 @@ def write_tree(
     sessions: Mapping[int, int],
     acl_lists: Iterable[bytes | None],
 ) -> int:
-    """Sessions, ACLs and nodes, as `write_snapshot` takes them; how many nodes."""
+    """Write sessions, ACLs and znodes, which are as in `write_snapshot`. Returns the number of
+    znodes."""
     sink.put(_INT.pack(len(sessions)))
     for session, timeout in sessions.items():
         sink.put(_SESSION.pack(session, timeout))
@@ -375,11 +383,11 @@ def write_snapshot(
     digest: int | None,
     last_zxid: bool = True,
 ) -> int:
-    """Write a snapshot that Apache ZooKeeper 3.5 to 3.9 loads; how many nodes it has.
+    """Write a snapshot that Apache ZooKeeper 3.5 to 3.9 loads, and return the number of znodes.
 
-    `nodes`: parents before children, the root first. `acl_lists`: every list that occurs (they
-    stand before the nodes; KeyError for one that is missing). `digest`: the tree's at `zxid`.
-    `last_zxid`: whether the last section is written (`serializeLastProcessedZxid.enabled`).
+    `nodes` must have the root first and parents before children. `acl_lists` must contain every ACL
+    that occurs, or KeyError is raised. `digest` is the tree's digest at `zxid`. `last_zxid` is
+    whether the last section is written (`serializeLastProcessedZxid.enabled`).
     """
     sink = SummingWriter(file)
     sink.put(_HEADER.pack(SNAPSHOT_MAGIC, FILE_VERSION, -1))

@@ -1,11 +1,11 @@
 """Consistency checks between a server's log, mark and tree, for startup and `zkd check`.
 
-    purged_to <= T <= end of the log         the log's rows above T are what the tree lacks
+    purged_to <= T <= end of the log         the log's rows above T are those the tree lacks
     end >= what the mark claims              else something durable is missing
     T >= the mark's tree_synced              else the tree's file was damaged, or copied earlier
 
-Pure: the values come from writers at a start, from readers while the server runs. A reader takes
-them in the order mark, meta, T, end: then a server that goes on meanwhile cannot break them.
+The functions are pure. While the server runs, the caller must read the values in the order mark,
+meta, T, end, so that concurrent writes cannot make them look inconsistent.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ MEND_LOG = (
 
 
 def tree_fault(meta: LogMeta, tree_zxid: int, generation: int, claims: MarkClaims | None) -> str:
-    """Why the tree cannot be gone on with from this log; "" if it can."""
+    """Return why the log cannot continue from a tree at `tree_zxid`, or "" if it can."""
     if tree_zxid < meta.purged_to:
         return f"the tree is at 0x{tree_zxid:x}, but the log starts after 0x{meta.purged_to:x}"
     if (
@@ -64,7 +64,8 @@ def was_copied_before_tree(
 
 
 def missing(meta: LogMeta, end: int, tree_zxid: int, claims: MarkClaims | None) -> tuple[str, int]:
-    """What the log lacks of what was said to be durable: (reason, zxid), ("", 0) if nothing."""
+    """Return a description of the durable data that the log lacks, and the zxid that it should
+    reach; ("", 0) if it lacks nothing."""
     if tree_zxid > end:
         return f"the log ends at 0x{end:x}, before its own tree (0x{tree_zxid:x})", tree_zxid
     if meta.incomplete_at == meta.cut:

@@ -1,9 +1,10 @@
-"""Moving a server's files aside and back atomically, even across a crash.
+"""Moves a server's files aside and back atomically, even across a crash.
 
-A restore moves what it replaces into directories `replaced-DATE-TIME` beside the files, one in each
-directory that holds some; all have the same name. Undoing it moves the present files into
-`undone-DATE-TIME`, and those back. The list of moves is written down first (`JOURNAL`), and removed
-when all are done: the next start or restore that finds it takes back what was done.
+A restore moves the files that it replaces into a subdirectory `replaced-DATE-TIME` of each
+directory that has some. These subdirectories have the same name and form a *set*. An undo moves the
+current files into `undone-DATE-TIME`, and moves the replaced files back. The list of moves is first
+written to JOURNAL, which is removed when all are done. A start or restore that finds the journal
+rolls the moves back.
 """
 
 from __future__ import annotations
@@ -21,39 +22,42 @@ from zkd.base.system.files import replace_bytes, sync_file, sync_folder
 from zkd.storage.files import SNAPSHOTS_NAME
 
 JOURNAL: Final = "restore-moves.json"
-"""In dataDir."""
+"""In dataDir: the list of the moves in progress."""
 REPLACED, UNDONE, FOUND = "replaced", "undone", "found"
-"""What a restore has moved, what undoing one has, and files that had the names of open ones."""
+"""The kinds of set: files that a restore has replaced, files that an undo has replaced, and foreign
+files that had taken the names of open ones."""
 RESCUED: Final = "rescued"
-"""What a member has kept before a leader's snapshot replaced it (saving.py)."""
+"""The kind of set with a member's tree before a leader's snapshot replaced it (saving.py)."""
 ABOUT: Final = "about.json"
-"""In each of these directories: the `common_zxid` of `move`."""
+"""In each directory of a set: the `common_zxid` that was passed to `move`."""
 _NAME: Final = re.compile(rf"({REPLACED}|{UNDONE}|{FOUND}|{RESCUED})-(\d{{8}}-\d{{6}})(?:-(\d+))?")
 
 
 @dataclass(frozen=True, slots=True)
 class Folders:
-    """Where a server's files lie."""
+    """A server's dataDir and dataLogDir."""
 
     data: Path
     log: Path
 
     @property
     def all(self) -> tuple[Path, ...]:
+        """The distinct directories that hold the log, the tree and the snapshots."""
         folders = self.log, self.data, self.data / SNAPSHOTS_NAME
-        return tuple({one.resolve(): one for one in folders}.values())
+        return tuple({folder.resolve(): folder for folder in folders}.values())
 
     def sets(self, *kinds: str) -> list[str]:
-        """The names of all that was put aside in these ways, the newest first."""
-        found = {
+        """Return the names of all sets of these kinds, the newest first."""
+        names = {
             (match[2], int(match[3] or 1)): path.name
             for path in self._asides()
             if (match := _NAME.fullmatch(path.name)) and match[1] in kinds
         }
-        return [found[key] for key in sorted(found, reverse=True)]
+        return [names[key] for key in sorted(names, reverse=True)]
 
     def new_set(self, kind: str) -> str:
-        """A name for the next one: later than all others, also if the clock was put back."""
+        """Return the name for a new set. It is later than all others, even if the clock was set
+        back."""
         matches = [_NAME.fullmatch(path.name) for path in self._asides()]
         last = max(((match[2], int(match[3] or 1)) for match in matches if match), default=("", 0))
         stamp = time.strftime("%Y%m%d-%H%M%S")
@@ -69,7 +73,7 @@ class Folders:
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """One rename. `aside`: into a directory made for it, where nothing else can have the name."""
+    """One rename. `aside` means that the target is in a new set, so its name cannot be taken."""
 
     source: Path
     target: Path
@@ -77,15 +81,15 @@ class Move:
 
 
 def moves_aside(files: Iterable[Path], name: str) -> list[Move]:
-    """The moves of files into the directory `name` beside each. A directory may have two paths:
-    dataLogDir can be a link to dataDir."""
+    """Return the moves of files into the subdirectory `name` beside each. A file is moved once even
+    if it has two paths, as when dataLogDir is a link to dataDir."""
     first: dict[Path, Path] = {}
     once = dict.fromkeys(first.setdefault(p.parent.resolve(), p.parent) / p.name for p in files)
     return [Move(path, path.parent / name / path.name, aside=True) for path in once]
 
 
 def put_aside(folders: Folders, files: Iterable[Path], kind: str = REPLACED) -> tuple[Path, ...]:
-    """Move files into new directories beside them; these directories."""
+    """Move files into a new set, and return the set's directories."""
     moves = moves_aside(files, folders.new_set(kind))
     if moves:
         move(folders, moves)
@@ -93,27 +97,27 @@ def put_aside(folders: Folders, files: Iterable[Path], kind: str = REPLACED) -> 
 
 
 def folders_of(moves: Iterable[Move]) -> tuple[Path, ...]:
-    """The directories that hold what was put aside."""
-    return tuple(dict.fromkeys(one.target.parent for one in moves if one.aside))
+    """Return the directories into which these moves put files aside."""
+    return tuple(dict.fromkeys(step.target.parent for step in moves if step.aside))
 
 
 def move(folders: Folders, moves: Sequence[Move], common_zxid: int | None = None) -> None:
-    """Do all moves, durably, those aside before the others. If one fails, or the process ends, none
-    is done in the end.
+    """Do all moves durably, the moves aside first. If one fails, all are rolled back; after a
+    crash, `roll_back` does that.
 
-    `common_zxid`: up to there the history that goes and the one that comes agree.
+    `common_zxid` is the last zxid at which the outgoing and the incoming history agree.
     """
     journal = folders.data / JOURNAL
     try:
-        text = json.dumps([_written(folders, one) for one in moves])
+        text = json.dumps([_written(folders, step) for step in moves])
         replace_bytes(journal, text.encode(), sync="content and name")
         for folder in folders_of(moves):
             folder.mkdir(mode=0o750)
             if common_zxid is not None:
                 (folder / ABOUT).write_text(json.dumps({"common_zxid": hex(common_zxid)}) + "\n")
                 sync_file(folder / ABOUT)
-        for one in sorted(moves, key=lambda one: not one.aside):
-            one.source.rename(one.target)
+        for step in sorted(moves, key=lambda step: not step.aside):
+            step.source.rename(step.target)
         _sync(moves)
     except BaseException:
         roll_back(folders)
@@ -123,7 +127,8 @@ def move(folders: Folders, moves: Sequence[Move], common_zxid: int | None = None
 
 
 def common_zxid(folder: Path) -> int | None:
-    """What `move` was given when it made this directory; None if that is not known."""
+    """Return the `common_zxid` with which `move` created this directory, or None if it is
+    unknown."""
     try:
         return int(json.loads((folder / ABOUT).read_text())["common_zxid"], 16)
     except (OSError, ValueError, KeyError, TypeError):
@@ -131,18 +136,20 @@ def common_zxid(folder: Path) -> int | None:
 
 
 def roll_back(folders: Folders) -> bool:
-    """Undo the moves that were interrupted; whether there were any."""
+    """Undo the moves of an interrupted `move`. Returns False if none was interrupted."""
     journal = folders.data / JOURNAL
     if not journal.exists():
         return False
-    moves = [_read(folders, one) for one in json.loads(journal.read_text())]
-    if all(one.target.exists() for one in moves if one.aside):  # otherwise none of the others began
-        for one in reversed(moves):
-            if not one.aside and one.target.exists() and not one.source.exists():
-                one.target.rename(one.source)
-    for one in reversed(moves):
-        if one.aside and one.target.exists():
-            one.target.rename(one.source)
+    moves = [_read(folders, step) for step in json.loads(journal.read_text())]
+    if all(
+        step.target.exists() for step in moves if step.aside
+    ):  # otherwise none of the others began
+        for step in reversed(moves):
+            if not step.aside and step.target.exists() and not step.source.exists():
+                step.target.rename(step.source)
+    for step in reversed(moves):
+        if step.aside and step.target.exists():
+            step.target.rename(step.source)
     for folder in folders_of(moves):
         remove_empty(folder)
     _sync(moves)
@@ -152,24 +159,25 @@ def roll_back(folders: Folders) -> bool:
 
 
 def remove_empty(folder: Path) -> None:
-    """Remove a directory in which nothing was put aside, or no longer is."""
+    """Remove a set's directory if it contains nothing but ABOUT."""
     if folder.is_dir() and {path.name for path in folder.iterdir()} <= {ABOUT}:
         (folder / ABOUT).unlink(missing_ok=True)
         folder.rmdir()
 
 
 def _sync(moves: Iterable[Move]) -> None:
-    """Make the names durable in all directories that are still there."""
+    """Sync the source and target directories of the moves, if they still exist."""
     for folder in dict.fromkeys(
-        folder for one in moves for folder in (one.target.parent, one.source.parent)
+        folder for step in moves for folder in (step.target.parent, step.source.parent)
     ):
         with suppress(FileNotFoundError):
             sync_folder(folder)
 
 
-def _written(folders: Folders, one: Move) -> list[Any]:
-    """Without the place of the directories: they may be on another machine by then."""
-    return [*_relative(folders, one.source), *_relative(folders, one.target), one.aside]
+def _written(folders: Folders, step: Move) -> list[Any]:
+    """Return a move as a journal entry. Its paths are relative, because the directories may be
+    elsewhere when the journal is read."""
+    return [*_relative(folders, step.source), *_relative(folders, step.target), step.aside]
 
 
 def _relative(folders: Folders, path: Path) -> tuple[str, str]:

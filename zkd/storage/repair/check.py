@@ -1,10 +1,11 @@
 """The full verification of `zkd check`, which also works while the server is running.
 
-Log, mark and tree: as at a start (agreement.py). The log: every row against the chain. The tree:
-SQLite's own structure, every node's parent, child count and data length, the indexes of owners,
-the counts, the checksum of every row and of the meta values (sums.py), and the digest over all
-nodes (which covers paths, data and stats of what does not lie below /zookeeper/).
-Each file is read in short transactions or one snapshot, memory does not grow with the tree.
+The log, the mark and the tree are compared as at startup (agreement.py). Each row of the log is
+verified against the chain of checksums. The tree is checked for SQLite's own structure, each
+znode's parent, child count and data length, the indexes of owners, the totals, all checksums
+(sums.py), and the digest, which covers the paths, data and stats outside /zookeeper/.
+
+Each file is read in short transactions or in one snapshot. Memory does not grow with the tree.
 """
 
 from __future__ import annotations
@@ -39,12 +40,12 @@ from zkd.tree.settings import TreeSettings
 
 SLICE = 1000
 PER_KIND = 5
-"""How many findings of one kind are listed; the rest is counted."""
+"""The maximum number of findings of one kind that are listed. The rest are only counted."""
 
 
 @dataclass(frozen=True)
 class FileFinding:
-    """One thing that is wrong: in which file, what, and what to do."""
+    """One defect: the file, a description, and the remedy."""
 
     where: str
     what: str
@@ -72,7 +73,7 @@ _NODE_VALUES: Final = (
 )
 
 Progress = Callable[[str, int, int], None]
-"""(what is being read, done, of how many)"""
+"""Called with the name of the current stage, the items done, and the total."""
 
 
 def _quiet(what: str, done: int, total: int) -> None:
@@ -85,8 +86,8 @@ def check(
     settings: TreeSettings | None = None,
     progress: Progress = _quiet,
 ) -> list[FileFinding]:
-    """Everything that is wrong with the files of one server; empty if nothing is. Raises
-    OperatorError if a full disk or the permissions prevent the check."""
+    """Return all defects in the files of one server. Raises OperatorError if a full disk or the
+    permissions prevent the check."""
     log_path = find_log(log_dir)
     claims, _ = read_mark(find_mark(log_dir))
     try:
@@ -103,7 +104,7 @@ def check(
         tree_zxid = _tree_zxid(path, meta)
         if tree_zxid is not None:
             findings += _check_agreement(log, meta, path, tree_zxid, claims)
-        findings += _check_log_beside(log, meta, tree_zxid, progress)
+        findings += _check_live_log(log, meta, tree_zxid, progress)
     except OperatorError as e:
         findings.append(FileFinding(str(log_path), e.what, MEND_LOG))
     except (apsw.Error, UnicodeDecodeError) as e:
@@ -111,14 +112,14 @@ def check(
     finally:
         log.close()
     if meta is not None:
-        for found in check_tree_file(path, meta.id, settings or TreeSettings(), progress):
-            findings.append(replace(found, mend=MEND_TREE))
+        for finding in check_tree_file(path, meta.id, settings or TreeSettings(), progress):
+            findings.append(replace(finding, mend=MEND_TREE))
     return findings
 
 
 def last_durable(data_dir: Path, claims: MarkClaims | None, vfs: str = "") -> int:
-    """The last zxid that the mark or a tree has, for a log that names no tree; 0 before the first
-    start has ended. Raises apsw.Error for a damaged tree."""
+    """For a log that names no tree, return the highest zxid in the mark or in any tree; 0 if the
+    first start has not finished. Raises apsw.Error for a damaged tree."""
     durable = claims.zxid if claims is not None else 0
     for path in data_dir.glob(TREES):
         if _has_tables(path, vfs):
@@ -137,8 +138,8 @@ def _has_tables(path: Path, vfs: str) -> bool:
 
 
 def _unreadable(path: Path, error: Exception, mend: str = "") -> FileFinding:
-    """The finding for a file that cannot be read. Raises OperatorError if its content is not the
-    cause: a repair would then discard intact data."""
+    """Return the finding for a file that cannot be read. Raises OperatorError if its content is not
+    the cause, because a repair would then discard intact data."""
     if isinstance(error, OperatorError):
         return FileFinding(str(path), error.what, error.mend or mend)
     if path.exists() and (refusal := inaccessible(path, error)):
@@ -147,7 +148,7 @@ def _unreadable(path: Path, error: Exception, mend: str = "") -> FileFinding:
 
 
 def _tree_zxid(path: Path, meta: LogMeta) -> int | None:
-    """T; None if the tree cannot be opened (`check_tree_file` says why)."""
+    """Return the tree's zxid, or None if it cannot be opened (`check_tree_file` reports why)."""
     if not path.exists():
         return None
     try:
@@ -160,7 +161,8 @@ def _tree_zxid(path: Path, meta: LogMeta) -> int | None:
 def _check_agreement(
     log: LogReader, meta: LogMeta, path: Path, tree_zxid: int, claims: MarkClaims | None
 ) -> list[FileFinding]:
-    """What a start would refuse. The values were taken in the order that agreement.py wants."""
+    """Return the inconsistency for which a start would refuse the files, if any. The arguments must
+    have been read in the order that agreement.py requires."""
     fault = tree_fault(meta, tree_zxid, meta.generation, claims)
     if fault:
         return [
@@ -170,16 +172,16 @@ def _check_agreement(
     return [FileFinding(str(log.path), reason, GO_ON)] if reason else []
 
 
-def _check_log_beside(
+def _check_live_log(
     log: LogReader, meta: LogMeta, tree_zxid: int | None, progress: Progress
 ) -> list[FileFinding]:
-    """SQLite's structure, then `check_log`, begun again when the running server has removed the
-    rows being read."""
-    found = [FileFinding(str(log.path), text, MEND_LOG) for text in _structure(log.db)]
+    """Check the log's structure and rows. Starts again if a running server purges the rows that are
+    being read."""
+    findings = [FileFinding(str(log.path), text, MEND_LOG) for text in _structure(log.db)]
     meta = log.meta()  # that took a while
     while True:
         try:
-            return found + check_log(log, meta, progress)
+            return findings + check_log(log, meta, progress)
         except LogCorrupt as e:
             meta = log.meta()
             if meta.purged_to <= e.good:
@@ -190,23 +192,23 @@ def _check_log_beside(
                         "without it; `zkd check --accept-log-end` removes the log up to this "
                         "transaction"
                     )
-                return [*found, FileFinding(str(log.path), e.what, mend)]
+                return [*findings, FileFinding(str(log.path), e.what, mend)]
 
 
 def check_log(log: LogReader, meta: LogMeta, progress: Progress) -> list[FileFinding]:
     """Return the gaps in the log. Raises LogCorrupt at the first damaged row."""
     where = str(log.path)
-    found = []
+    gaps = []
     before, end = meta.purged_to, log.last()
     total = end - before
     for done, (zxid, _) in enumerate(log.read(before, end)):
         if not follows(zxid, before):
-            found.append(FileFinding(where, f"0x{zxid:x} does not follow 0x{before:x}", MEND_LOG))
+            gaps.append(FileFinding(where, f"0x{zxid:x} does not follow 0x{before:x}", MEND_LOG))
         before = zxid
         if done % SLICE == 0:
             progress("log", done, total)
     progress("log", total, total)
-    return found
+    return gaps
 
 
 def _structure(db: apsw.Connection) -> list[str]:
@@ -215,16 +217,16 @@ def _structure(db: apsw.Connection) -> list[str]:
 
 
 def check_tree_readable(data_dir: Path, log_dir: Path) -> list[FileFinding]:
-    """Whether SQLite can read all of the tree that the log names. Empty also for a log that cannot
-    be read, which is another matter."""
+    """Check only SQLite's structure of the tree that the log names. Returns no findings if the log
+    itself is unreadable."""
     try:
         with closing(LogReader(find_log(log_dir))) as log:
             meta = log.meta()
     except (apsw.Error, OperatorError, UnicodeDecodeError):
         return []
     path = tree_path(data_dir, meta.generation)
-    found = check_tree_file(path, meta.id, TreeSettings(), contents=False)
-    return [replace(finding, mend=MEND_TREE) for finding in found]
+    findings = check_tree_file(path, meta.id, TreeSettings(), contents=False)
+    return [replace(finding, mend=MEND_TREE) for finding in findings]
 
 
 def check_tree_file(
@@ -235,8 +237,8 @@ def check_tree_file(
     *,
     contents: bool = True,
 ) -> list[FileFinding]:
-    """One tree-N.db or snapshot, with everything in it, or its structure alone. Whether it is sound
-    does not depend on `settings`: a command may be given the directory alone."""
+    """Return the defects of one tree-N.db or snapshot. If `contents` is false, only SQLite's
+    structure is checked. The result does not depend on `settings`, which a command may not know."""
     where = str(path)
     if not path.exists():
         return [FileFinding(where, "is missing")]
@@ -265,8 +267,8 @@ def check_tree_file(
 
 
 def wrong_types(db: apsw.Connection, *, values: bool = True) -> list[str]:
-    """A finding for each table of a tree that has a value of a wrong type, which SQLite allows.
-    `values`: whether the data, stats and ACLs of znodes are examined. Raises apsw errors."""
+    """Return a message for each table of a tree that has a value of the wrong type, which SQLite
+    allows. `values` includes the data, stats and ACLs of znodes. Raises apsw errors."""
     rules = _TYPES | {"node": f"{_TYPES['node']} AND {_NODE_VALUES}"} if values else _TYPES
     return [
         f"types: the table {table} has an invalid row"
@@ -277,19 +279,20 @@ def wrong_types(db: apsw.Connection, *, values: bool = True) -> list[str]:
 
 
 def _all_rows(reader: TreeReader) -> Iterator[tuple[str, Any, Any, Any, bool]]:
-    """As `TreeReader.nodes`, but whatever there is, and whether it agrees with its checksums."""
+    """Yield the unverified path, data, stat and ACL of every znode, and whether they match their
+    checksums."""
     root = reader.unchecked("/")
     if root is not None:
         yield ("/", *root)
     place = ("", "")
     while rows := reader.scan_unchecked(place, SLICE):
-        for parent, name, data, raw, acl, whole in rows:
-            yield f"{parent}/{name}", data, raw, acl, whole
+        for parent, name, data, raw, acl, is_intact in rows:
+            yield f"{parent}/{name}", data, raw, acl, is_intact
         place = rows[-1][:2]
 
 
 def tree_digest(reader: TreeReader) -> int:
-    """The digest over all nodes, computed from nothing."""
+    """Compute the tree's digest by reading all znodes."""
     return sum(node_digest(path, data, raw) for path, data, raw, _ in reader.nodes()) & MASK
 
 
@@ -304,7 +307,7 @@ def _is_node(data: object, raw: object, acl: object) -> bool:
 
 
 class _TreeCheck:
-    """The contents of one tree."""
+    """Checks the contents of one tree. `run` returns the findings as texts."""
 
     def __init__(self, reader: TreeReader, progress: Progress) -> None:
         self.reader = reader
@@ -312,7 +315,7 @@ class _TreeCheck:
         self.texts: list[str] = []
         self.kinds: dict[str, int] = {}
 
-    def say(self, kind: str, text: str) -> None:
+    def report(self, kind: str, text: str) -> None:
         count = self.kinds[kind] = self.kinds.get(kind, 0) + 1
         if count <= PER_KIND:
             self.texts.append(f"{kind}: {text}")
@@ -324,7 +327,7 @@ class _TreeCheck:
         try:
             self.reader.sessions()
         except RowDamaged as e:
-            self.say("checksum", e.what)
+            self.report("checksum", e.what)
         for kind, count in self.kinds.items():
             if count > PER_KIND:
                 self.texts.append(f"{kind}: {count - PER_KIND} more")
@@ -336,24 +339,24 @@ class _TreeCheck:
         for path, data, raw, acl, intact in _all_rows(reader):
             count += 1
             if not _is_node(data, raw, acl):
-                self.say("types", f"{path} has invalid data, stat or ACL")
+                self.report("types", f"{path} has invalid data, stat or ACL")
                 continue
             if not intact:
-                self.say("checksum", f"{path} does not match its checksum")
+                self.report("checksum", f"{path} does not match its checksum")
             size += len(path) + len(data or b"")
             digest += node_digest(path, data, raw)
             if stat.data_length(raw) != len(data or b""):
-                self.say("data length", f"the stat of {path} says {stat.data_length(raw)}")
+                self.report("data length", f"the stat of {path} says {stat.data_length(raw)}")
             self._owner(path, stat.owner(raw))
             if count % SLICE == 0:
                 self.progress("tree", count, reader.node_count)
         self.progress("tree", count, count)
         if count + 1 != reader.node_count:
-            self.say("count", f"{count} znodes found, {reader.node_count - 1} recorded")
+            self.report("count", f"{count} znodes found, {reader.node_count - 1} recorded")
         if size != reader.data_bytes:
-            self.say("bytes", f"{size} found, {reader.data_bytes} recorded")
+            self.report("bytes", f"{size} found, {reader.data_bytes} recorded")
         if reader.digest and digest & MASK != reader.digest:
-            self.say("digest", f"stored {reader.digest:x}, computed {digest & MASK:x}")
+            self.report("digest", f"stored {reader.digest:x}, computed {digest & MASK:x}")
 
     def _owner(self, path: str, owner: int) -> None:
         """Check that a table of owners lists the znode. For a negative owner other than a
@@ -365,10 +368,10 @@ class _TreeCheck:
             tables.append("ephemeral")
         finds = (f"SELECT 1 FROM {table} WHERE owner = ? AND path = ?" for table in tables)
         if all(self.reader.db.execute(find, (owner, path)).fetchone() is None for find in finds):
-            self.say("owner index", f"lacks {path}, owned by 0x{owner & MASK:x}")
+            self.report("owner index", f"lacks {path}, owned by 0x{owner & MASK:x}")
 
     def _children(self) -> None:
-        """Every parent exists and knows how many children it has."""
+        """Check that every parent exists and has the right numChildren."""
         reader = self.reader
         rows: Any = reader.db.execute(
             "SELECT parent, count(*) FROM node WHERE name <> '' GROUP BY parent"
@@ -376,10 +379,10 @@ class _TreeCheck:
         for parent, count in rows:
             node = reader.unchecked(parent)
             if node is None:
-                self.say("parent", f"{parent} is missing")
+                self.report("parent", f"{parent} is missing")
             elif _is_node(*node[:3]) and stat.num_children(node[1]) != count:
                 said = stat.num_children(node[1])
-                self.say("children", f"{parent or '/'} has {count}, but its stat says {said}")
+                self.report("children", f"{parent or '/'} has {count}, but its stat says {said}")
         total: Any = reader.db.execute(
             "SELECT count(*) FROM node WHERE substr(stat, 57, 4) <> x'00000000'"
         ).fetchone()
@@ -387,18 +390,18 @@ class _TreeCheck:
             "SELECT count(DISTINCT parent) FROM node WHERE name <> ''"
         ).fetchone()
         if total[0] != parents[0]:
-            self.say(
+            self.report(
                 "children",
                 f"{total[0]} znodes have children according to their stat, but {parents[0]} "
                 "actually do",
             )
 
     def _owners(self) -> None:
-        """Nothing stands in an index that is not a node."""
+        """Check that every entry in the indexes of owners belongs to a znode with that owner."""
         rows: Any = self.reader.db.execute(
             "SELECT owner, path FROM ephemeral UNION ALL SELECT owner, path FROM special"
         )
         for owner, path in rows:
             node = self.reader.unchecked(path)
             if node is None or not _is_node(*node[:3]) or stat.owner(node[1]) != owner:
-                self.say("owner index", f"lists a missing znode: {path} of 0x{owner & MASK:x}")
+                self.report("owner index", f"lists a missing znode: {path} of 0x{owner & MASK:x}")

@@ -33,7 +33,7 @@ def is_replaceable(settings: StorageSettings) -> bool:
 def replace_lost_log(data_dir: Path, log_dir: Path, settings: StorageSettings) -> str:
     """Give the tree a new log, if its own is missing, empty, unreadable or out of date. Returns a
     note for the operator; an empty one if nothing was done. The caller has the locks."""
-    trees = {int(found[1]): p for p in data_dir.glob(TREES) if (found := TREE_FILE.match(p.name))}
+    trees = {int(match[1]): p for p in data_dir.glob(TREES) if (match := TREE_FILE.match(p.name))}
     if not (is_replaceable(settings) and trees):
         return ""
     if any(log_dir.glob(f"*-{LOG_NAME}")):
@@ -53,7 +53,10 @@ def replace_lost_log(data_dir: Path, log_dir: Path, settings: StorageSettings) -
         log.succeed(tree_id, generation, zxid, losses=int(time.time()))
     sync_file(draft)
     databases = (log_dir / LOG_NAME, *trees.values())
-    old = [*(file for one in databases for file in database_files(one)), log_dir / MARK_NAME]
+    old = [
+        *(file for database in databases for file in database_files(database)),
+        log_dir / MARK_NAME,
+    ]
     folders = Folders(data_dir, log_dir)
     moves = moves_aside(filter(Path.exists, old), folders.new_set(REPLACED))
     move(folders, [*moves, Move(draft, log_dir / LOG_NAME, aside=False)])
@@ -62,7 +65,8 @@ def replace_lost_log(data_dir: Path, log_dir: Path, settings: StorageSettings) -
 
 
 def _is_lost(path: Path, tree_id: bytes, generation: int, settings: StorageSettings) -> bool:
-    """A log of another tree is not lost: two servers' files may have been exchanged."""
+    """Whether the log is missing, unreadable, empty or older than the tree. The log of another tree
+    does not count as lost, because two servers' files may have been exchanged."""
     if not path.exists():
         return True
     try:

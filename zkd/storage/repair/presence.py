@@ -1,8 +1,8 @@
-"""Detection of open files that have been removed or moved.
+"""Detects open files that have been removed or moved.
 
-A scheduled job may remove them, a person may move the directory away. The open files stay whole
-then, but whoever opens them by name finds nothing, and with the last process that has them open
-they are gone. Looking costs one stat a file.
+A scheduled job may remove files, or a person may move their directory. Open files stay intact, but
+no process can open them by name, and removed ones vanish when the last process closes them. A check
+costs one stat for each file.
 """
 
 from __future__ import annotations
@@ -18,36 +18,37 @@ from zkd.storage.files import LIVE_FILES
 
 OPEN_FILES: Final = Path("/proc/self/fd")
 YOUNG_S: Final = 3600.0
-"""Files that are used get a new time when theirs is older: jobs remove what is some days old."""
+"""The age at which `touch_live_files` updates a file's time. Cleanup jobs remove files that are
+days old."""
 
 Identity = tuple[int, int]
-"""Device and inode."""
+"""A file's device and inode."""
 
 
 def identity(path: Path) -> Identity | None:
-    """Device and inode of the file that has this name now."""
+    """Return the device and inode of the file at `path`, or None if it cannot be examined."""
     try:
-        found = path.stat()
+        status = path.stat()
     except OSError:
         return None
-    return found.st_dev, found.st_ino
+    return status.st_dev, status.st_ino
 
 
 class Presence:
-    """Knows files that were just opened by their names."""
+    """Remembers which file each path led to. Create it right after the files were opened."""
 
     def __init__(self, paths: Iterable[Path]) -> None:
-        self._known = {path: found for path in paths if (found := identity(path)) is not None}
+        self._known = {path: inode for path in paths if (inode := identity(path)) is not None}
 
     def lost(self) -> list[Path]:
-        """The names that no longer lead to the files which this process has open."""
+        """Return the paths that no longer lead to the files which this process has open."""
         lost = []
         for path, known in self._known.items():
-            found = identity(path)
-            if found == known:
+            inode = identity(path)
+            if inode == known:
                 continue
-            if found is not None and self._open_by_name(path):
-                self._known[path] = found  # network file systems may give a file another inode
+            if inode is not None and self._open_by_name(path):
+                self._known[path] = inode  # network file systems may give a file another inode
             else:
                 lost.append(path)
         return lost
@@ -57,7 +58,7 @@ class Presence:
         return any(link == real for _, link in _links())
 
     def moved_to(self, path: Path) -> str:
-        """The name that a lost file has now; "" if it was removed."""
+        """Return the current name of a lost file, or "" if it was removed."""
         for descriptor, link in _links():
             if identity(descriptor) == self._known.get(path) and not link.endswith(" (deleted)"):
                 return link
@@ -65,7 +66,7 @@ class Presence:
 
 
 def _links() -> Iterable[tuple[Path, str]]:
-    """The open files of this process, each with its present name."""
+    """Yield the /proc path and the current name of each open file of this process."""
     with suppress(OSError):
         for descriptor in OPEN_FILES.iterdir():
             with suppress(OSError):
@@ -73,8 +74,8 @@ def _links() -> Iterable[tuple[Path, str]]:
 
 
 def touch_live_files(folders: Iterable[Path]) -> None:
-    """Give old files of a running server the present time. Others' files and snapshots keep
-    theirs."""
+    """Update the modification times of a running server's old files, so that jobs which remove old
+    files spare them. Snapshots and foreign files keep their times."""
     before = time.time() - YOUNG_S
     for folder in folders:
         for pattern in LIVE_FILES:

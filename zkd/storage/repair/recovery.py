@@ -1,9 +1,10 @@
 """Startup recovery, which opens a server's log and tree or explains why it cannot.
 
-What must fit together is in agreement.py.
+agreement.py has the rules that the files must satisfy.
 
-The log is the root: it names the tree's generation. A first start makes the log (generation 0),
-then the tree, then names it: a crash between leaves nothing that could be taken for data.
+The log is the root, because it names the tree's generation. A first start creates the log with
+generation 0, then the tree, and then names the tree in the log. A crash in between leaves nothing
+that could be mistaken for data.
 """
 
 from __future__ import annotations
@@ -68,55 +69,59 @@ Progress = Callable[[int, int], None]
 """Called with (transactions replayed, transactions to replay), at most every PROGRESS_ROWS."""
 
 REPLAY_ROWS = 10_000
-"""Rows replayed between two flushes: bounds memory. A fuzzy tree is not flushed (`TreeWriter`)."""
+"""The number of rows that are replayed between two flushes, which bounds the memory. A fuzzy tree
+is not flushed (`TreeWriter.fuzzy`)."""
 PROGRESS_ROWS = 256
 FORGET_ROWS = 1000
 GIVEN_UP_ROWS = 1000
-"""How many of the rows that are given up are listed."""
+"""The maximum number of discarded rows that `GivenUp` lists."""
 
 
 @dataclass(frozen=True)
 class GivenUp:
-    """What the operator's word (`accept_log_end`) has cost."""
+    """The data that was discarded because the operator accepted the log's end
+    (`accept_log_end`)."""
 
     reason: str
     end: int
-    """The log goes on above this zxid."""
+    """The zxid at which the log now ends."""
     promised: int
-    """The last zxid that was in the log or said to be durable; if it is not above `end`, no
-    transaction is lost."""
+    """The last zxid that was in the log or reported as durable. No transaction is lost unless it is
+    above `end`."""
     rows: tuple[tuple[int, bytes], ...]
-    """(zxid, body) of those above `end` that could still be read, the first GIVEN_UP_ROWS."""
+    """The first GIVEN_UP_ROWS readable (zxid, body) above `end`."""
     forgotten: int = 0
-    """The log's rows up to here are gone, one of them was damaged; the tree holds what they did."""
+    """The zxid up to which old rows were purged because one was damaged, or 0. The tree contains
+    their effects."""
     snapshots: tuple[Path, ...] = ()
-    """Where those now are that hold transactions above `end`."""
+    """The new locations of the snapshots that contain transactions above `end`."""
     renewed: bool = False
-    """The data has a renewed identity, and its sessions have ended (renewal.py)."""
+    """Whether the data has a renewed identity, and its sessions have ended (renewal.py)."""
 
 
 @dataclass
 class Opened:
-    """Open files after the checks, before replay."""
+    """A server's open files, after the checks and before the replay."""
 
     log: LogWriter
     tree: TreeWriter
     mark: Mark
     created: bool
-    must_synchronise: str = ""
-    """Why this server may not vote before it is synchronised; empty if it may."""
+    must_synchronize: str = ""
+    """Why this member may not vote until it has synchronized with a leader; "" if it may vote."""
     notes: list[str] = field(default_factory=list)
-    """What the operator should know about these files."""
+    """Warnings about the files, for the server's log."""
     given_up: GivenUp | None = None
     migration: Migration | None = None
-    """What has become of a tree of an earlier storage format."""
+    """The result of the tree's migration; None if the tree already had the current format."""
     ends_sessions: bool = False
-    """`replay` has to end the sessions (renewal.py)."""
+    """Whether `replay` must end all sessions afterward (renewal.py)."""
 
 
 @contextmanager
 def explained(path: Path, mend: str) -> Iterator[None]:
-    """SQLite's refusal to read a file, as an error for the operator."""
+    """Raise errors of SQLite and the system in the block as OperatorError about `path`. `mend` is
+    the remedy if the file is damaged."""
     try:
         yield
     except (apsw.CorruptError, apsw.NotADBError, apsw.SQLError, UnicodeDecodeError) as e:
@@ -134,9 +139,9 @@ def open_files(
     migrating: Progress | None = None,
     progress: Progress | None = None,
 ) -> Opened:
-    """Open (or make) the files of a server whose directories are locked by the caller. `migrating`
-    receives the progress of copying a tree of an older storage format. `progress` is called while a
-    doubtful tree is checked."""
+    """Open or create the files of a server. The caller must hold the locks of both directories.
+    `migrating` receives the progress of copying a tree of an older storage format. `progress` is
+    called while a doubtful tree is checked."""
     rename_old_files(log_dir)
     try:
         return _open_files(data_dir, log_dir, settings, migrating, progress)
@@ -225,9 +230,7 @@ def refuse_without_log(data_dir: Path, log_dir: Path, settings: StorageSettings)
             "restore a snapshot (docs/repair.md)",
         )
     if any((folder / "version-2").is_dir() for folder in (data_dir, log_dir)):
-        from zkd.storage.apache.log_file import (
-            refuse_folders,  # a throwaway server has no time for it
-        )
+        from zkd.storage.apache.log_file import refuse_folders  # late: it slows every start
 
         refuse_folders(data_dir, log_dir)
     if not settings.autocreate and not (permit := data_dir / PERMIT_NAME).exists():
@@ -239,8 +242,8 @@ def refuse_without_log(data_dir: Path, log_dir: Path, settings: StorageSettings)
 
 
 def _refuse_lost_log(log: LogWriter, mark: Mark, data_dir: Path, vfs: str) -> None:
-    """The log names no tree: a first start was interrupted, or its -wal held all of it and is lost.
-    Raises LogBehind if anything was durable."""
+    """Raise LogBehind if the log names no tree although some transaction was durable. Such a log
+    has lost the WAL that held all of it. Otherwise a first start was interrupted."""
     durable = last_durable(data_dir, mark.claims, vfs)
     if durable:
         raise LogBehind(
@@ -249,7 +252,7 @@ def _refuse_lost_log(log: LogWriter, mark: Mark, data_dir: Path, vfs: str) -> No
 
 
 def _fresh_tree(log: LogWriter, data_dir: Path, generation: int, settings: StorageSettings) -> None:
-    """Make the file of a tree without transactions."""
+    """Create the file of a tree at zxid 0, durably."""
     path = tree_path(data_dir, generation)
     for name in (path.name, path.name + "-wal", path.name + "-shm"):
         (data_dir / name).unlink(missing_ok=True)
@@ -295,8 +298,8 @@ def _open_tree(log: LogWriter, data_dir: Path, settings: StorageSettings) -> Tre
 
 
 def _check_tree(opened: Opened, settings: StorageSettings, progress: Progress | None) -> None:
-    """Whether the log can continue from the tree. A tree that is older than the mark says was
-    copied earlier or has lost the end of its WAL: it is used only if all of it is sound."""
+    """Raise TreeDamaged unless the log can continue from the tree. A tree that is older than the
+    mark says was copied earlier or has lost the end of its WAL, and must pass a full check."""
     log, tree, claims = opened.log, opened.tree, opened.mark.claims
     fault = tree_fault(log.meta, tree.zxid, tree.generation, claims)
     if not fault or (settings.trust_empty and tree.zxid == log.meta.purged_to == 0):
@@ -316,7 +319,8 @@ def _check_tree(opened: Opened, settings: StorageSettings, progress: Progress | 
 def _require_sound(
     opened: Opened, settings: StorageSettings, fault: str, progress: Progress | None
 ) -> None:
-    """Read the whole tree. Only the digest shows that its pages are all of one moment."""
+    """Check the whole tree, and raise TreeDamaged for any defect. A digest is required, because
+    only that shows that all pages belong to one moment."""
     tree, rows = opened.tree, max(1, opened.log.count(opened.tree.zxid))
 
     def report(_what: str, _done: int, _total: int) -> None:
@@ -325,12 +329,14 @@ def _require_sound(
 
     if tree.zxid and not tree.digest:
         raise TreeDamaged(f"{fault}, and it has no digest", str(tree.path), MEND_OLD_TREE)
-    for found in check_tree_file(tree.path, tree.id, settings.tree, report):
-        raise TreeDamaged(f"{fault}; {found.what}", str(tree.path), MEND_TREE)
+    for finding in check_tree_file(tree.path, tree.id, settings.tree, report):
+        raise TreeDamaged(f"{fault}; {finding.what}", str(tree.path), MEND_TREE)
 
 
 def _check_log(opened: Opened, settings: StorageSettings, progress: Progress | None) -> None:
-    """Whether the log has all that was durable, and its rows above the tree are good."""
+    """Check that the log has every durable transaction, and that its rows above the tree are
+    intact. If not, a member must synchronize, and a standalone server raises LogBehind, unless the
+    loss is accepted or the files are a copy."""
     log, tree, claims = opened.log, opened.tree, opened.mark.claims
     if claims is None:
         opened.notes.append(
@@ -346,7 +352,7 @@ def _check_log(opened: Opened, settings: StorageSettings, progress: Progress | N
         return
     elif not settings.commit_on_append:
         log.mark_incomplete()  # the mark is about to be overwritten
-        opened.must_synchronise = f"{log.path}: {reason}"
+        opened.must_synchronize = f"{log.path}: {reason}"
     elif _is_copy(opened, settings):
         _require_sound(opened, settings, reason, progress)
         data_dir = tree.path.parent
@@ -369,7 +375,7 @@ def _is_copy(opened: Opened, settings: StorageSettings) -> bool:
 
 
 def _verify(opened: Opened) -> tuple[str, int]:
-    """The chain above T; where it breaks is where the log is taken to end."""
+    """Verify the rows above T. Returns the first error and the log's end, or ("", 0)."""
     try:
         for _ in opened.log.verify(opened.tree.zxid):
             pass
@@ -379,7 +385,7 @@ def _verify(opened: Opened) -> tuple[str, int]:
 
 
 def _accept(opened: Opened, settings: StorageSettings, reason: str, promised: int) -> None:
-    """The operator's word: the log ends at its last good row, or at the tree."""
+    """End the log at its last intact row, or at the tree, and record the loss in `opened`."""
     log, tree, claims = opened.log, opened.tree, opened.mark.claims
     if not reason:
         forgotten = _forget_damaged(log, tree.zxid)
@@ -400,8 +406,8 @@ def _accept(opened: Opened, settings: StorageSettings, reason: str, promised: in
 
 
 def _forget_damaged(log: LogWriter, tree_zxid: int) -> int:
-    """Remove the oldest rows, if one of those that the tree holds is damaged, up to the last such
-    one; its zxid, or 0."""
+    """Purge the log up to the last damaged row that the tree already contains. Returns that row's
+    zxid, or 0 if there is no such row."""
     forgotten = 0
     while True:
         try:
@@ -418,8 +424,7 @@ def _forget_damaged(log: LogWriter, tree_zxid: int) -> int:
 
 
 def _remove_leftovers(data_dir: Path, log_dir: Path, generation: int) -> None:
-    """Trees of other generations, and what was decompressed or copied by a process that was
-    killed."""
+    """Remove the trees of other generations, and the temporary files of killed processes."""
     for path in list(data_dir.glob(UNPACKED)):
         shutil.rmtree(path) if path.is_dir() else path.unlink()
     for path in {*data_dir.glob(f"*{SAVED}"), *log_dir.glob(f"*{SAVED}")}:
@@ -437,7 +442,7 @@ def replay(
     progress: Progress | None,
     upto: int = MAX_ZXID,
 ) -> int:
-    """Bring the rows above T up to `upto` into the tree writer; how many there were."""
+    """Fold the log's rows in (T, upto] into the tree, and return their number."""
     log, tree = opened.log, opened.tree
     total = log.count(tree.zxid) - log.count(upto)
     done = 0
@@ -453,7 +458,8 @@ def replay(
 
 
 def renew_digest(tree: TreeWriter, settings: StorageSettings) -> None:
-    """Digests were off and are on again: the stored one, 0, says nothing. Reads the whole tree."""
+    """Compute the digest if digests are enabled but the tree has none, because they were once
+    disabled. This reads the whole tree."""
     if tree.digest or not settings.tree.digest_enabled:
         return
     with _reading(tree, settings) as reader:

@@ -8,7 +8,7 @@ the files beside the database get their new names first, as second names of the 
 rename moves the database, and the old names beside it go. Whenever the power fails, the database
 has its WAL and its mark under the name that it has then.
 
-Only for who has locked the directory: no process has the files open.
+The caller must hold the directory's lock, so that no process has the files open.
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ COMPANIONS = (
 
 
 def rename_old_files(folder: Path) -> None:
-    """Rename the log in dataLogDir, if it has its old name. OperatorError if there are two logs."""
+    """Rename the log in dataLogDir if it has its old name. Raises OperatorError if both names
+    exist."""
     old, new = folder / OLD_LOG_NAME, folder / LOG_NAME
     if not old.exists():
         if new.exists():
@@ -43,9 +44,9 @@ def rename_old_files(folder: Path) -> None:
             f"and its mark file ({OLD_MARK_NAME} or {MARK_NAME})",
         )
     for before, after in COMPANIONS:
-        (folder / after).unlink(missing_ok=True)  # of a renaming that was interrupted
+        (folder / after).unlink(missing_ok=True)  # left by an interrupted renaming
         if (folder / before).exists():
-            _name_too(folder / before, folder / after)
+            _link_or_copy(folder / before, folder / after)
     sync_folder(folder)
     failpoints.hit("names.beside")
     old.rename(new)
@@ -54,8 +55,8 @@ def rename_old_files(folder: Path) -> None:
     _remove_old(folder)
 
 
-def _name_too(before: Path, after: Path) -> None:
-    """Give a file a second name; a copy where the file system knows no second names."""
+def _link_or_copy(before: Path, after: Path) -> None:
+    """Give a file a second name, by a copy if the file system has no hard links."""
     try:
         os.link(before, after)
     except OSError:

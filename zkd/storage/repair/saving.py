@@ -1,11 +1,13 @@
-"""Saving open databases to their original paths after their files were removed or moved.
+"""Saves the contents of open databases to new files.
 
-What is open is complete: main file, WAL and shared memory stay with the process, whatever happens
-to their names. SQLite's backup reads it by the open connection, so all that was committed is in the
-copy. A copy is synced before it gets its name.
+If the files of a running server are removed or moved, `OpenFiles` writes them back. The process
+still has the main file, the WAL and the shared memory, and SQLite's backup reads them through the
+open connection, so the copy has every commit. A copy is synced before it gets its name. The old
+connections can then be closed safely: SQLite neither removes nor checkpoints anything for a
+database whose main file has lost its name.
 
-SQLite neither removes nor checkpoints anything under the name of a database whose main file no
-longer has that name. So the old connections can be closed when the copy is there.
+Before a leader's snapshot replaces committed data, `rescue` copies the member's tree to a snapshot
+in `dataDir/rescued-DATE-TIME`, which stays until an operator removes it.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ from zkd.storage.txnlog.log import LogWriter
 from zkd.storage.txnlog.mark import Mark, MarkClaims
 
 PAGES: Final = 2048
-"""Copied between two signs of life."""
+"""The number of pages that are copied between two calls of `alive`."""
 
 
 class OpenFiles:
@@ -116,10 +118,10 @@ class OpenFiles:
 
 
 def require_same_volume(folder: Path, device: int) -> None:
-    """OperatorError unless a directory, or the place where it was, is on the file system with this
-    number: the data of a volume that is not mounted any more must not be written beside it."""
-    there = next(one for one in (folder, *folder.parents) if one.exists())
-    if there.stat().st_dev != device:
+    """Raise OperatorError unless `folder`, or its nearest existing ancestor, is on the file system
+    `device`. The data of an unmounted volume must not be written to its mount point."""
+    existing = next(path for path in (folder, *folder.parents) if path.exists())
+    if existing.stat().st_dev != device:
         raise OperatorError(
             "the directory is now on a different file system from the open files",
             str(folder),
@@ -128,8 +130,8 @@ def require_same_volume(folder: Path, device: int) -> None:
 
 
 def save(db: apsw.Connection, path: Path, alive: Callable[[], None]) -> None:
-    """Write all that `db` holds into a new database at `path`, durably. OperatorError if that
-    cannot be done; nothing has changed then."""
+    """Copy the open database `db` to a new file at `path`, durably. Raises OperatorError if that
+    fails, in which case nothing has changed."""
     fresh = path.with_name(path.name + SAVED)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -137,7 +139,7 @@ def save(db: apsw.Connection, path: Path, alive: Callable[[], None]) -> None:
         _copy(db, fresh, alive)
         sync_file(fresh)
         fresh.rename(path)
-        for suffix in WAL_SUFFIXES:  # of the lost database: all that they hold is in the copy
+        for suffix in WAL_SUFFIXES:  # the copy includes their contents
             path.with_name(path.name + suffix).unlink(missing_ok=True)
         sync_folder(path.parent)
     except (apsw.Error, OSError) as e:
@@ -163,7 +165,7 @@ def _copy(db: apsw.Connection, target: Path, alive: Callable[[], None]) -> None:
 
 
 def require_room(tree: Path) -> None:
-    """Raises OperatorError if the disk has no room for a copy of this tree."""
+    """Raise OperatorError if the disk has no room for a copy of this tree."""
     needed = sum(path.stat().st_size for path in database_files(tree) if path.exists())
     if shutil.disk_usage(tree.parent).free < needed:
         what = (
@@ -173,7 +175,8 @@ def require_room(tree: Path) -> None:
 
 
 def rescue(tree: apsw.Connection, zxid: int, data_dir: Path, alive: Callable[[], None]) -> Path:
-    """Copy the open tree, which is at `zxid`, durably; the copy. Raises OperatorError."""
+    """Copy the open tree, which is at `zxid`, to a new rescued-* directory durably. Returns the
+    copy's path. Raises OperatorError."""
     folder = data_dir / Folders(data_dir, data_dir).new_set(RESCUED)
     path = folder / f"snapshot.{zxid:x}.zkd"
     try:
@@ -190,5 +193,5 @@ def rescue(tree: apsw.Connection, zxid: int, data_dir: Path, alive: Callable[[],
 
 
 def count_rescued(data_dir: Path) -> int:
-    """The number of copies that no operator has removed yet."""
+    """Return the number of rescued trees that no operator has removed yet."""
     return sum(1 for _ in data_dir.glob(f"{RESCUED}-*/snapshot.*.zkd"))

@@ -1,15 +1,15 @@
 """The writes that turn a live tree into the tree of a snapshot.
 
-Both are walked together, once, in the order of their keys; nothing but the paths to be deleted is
-kept, in a file. Parts (zkd/tree/rewrite.py) come parents first where nodes are created, children
-first where they are deleted.
+Both trees are walked together once, in key order. Only the paths to be deleted are kept, in a file.
+Parts (zkd/tree/rewrite.py) come parents first where nodes are created, children first where they
+are deleted.
 
     a snapshot's ephemerals are left out: their sessions are over
     live ephemerals stay with all znodes above them: they may be locks that clients hold
     a node of another kind (container, TTL, ephemeral) is deleted with all below it, and created
     again with versions and counters that are above the live ones
-    data and ACL are written in an order that shows nobody what is closed to them (acl_change.py)
-    /zookeeper/config is each server's own, and so is what a quota has counted
+    data and ACL are written in an order that exposes no data to new readers (acl_change.py)
+    /zookeeper/config is each server's own, and so is the usage of a quota
     a node whose wanted value a history omits stays as it is, unless it still has that value; if it
     is missing, so is all below it
 """
@@ -50,8 +50,10 @@ _NODE_STAT: Final = 1
 """The indexes into a Node."""
 
 Leaves = Callable[[Row | None, Row | None], bool]
-"""Whether to leave a znode alone, by its live row and the wanted one; None where there is none."""
+"""Returns whether to leave a znode unchanged, given its live row and its wanted row. Either may be
+None."""
 END: Final[Row] = ("\U0010ffff", "", None, b"", None)
+"""A row whose key is above all others. It marks the end of a tree during the walk."""
 
 
 class _Numbers(NamedTuple):
@@ -72,31 +74,35 @@ def _path(row: Row) -> str:
     return join(*row[:2])
 
 
-def is_same_write(one: bytes, other: bytes) -> bool:
+def is_same_write(stat: bytes, other: bytes) -> bool:
     """Whether two raw stats show that one transaction has written the values of both nodes."""
-    return all(one[at : at + 8] == other[at : at + 8] for at in (CZXID, MZXID, MTIME))
+    return all(stat[at : at + 8] == other[at : at + 8] for at in (CZXID, MZXID, MTIME))
 
 
-def _with_acl(parts: list[bytes], mine: Row, other: Row, aversion: int) -> list[bytes]:
+def _with_acl(parts: list[bytes], live_row: Row, wanted_row: Row, aversion: int) -> list[bytes]:
     """Add the wanted ACL to the parts that write the wanted data, in an order that exposes neither
     the live data nor the wanted data."""
-    path = _path(mine)
-    set_acl = rewrite.set_acl(path, other[_ACL], aversion)
-    old, new = acls.parse(mine[_ACL]), acls.parse(other[_ACL])
-    if mine[_DATA] == other[_DATA] or admits_readers_of(new, old):
+    path = _path(live_row)
+    set_acl = rewrite.set_acl(path, wanted_row[_ACL], aversion)
+    old, new = acls.parse(live_row[_ACL]), acls.parse(wanted_row[_ACL])
+    if live_row[_DATA] == wanted_row[_DATA] or admits_readers_of(new, old):
         return [*parts, set_acl]
     if admits_readers_of(old, new):
         return [set_acl, *parts]
-    closed = rewrite.set_acl(path, acls.encode(between(old, new)), _numbers(mine[_STAT]).aversion)
+    closed = rewrite.set_acl(
+        path, acls.encode(between(old, new)), _numbers(live_row[_STAT]).aversion
+    )
     return [closed, *parts, set_acl]
 
 
 def _highest(counter: int, other: int) -> int:
+    """Return the later of two counters, which may have wrapped."""
     return other if rewrite.is_ahead(other, counter) else counter
 
 
 class Difference:
-    """The writes that turn one tree into another. `found` grows while `parts` is read."""
+    """The writes that turn the tree `live` into the tree `wanted`. The public attributes are
+    complete only after `parts` has been exhausted."""
 
     _gone: apsw.Cursor
 
@@ -112,10 +118,10 @@ class Difference:
         delete_ephemerals: bool = False,
         keeps_types: bool = False,
     ) -> None:
-        """`scratch`: a file that is not there yet. `below`: only this subtree is compared, and what
-        is missing above it is created. `delete_ephemerals`: live ephemerals that are in the way are
-        deleted. `keeps_types`: a live node of another kind is changed instead of replaced, unless
-        it is an ephemeral."""
+        """`scratch` is the path for a new temporary file. Only the subtree `below` is compared, and
+        its missing ancestors are created. `delete_ephemerals` deletes live ephemerals that are in
+        the way. With `keeps_types`, a live znode of another kind is changed instead of replaced,
+        unless it is an ephemeral."""
         self._keeps_types = keeps_types
         self._delete_ephemerals = delete_ephemerals
         self._live = live
@@ -124,10 +130,10 @@ class Difference:
         self._leaves = leaves
         self._settings = settings
         self._scratch = scratch
-        self.found = 0
-        """Nodes that differ."""
+        self.differing = 0
+        """The number of znodes that differ."""
         self.replaced: set[str] = set()
-        """Nodes of another kind: they are deleted and created again."""
+        """The paths of znodes whose kind differs, which are deleted and created again."""
         self.ephemerals: dict[str, int] = {}
         """The live ephemerals that are in the way, and their sessions."""
         self.omitted: list[str] = []
@@ -135,17 +141,18 @@ class Difference:
         self._absent: set[str] = set()
         """The nodes in `omitted` that the live tree lacks."""
         self._spared: set[str] = set()
-        """The znodes above those that stay."""
+        """The ancestors of the live ephemerals that stay, which cannot be deleted."""
         self._parent = "?"
         self._parents_counter: int | None = None
-        """In the snapshot; None if no such node is there to stay."""
+        """The wanted counter of `_parent`, the last parent looked up; None if that znode is missing
+        or ephemeral in the snapshot."""
         self._filled = "?"
         """The parent of the last created node."""
         self._next_counters: Iterator[int] = iter(())
-        """What the following creates carry for that parent."""
+        """The values of the counter of `_filled` for its next created children."""
 
     def parts(self) -> Iterator[bytes]:
-        """All that has to be written, in this order."""
+        """Yield the encoded writes in the order in which they must be applied."""
         with closing(apsw.Connection(str(self._scratch))) as gone:
             gone.pragma("journal_mode", "off")
             gone.pragma("synchronous", "off")
@@ -156,10 +163,10 @@ class Difference:
             yield from self._walk()
             for (path,) in gone.execute("SELECT path FROM gone ORDER BY rowid DESC"):
                 if path not in self._spared:
-                    self.found += 1
+                    self.differing += 1
                     yield rewrite.delete(path, ephemeral=path in self.ephemerals)
                 if path in self.replaced:
-                    yield from self._again(path)
+                    yield from self._recreate(path)
 
     def _above(self) -> Iterator[bytes]:
         """Create the missing znodes on the way to the subtree."""
@@ -169,55 +176,59 @@ class Difference:
                 if is_omitted(node[_NODE_DATA]):
                     what = "this ancestor is missing, and the history omits its value"
                     raise OperatorError(what, path, "create it first, or restore from a backup")
-                self.found += 1
+                self.differing += 1
                 yield from self._only_wanted((*split(path), *node))
 
     def _walk(self) -> Iterator[bytes]:
         live, wanted = subtree(self._live, self._below), subtree(self._wanted, self._below)
-        mine, other = next(live, END), next(wanted, END)
-        while mine is not END or other is not END:
-            here, there = mine[:2], other[:2]
-            if there <= here and self._is_ephemeral(other):
-                other = next(wanted, END)
+        live_row, wanted_row = next(live, END), next(wanted, END)
+        while live_row is not END or wanted_row is not END:
+            live_key, wanted_key = live_row[:2], wanted_row[:2]
+            if wanted_key <= live_key and self._is_ephemeral(wanted_row):
+                wanted_row = next(wanted, END)
                 continue
             parts: list[bytes] = []
-            pair = mine if here <= there else None, other if there <= here else None
-            if there < here and other[_PARENT] in self._absent:
-                self._without_value(None, other)
-            elif not self._goes(min(here, there)[_PARENT]) and not (
+            pair = (
+                live_row if live_key <= wanted_key else None,
+                wanted_row if wanted_key <= live_key else None,
+            )
+            if wanted_key < live_key and wanted_row[_PARENT] in self._absent:
+                self._without_value(None, wanted_row)
+            elif not self._is_skipped(min(live_key, wanted_key)[_PARENT]) and not (
                 self._leaves and self._leaves(*pair)
             ):
-                if there <= here and is_omitted(other[_DATA]):
-                    parts = self._without_value(pair[0], other)
-                elif here == there:
-                    parts = self._mend(mine, other)
-                elif here < there:
-                    self._only_live(mine)
+                if wanted_key <= live_key and is_omitted(wanted_row[_DATA]):
+                    parts = self._without_value(pair[0], wanted_row)
+                elif live_key == wanted_key:
+                    parts = self._in_both(live_row, wanted_row)
+                elif live_key < wanted_key:
+                    self._only_live(live_row)
                 else:
-                    parts = self._only_wanted(other)
-            if here <= there:
-                mine = next(live, END)
-            if there <= here:
-                other = next(wanted, END)
-            self.found += bool(parts)
+                    parts = self._only_wanted(wanted_row)
+            if live_key <= wanted_key:
+                live_row = next(live, END)
+            if wanted_key <= live_key:
+                wanted_row = next(wanted, END)
+            self.differing += bool(parts)
             yield from parts
 
-    def _without_value(self, mine: Row | None, other: Row) -> list[bytes]:
-        """The wanted value is omitted. Another value does not get the wanted ACL either."""
-        if mine is not None and is_same_write(mine[_STAT], other[_STAT]):
-            return self._mend(mine, (*other[:2], mine[_DATA], *other[3:]))
-        self.omitted.append(path := _path(other))
-        if mine is None:
+    def _without_value(self, live_row: Row | None, wanted_row: Row) -> list[bytes]:
+        """Return the writes for a znode whose wanted value is omitted. Unless the live znode still
+        has that value, it is left unchanged, including its ACL."""
+        if live_row is not None and is_same_write(live_row[_STAT], wanted_row[_STAT]):
+            return self._in_both(live_row, (*wanted_row[:2], live_row[_DATA], *wanted_row[3:]))
+        self.omitted.append(path := _path(wanted_row))
+        if live_row is None:
             self._absent.add(path)
         return []
 
-    def _mend(self, mine: Row, other: Row) -> list[bytes]:
-        """The node is in both trees."""
-        path = _path(mine)
+    def _in_both(self, live_row: Row, wanted_row: Row) -> list[bytes]:
+        """Return the writes for a znode that exists in both trees."""
+        path = _path(live_row)
         if path == CONFIG:
             return []
-        is_kept = self._keeps_types and not self._is_ephemeral(mine)
-        if self._kind(mine) != self._kind(other) and not is_kept:
+        is_kept = self._keeps_types and not self._is_ephemeral(live_row)
+        if self._kind(live_row) != self._kind(wanted_row) and not is_kept:
             if any(is_omitted(row[_DATA]) for row in subtree(self._wanted, path)):
                 raise OperatorError(
                     "this znode has another type now, and replacing it would delete values that "
@@ -232,16 +243,18 @@ class Difference:
             if path not in self._spared:
                 return []
         parts = []
-        version, counter, aversion, _, _ = _numbers(mine[_STAT])
-        its_version, its_counter, its_aversion, _, _ = _numbers(other[_STAT])
+        version, counter, aversion, _, _ = _numbers(live_row[_STAT])
+        wanted_version, wanted_counter, wanted_aversion, _, _ = _numbers(wanted_row[_STAT])
         counted = path.startswith(QUOTA) and path.endswith("/" + STATS_NODE)
-        if (mine[_DATA] != other[_DATA] or rewrite.is_ahead(its_version, version)) and not counted:
-            parts.append(rewrite.set_data(path, other[_DATA], its_version))
-        if rewrite.is_ahead(its_counter, counter):
-            parts.append(rewrite.set_counter(path, its_counter))
-        if mine[_ACL] == other[_ACL] and not rewrite.is_ahead(its_aversion, aversion):
+        if (
+            live_row[_DATA] != wanted_row[_DATA] or rewrite.is_ahead(wanted_version, version)
+        ) and not counted:
+            parts.append(rewrite.set_data(path, wanted_row[_DATA], wanted_version))
+        if rewrite.is_ahead(wanted_counter, counter):
+            parts.append(rewrite.set_counter(path, wanted_counter))
+        if live_row[_ACL] == wanted_row[_ACL] and not rewrite.is_ahead(wanted_aversion, aversion):
             return parts
-        return _with_acl(parts, mine, other, its_aversion)
+        return _with_acl(parts, live_row, wanted_row, wanted_aversion)
 
     def _only_live(self, row: Row) -> None:
         path = _path(row)
@@ -250,7 +263,7 @@ class Difference:
         if not self._is_ephemeral(row):
             self._drop(path)
         elif self._counter_of(row[_PARENT]) is None:
-            self._in_the_way(row)
+            self._note_obstacle(row)
             if self._delete_ephemerals:
                 self._drop(path)
 
@@ -258,36 +271,41 @@ class Difference:
         """Note the ephemerals that keep a live node from being replaced."""
         for row in subtree(self._live, path):
             if self._is_ephemeral(row):
-                self._in_the_way(row)
+                self._note_obstacle(row)
 
-    def _in_the_way(self, ephemeral: Row) -> None:
+    def _note_obstacle(self, ephemeral: Row) -> None:
         parent = ephemeral[_PARENT]
         self.ephemerals[_path(ephemeral)] = _numbers(ephemeral[_STAT]).owner
         while not self._delete_ephemerals and parent and parent not in self._spared:
             self._spared.add(parent)
             parent = split(parent)[0]
 
-    def _again(self, top: str) -> Iterator[bytes]:
-        """Create the wanted subtree at a node that was deleted for its kind."""
+    def _recreate(self, top: str) -> Iterator[bytes]:
+        """Yield the writes that create the wanted subtree at `top`, after a znode of another kind
+        was deleted there."""
         for row in subtree(self._wanted, top):
             if not self._is_ephemeral(row):
-                self.found += 1
+                self.differing += 1
                 node = self._live.node(_path(row))
                 yield from (
                     self._replaced((*row[:2], *node), row) if node else self._only_wanted(row)
                 )
 
-    def _replaced(self, mine: Row, other: Row) -> list[bytes]:
-        """No version that a client has read of the live node is valid for its successor. A new
-        child prevents the deletion, and the live node then gets the parts after the create."""
-        version, counter, aversion, _, _ = _numbers(mine[_STAT])
-        its_version, its_counter, its_aversion, _, _ = _numbers(other[_STAT])
-        if self._kind(other)[0] != CONTAINER or _numbers(other[_STAT]).children:
-            its_counter = _highest(its_counter, counter)
-        create = self._create(other, rewrite.later(its_version, version), its_counter)
-        is_exposed = mine[_DATA] != other[_DATA] and mine[_ACL] != other[_ACL]
-        data = [rewrite.set_data(_path(other), other[_DATA], its_version)] * is_exposed
-        return [create, *_with_acl(data, mine, other, rewrite.later(its_aversion, aversion))]
+    def _replaced(self, live_row: Row, wanted_row: Row) -> list[bytes]:
+        """Return the writes that create the successor of a deleted live znode. Its versions are
+        above any that a client has read. If a new child prevents the deletion, the writes after the
+        create apply to the live znode."""
+        version, counter, aversion, _, _ = _numbers(live_row[_STAT])
+        wanted_version, wanted_counter, wanted_aversion, _, _ = _numbers(wanted_row[_STAT])
+        if self._kind(wanted_row)[0] != CONTAINER or _numbers(wanted_row[_STAT]).children:
+            wanted_counter = _highest(wanted_counter, counter)
+        create = self._create(wanted_row, rewrite.later(wanted_version, version), wanted_counter)
+        is_exposed = live_row[_DATA] != wanted_row[_DATA] and live_row[_ACL] != wanted_row[_ACL]
+        data = [rewrite.set_data(_path(wanted_row), wanted_row[_DATA], wanted_version)] * is_exposed
+        return [
+            create,
+            *_with_acl(data, live_row, wanted_row, rewrite.later(wanted_aversion, aversion)),
+        ]
 
     def _only_wanted(self, row: Row) -> list[bytes]:
         path = _path(row)
@@ -312,19 +330,20 @@ class Difference:
         )
 
     def _is_filled_container(self, stat: bytes) -> bool:
-        """Used and empty, such a node would be removed. So its first child brings its counter."""
+        """Whether a stat belongs to a container with children. A container with a nonzero counter
+        and no children would be removed, so it gets its counter only with its first child."""
         *_, owner, children = _numbers(stat)
         return bool(children) and kind(owner, self._settings) == CONTAINER
 
     def _counters_for(self, parent: str) -> Iterator[int]:
-        """The counter of a parent for each create below it. A parent that is created gets exactly
-        its wanted counter. The counter of a live parent grows with each create: the leader ensures
-        that, but a leader of release 1.0.0 takes the counter as it is sent."""
+        """Return the parent's counter for each create below it. A parent that is created gets
+        exactly its wanted counter. The counter of a live parent grows with each create: the leader
+        ensures that, but a leader of release 1.0.0 takes the counter as it is sent."""
         live, wanted = self._live.node(parent or ROOT), self._wanted.node(parent or ROOT)
         counter = self._counter_of(parent) or 0
         if live is not None:
             first = _highest(counter, _numbers(live[_NODE_STAT]).counter) + 1
-            return (wrap_int(one) or 1 for one in count(first))
+            return (wrap_int(number) or 1 for number in count(first))
         lacks_it = wanted is not None and self._is_filled_container(wanted[_NODE_STAT])
         return chain([counter] * lacks_it, repeat(rewrite.KEEP_COUNTER))
 
@@ -332,7 +351,7 @@ class Difference:
         return self._kind(row)[0] == NORMAL
 
     def _kind(self, row: Row) -> tuple[int, int]:
-        """Kind, and the life of a TTL node."""
+        """Return the kind of a znode, and its TTL in ms or 0."""
         if row is END:
             return 0, 0
         owner = _numbers(row[_STAT]).owner
@@ -349,9 +368,9 @@ class Difference:
                     self._parents_counter = counter
         return self._parents_counter
 
-    def _goes(self, parent: str) -> bool:
-        """Does this parent, or one above it, go because of its kind, is it an ephemeral, or does it
-        stay absent?"""
+    def _is_skipped(self, parent: str) -> bool:
+        """Whether the children of `parent` are not compared, because it or an ancestor is replaced,
+        is a live ephemeral, or stays absent."""
         while (self.replaced or self.ephemerals or self._absent) and parent:
             if parent in self.replaced or parent in self.ephemerals or parent in self._absent:
                 return True
@@ -362,6 +381,6 @@ class Difference:
         self._gone.execute("INSERT INTO gone VALUES (?)", (path,))
 
     def _drop_all(self, path: str) -> None:
-        """Delete a live node and all below it."""
+        """Schedule the deletion of a live znode and its descendants."""
         for parent, name, *_ in subtree(self._live, path):
             self._drop(join(parent, name))

@@ -23,15 +23,16 @@ from zkd.storage.apache.snappy import SnappyError, decode_block
 from zkd.storage.apache.snapshot_file import FILE_VERSION, GZIP_MAGIC, SNAPSHOT_MAGIC
 
 HEAD_BYTES: Final = 64 << 10
-"""How many bytes `recognize` needs: a whole block of snappy-java is among them."""
+"""The number of bytes that `recognize` needs, enough for a whole block of snappy-java."""
 SQLITE_MAGIC: Final = b"SQLite format 3\0"
 UTF8_MARK: Final = b"\xef\xbb\xbf"
 SHOWN_MAX: Final = 60
-"""Characters of a text that a message repeats."""
+"""The maximum number of characters of a text file that an error quotes."""
 
 _VERSION: Final = Struct(">i").unpack_from
 _PAGES: Final = Struct(">16xH6xII60xI").unpack_from
-"""Of an SQLite header: page size, change counter, pages, the counter for which `pages` holds."""
+"""Reads an SQLite header: page size, change counter, page count, and the change counter for which
+that count is valid."""
 _GZIP_WINDOW: Final = 31
 """zlib's number for a stream with a gzip header."""
 _ARCHIVES: Final = (
@@ -48,21 +49,21 @@ _BINARY: Final = "copy or send the original unmodified (curl: --data-binary @FIL
 
 
 class NoSnapshot(OperatorError):
-    """A file is no snapshot, or only the beginning of one."""
+    """A file is not a snapshot, or is truncated."""
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotKind:
-    """`apache`: whether the content is Apache ZooKeeper's, otherwise it is an SQLite file.
-    `packed`: compressed with gzip or snappy."""
+    """The format of a snapshot: Apache ZooKeeper's if `apache`, otherwise SQLite. `packed` means
+    compressed with gzip or snappy."""
 
     apache: bool
     packed: bool
 
 
 def recognize(head: bytes, where: str) -> SnapshotKind:
-    """The kind of the snapshot that begins with `head`, which is the whole file or HEAD_BYTES of
-    it. Raises NoSnapshot, with `where` as its place."""
+    """Return the kind of the snapshot that begins with `head`, which is the whole file or its first
+    HEAD_BYTES. Raises NoSnapshot, which names the file as `where`."""
     content, packing = _unpacked(head, where)
     if content.startswith(SQLITE_MAGIC):
         return SnapshotKind(apache=False, packed=bool(packing))
@@ -85,17 +86,19 @@ def recognize(head: bytes, where: str) -> SnapshotKind:
 
 
 def recognize_file(path: Path) -> SnapshotKind:
-    """`recognize` at a file; NoSnapshot also if an SQLite file is shorter than it says."""
+    """Return the kind of a snapshot file. Raises NoSnapshot for any other file, and for a truncated
+    SQLite file."""
     with path.open("rb") as file:
         head = file.read(HEAD_BYTES)
-    found = recognize(head, str(path))
-    if not found.apache and not found.packed and not path.with_name(path.name + "-wal").exists():
+    kind = recognize(head, str(path))
+    if not kind.apache and not kind.packed and not path.with_name(path.name + "-wal").exists():
         refuse_cut_off(head, path.stat().st_size, str(path))
-    return found
+    return kind
 
 
 def refuse_cut_off(head: bytes, size: int, where: str) -> None:
-    """Raises NoSnapshot for an SQLite file (without a WAL) that lacks its end."""
+    """Raise NoSnapshot if an SQLite file of `size` bytes is shorter than its header says. The file
+    must have no WAL."""
     if len(head) < 100:
         raise _cut_off(size, None, where)
     page_bytes, changes, pages, valid_for = _PAGES(head)
@@ -112,7 +115,7 @@ def _cut_off(size: int, wanted: int | None, where: str) -> NoSnapshot:
 
 
 def _unpacked(head: bytes, where: str) -> tuple[bytes, str]:
-    """The first bytes of the content, and how a message names the compression ("" if there is
+    """Return the first decompressed bytes, and a phrase that names the compression ("" for
     none)."""
     if head.startswith(GZIP_MAGIC):
         try:
@@ -136,7 +139,7 @@ def _unpacked(head: bytes, where: str) -> tuple[bytes, str]:
 
 
 def _resembles(content: bytes) -> tuple[str, str]:
-    """What something is that is no snapshot, and what to do about it."""
+    """Return what a file that is not a snapshot looks like, and the remedy."""
     if content.startswith(LOG_MAGIC):
         return (
             "an Apache ZooKeeper transaction log",

@@ -47,12 +47,12 @@ _DAMAGE: Final = (apsw.Error, OperatorError, OSError, UnicodeDecodeError)
 
 @dataclass(frozen=True, slots=True)
 class Renewal:
-    """What a restore knows besides the server's own files.
+    """What a restore knows in addition to the server's own files.
 
-    `source`: the identity of the restored data, unless the snapshot has it. `highest_zxid`: the
-    highest zxid that a history, a backup or the operator knows. `given_up`: the identities of later
-    data there. `archived`: further identities there, of which only the source's successors and
-    predecessors are given up.
+    `source` is the identity of the restored data, unless the snapshot has it. `highest_zxid` is the
+    highest zxid that a history, a backup or the operator knows. `given_up` are the identities of
+    later data in that history or backup. `archived` are its other identities, of which only the
+    source's successors and predecessors are given up.
     """
 
     source: EnsembleIdentity = field(default_factory=EnsembleIdentity)
@@ -62,18 +62,19 @@ class Renewal:
     keep_sessions: bool = False
 
     def source_of(self, in_snapshot: EnsembleIdentity) -> EnsembleIdentity:
-        """The identity of the restored data."""
+        """Return the identity of the restored data: `source` if it is set, otherwise
+        `in_snapshot`."""
         return in_snapshot if self.source == EnsembleIdentity() else self.source
 
     def of_restore(self, source: EnsembleIdentity, folders: Folders, zxid: int) -> EnsembleIdentity:
-        """The identity of data that end at `zxid` and replace the data in `folders`. A fork that
-        takes data of its original stays a fork. Raises OperatorError."""
+        """Return the new identity for data that end at `zxid` and replace the data in `folders`. A
+        fork that takes data of its original stays a fork. Raises OperatorError."""
         source = self.source_of(source)
         highest = max(zxid, self.highest_zxid, highest_zxid(folders))
-        line = lineage_of(source)
-        kin = [one for one in self.archived if not line or line & lineage_of(one)]
+        lineage = lineage_of(source)
+        kin = [other for other in self.archived if not lineage or lineage & lineage_of(other)]
         present = identity.read_or_empty(folders.data)
-        if line.isdisjoint(present.copy_of):
+        if lineage.isdisjoint(present.copy_of):
             renewed = source.renewed(highest, (*self.given_up, *kin, present))
         else:
             renewed = present.renewed(max(highest, source.floor << 32))
@@ -88,31 +89,32 @@ class Renewal:
     def of_import(
         self, folders: Folders, zxid: int, *, standalone: bool
     ) -> EnsembleIdentity | None:
-        """The same for data of Apache ZooKeeper, which get no identity: a member has to join its
-        running ensemble. Only a standalone server that was ahead of them gets one."""
+        """Return the new identity for data from Apache ZooKeeper. It is normally None, because a
+        member has to join its running ensemble. Only a standalone server that was ahead of `zxid`
+        gets one."""
         if standalone and max(self.highest_zxid, highest_zxid(folders)) > zxid:
             return self.of_restore(EnsembleIdentity(), folders, zxid)
         return None
 
 
 def lineage_of(ensemble: EnsembleIdentity) -> set[str]:
-    """The IDs that data has had over their restores and recoveries."""
+    """Return all IDs that an ensemble's data has had across restores and recoveries."""
     return {ensemble.known, *ensemble.former} - {""}
 
 
-def related(one: EnsembleIdentity, other: EnsembleIdentity) -> bool | None:
-    """Whether restores and recoveries connect two identities; None if they do not say."""
-    lines = lineage_of(one), lineage_of(other)
-    if not lines[0].isdisjoint(lines[1]):
+def related(first: EnsembleIdentity, second: EnsembleIdentity) -> bool | None:
+    """Whether restores and recoveries connect two identities; None if that cannot be determined."""
+    lineages = lineage_of(first), lineage_of(second)
+    if not lineages[0].isdisjoint(lineages[1]):
         return True
-    if not (lines[0].isdisjoint(other.copy_of) and lines[1].isdisjoint(one.copy_of)):
+    if not (lineages[0].isdisjoint(second.copy_of) and lineages[1].isdisjoint(first.copy_of)):
         return False
-    return False if all(lines) else None
+    return False if all(lineages) else None
 
 
 def highest_zxid(folders: Folders) -> int:
-    """The highest zxid that a server is known to have reached, by its files, its snapshots and the
-    files that were put aside. An epoch that it has accepted counts. Damaged files do not."""
+    """Return the highest zxid that a server is known to have reached, by its files, its snapshots
+    and the files that were moved aside. An accepted epoch counts; damaged files are ignored."""
     names = ["", *folders.sets(REPLACED, UNDONE)]
     places = [folder / name for folder in folders.all for name in names]
     with leaving_no_trace():
@@ -152,7 +154,7 @@ def order_end_of_sessions(path: Path) -> None:
 
 
 def end_sessions_as_ordered(tree: TreeWriter) -> None:
-    """End the sessions of an open tree, with all that it has taken in, and remove the order."""
+    """Flush an open tree, mark all its sessions as ended, and remove END_SESSIONS_NAME."""
     tree.flush()
     end_sessions_of(tree)
     (tree.path.parent / END_SESSIONS_NAME).unlink()
@@ -189,7 +191,7 @@ def end_sessions_of(tree: TreeWriter) -> None:
 
 
 def with_ended_sessions(rows: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
-    """Rows of a log, with the sessions that they create marked as ended."""
+    """Yield the rows of a log, with each session that they create marked as ended."""
     for zxid, body in rows:
         if HEADER.unpack_from(body)[4] == Op.CREATE_SESSION:
             rest = body[HEADER_BYTES + INT.size :]

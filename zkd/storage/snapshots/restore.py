@@ -1,15 +1,15 @@
-"""Creating the files of a stopped server from a snapshot, for `zkd restore`.
+"""Creates the files of a stopped server from a snapshot, for `zkd restore`.
 
-Two ways. `KEEP_LOG`: the tree is written anew from the snapshot and this server's own log above
-it; nothing that the log holds is lost. That the two belong together is shown by the digests in the
-log's transactions. `REPLACE`: the server begins anew with the snapshot and an empty log of another
-id; all else is given up. To a snapshot in a directory of Apache ZooKeeper's belongs what that
-server has logged above it (log_file.py), and to a tree-N.db what its own log has: it becomes the
-beginning of the new log. `REPLACE` also renews the identity and ends the sessions (renewal.py).
+`KEEP_LOG` rebuilds the tree from the snapshot and the server's own log, so no logged transaction is
+lost. The digests in the log show that the two belong together.
 
-Everything is written and checked beside what is there. Then one transaction, or moves that are all
-done or none (aside.py), make it valid, and what was there before goes into a directory
-`replaced-...`, never away. undo.py brings it back from there.
+`REPLACE` starts over with the snapshot and a log with a new ID, renews the identity and ends the
+sessions (renewal.py). If the snapshot is in a directory of Apache ZooKeeper or is a tree-N.db, the
+later transactions in its own log become the beginning of the new log.
+
+Everything is written and checked beside the existing files. Then one transaction, or one atomic set
+of moves (aside.py), makes it valid. The old files are never deleted: they move to a directory
+`replaced-...`, from which undo.py can bring them back.
 """
 
 from __future__ import annotations
@@ -87,13 +87,13 @@ from zkd.tree.state import TreeState
 
 NEW_LOG = f"restore-{LOG_NAME}"
 DIGEST_ROWS = 1000
-"""How many rows are looked through for one with a digest."""
+"""The maximum number of log rows that are searched for a digest."""
 FINDINGS_SHOWN = 5
 ROWS_A_COMMIT = 1000
 
 
 class ExistingData(Enum):
-    """What happens to data that is there already."""
+    """What a restore does if the server already has data."""
 
     REFUSE = "refuse"
     KEEP_LOG = "keep-log"
@@ -106,19 +106,19 @@ class Restored:
 
     snapshot_zxid: int
     zxid: int
-    """Where the server goes on."""
+    """The zxid from which the server continues."""
     nodes: int
-    """As `zk_znode_count` says."""
+    """The number of znodes, as `zk_znode_count` reports it."""
     replayed: int
-    """Transactions of the log above the snapshot."""
+    """The number of transactions that were applied after the snapshot."""
     moved: tuple[Path, ...]
-    """The directories that hold what was there before."""
+    """The directories to which the old files were moved."""
     refusal: OperatorError | None
-    """Why the server would still refuse to start (the log lacks something); None if it starts."""
+    """Why the server would still refuse to start, such as an incomplete log; None if it starts."""
     ensemble: EnsembleIdentity | None = None
     """The renewed identity; None if no later data was given up."""
     source: EnsembleIdentity = field(default_factory=EnsembleIdentity)
-    """The identity that the snapshot has."""
+    """The identity that is recorded in the snapshot."""
 
 
 def restore(
@@ -134,9 +134,11 @@ def restore(
     renewal: Renewal | None = None,
     other_ensemble: bool = False,
 ) -> Restored:
-    """Make a server's files anew out of a snapshot. OperatorError: nothing was changed.
-    `before_replacing` is called when the snapshot is checked, while the old files are in place.
-    `other_ensemble` allows a snapshot of another ensemble."""
+    """Create a server's files from a snapshot. If OperatorError is raised, nothing was changed.
+
+    `before_replacing` is called after the snapshot is checked, while the old files are still in
+    place. `other_ensemble` allows a snapshot of another ensemble.
+    """
     renewal = renewal or Renewal()
     if snapshot.is_dir():
         if find_log(snapshot).exists():
@@ -169,7 +171,7 @@ def restore(
         before_replacing()
         job = RestoreJob(reader, data_dir, log_dir, settings, effects_of, progress)
         if existing is ExistingData.KEEP_LOG:
-            replayed = job.onto_log()
+            replayed = job.with_own_log()
         else:
             foreign = is_snapshot(snapshot)
             if foreign:
@@ -179,13 +181,15 @@ def restore(
             if is_in_apache_folder(snapshot):
                 standalone = settings.commit_on_append
                 imported = partial(renewal.of_import, job.folders, standalone=standalone)
-                replayed = job.anew(rows, fuzzy=True, identity_at=imported)
+                replayed = job.with_new_log(rows, fuzzy=True, identity_at=imported)
             else:
                 if related(renewal.source_of(source), identity.read_or_empty(data_dir)) is False:
                     job.unrelated = snapshot
                 renewed = partial(renewal.of_restore, source, job.folders)
                 ends = not renewal.keep_sessions
-                replayed = job.anew(rows, fuzzy=foreign, identity_at=renewed, ends_sessions=ends)
+                replayed = job.with_new_log(
+                    rows, fuzzy=foreign, identity_at=renewed, ends_sessions=ends
+                )
     zxid, nodes, refusal = recover_once(data_dir, log_dir, job.settings, effects_of)
     if refusal is not None:
         zxid = reader.zxid
@@ -194,8 +198,8 @@ def restore(
 
 
 def require_restorable(job: RestoreJob, name: str, existing: ExistingData) -> None:
-    """Make the checks that precede the writes of `restore`, and write nothing. `name` is the
-    snapshot's. Raises OperatorError."""
+    """Run the checks that precede the writes of `restore`, and write nothing. Errors call the
+    snapshot `name`. Raises OperatorError."""
     _refuse(job.data_dir, job.log_dir, existing)
     _check(job.reader.path, None, job.settings, job.progress, f"{name} is damaged")
     if existing is ExistingData.KEEP_LOG:
@@ -212,8 +216,8 @@ def is_in_apache_folder(snapshot: Path) -> bool:
 
 @contextmanager
 def _opened(snapshot: Path, data_dir: Path, settings: StorageSettings) -> Iterator[TreeReader]:
-    """A snapshot to read from. One in Apache ZooKeeper's directory is at the zxid in its name,
-    where it was begun: the log has to be applied from there, not from the zxid at its end."""
+    """Open a snapshot for a restore. A snapshot in Apache ZooKeeper's directory is opened at the
+    zxid in its name, where it was begun, because the log has to be applied from there."""
     if not is_in_apache_folder(snapshot):
         with opened(snapshot, data_dir, settings.tree) as reader:
             yield reader
@@ -226,8 +230,8 @@ def _opened(snapshot: Path, data_dir: Path, settings: StorageSettings) -> Iterat
 
 @contextmanager
 def scratch_folder(data_dir: Path) -> Iterator[Path]:
-    """A temporary directory in a locked dataDir. Directories of killed processes are removed
-    first."""
+    """Create a temporary directory in dataDir, whose lock the caller must hold. Directories of
+    killed processes are removed first."""
     for left in data_dir.glob("snapshot-*.tmp"):
         shutil.rmtree(left, ignore_errors=True)
     with tempfile.TemporaryDirectory(prefix="snapshot-", suffix=".tmp", dir=data_dir) as folder:
@@ -237,9 +241,12 @@ def scratch_folder(data_dir: Path) -> Iterator[Path]:
 def recover_once(
     data_dir: Path, log_dir: Path, settings: StorageSettings, effects_of: EffectsOf
 ) -> tuple[int, int | None, OperatorError | None]:
-    """Bring what is only in the log into the tree, as a start would. The zxid and the number of
-    znodes (None if the tree lacks some: the disk is full, or a member has to ask the others), or
-    why a server refuses to start. What root has written belongs to the server's user."""
+    """Open and close the files as a server would, which replays the log into the tree.
+
+    Returns (zxid, number of znodes, None), or (0, None, the error) if a server would refuse to
+    start. The number is None if the tree is still behind the log, on a full disk or on a member.
+    Files that root has written are given to the server's user.
+    """
     try:
         engine = Engine(data_dir, log_dir, settings, effects_of=effects_of)
         zxid = engine.durable
@@ -253,9 +260,9 @@ def recover_once(
 
 
 def _rows_above(snapshot: Path, reader: TreeReader, log_dir: Path) -> Iterator[tuple[int, bytes]]:
-    """What the log of a tree-N.db has above it, as far as it is good; nothing for another snapshot.
+    """If the snapshot is a tree-N.db, yield the later rows of its log, up to the first damaged one.
 
-    The log lies beside the tree, or in `log_dir`, or where a restore has put it there.
+    That log may be beside the tree, in `log_dir`, or in the set to which a restore has moved it.
     """
     if not TREE_FILE.match(snapshot.name):
         return
@@ -278,15 +285,15 @@ def _rows_above(snapshot: Path, reader: TreeReader, log_dir: Path) -> Iterator[t
 
 
 def roll_back_interrupted(data_dir: Path, log_dir: Path) -> None:
-    """Undo what a restore that was killed has moved. OperatorError if another process is using the
-    directories."""
+    """Undo the moves of a restore that was killed. Raises OperatorError if another process is using
+    the directories."""
     with locked(data_dir, log_dir):
         roll_back(Folders(data_dir, log_dir))
 
 
 @contextmanager
 def locked(data_dir: Path, log_dir: Path) -> Iterator[None]:
-    """Keep servers away from both directories."""
+    """Hold the locks of both directories. Raises OperatorError if a server is using one."""
     with ExitStack() as locks:
         locks.callback(DirectoryLock(data_dir).release)
         if log_dir.resolve() != data_dir.resolve():
@@ -296,7 +303,7 @@ def locked(data_dir: Path, log_dir: Path) -> Iterator[None]:
 
 @contextmanager
 def writing(data_dir: Path) -> Iterator[None]:
-    """Errors of the disk as OperatorError."""
+    """Raise errors of SQLite and the system in the block as OperatorError about `data_dir`."""
     try:
         yield
     except (apsw.Error, OSError, UnicodeDecodeError) as e:
@@ -308,43 +315,45 @@ def writing(data_dir: Path) -> Iterator[None]:
 
 
 def _refuse(data_dir: Path, log_dir: Path, existing: ExistingData) -> None:
-    """OperatorError if there is data, and the operator has not said what to do with it."""
+    """Raise OperatorError if a directory has Apache ZooKeeper's data, or has zkd's data and
+    `existing` is REFUSE."""
     for folder in (data_dir, log_dir):
         old = folder / "version-2"
         if old.is_dir() and any(old.iterdir()):
             raise OperatorError(
                 "this directory contains Apache ZooKeeper data", str(old), "choose another dataDir"
             )
-    there = files_of(data_dir) + files_of(log_dir)
-    if there and existing is ExistingData.REFUSE:
+    files = files_of(data_dir) + files_of(log_dir)
+    if files and existing is ExistingData.REFUSE:
         raise OperatorError(
             "this directory already contains server data",
-            str(there[0]),
+            str(files[0]),
             "--keep-log rebuilds the tree from the snapshot and replays this server's log; "
             "--replace replaces the data (the old data is moved aside)",
         )
 
 
 def files_of(folder: Path) -> list[Path]:
-    """A server's data in a directory, the log's main file first, then what must go with it."""
+    """Return a server's data files in one directory, beginning with the log's main file."""
     log = database_files(folder / LOG_NAME)
-    found = [
+    files = [
         path for path in [*log, folder / MARK_NAME, folder / END_SESSIONS_NAME] if path.exists()
     ]
-    return found + sorted(path for path in folder.iterdir() if TREE_FILE.match(path.name))
+    return files + sorted(path for path in folder.iterdir() if TREE_FILE.match(path.name))
 
 
 def _check(
     path: Path, tree_id: bytes | None, settings: StorageSettings, progress: Progress, text: str
 ) -> None:
-    found = check_tree_file(path, tree_id, settings.tree, progress)
-    if found:
-        findings = "; ".join(finding.what for finding in found[:FINDINGS_SHOWN])
-        raise OperatorError(f"{text}: {findings}", str(path), "use another snapshot")
+    findings = check_tree_file(path, tree_id, settings.tree, progress)
+    if findings:
+        listed = "; ".join(finding.what for finding in findings[:FINDINGS_SHOWN])
+        raise OperatorError(f"{text}: {listed}", str(path), "use another snapshot")
 
 
 class RestoreJob:
-    """Writes the files of one restore. The directories are locked, and the snapshot is sound."""
+    """Writes the files of one restore. The caller must have locked the directories and checked the
+    snapshot."""
 
     def __init__(
         self,
@@ -363,12 +372,13 @@ class RestoreJob:
         self.folders = Folders(data_dir, log_dir)
         self.moved: tuple[Path, ...] = ()
         self.unrelated: Path | None = None
-        """The snapshot, if it belongs to another ensemble than the data that it replaces."""
+        """The snapshot's path if it belongs to another ensemble than the data that it replaces;
+        otherwise None."""
         self.node_count = reader.node_count
         self.epochs = (0, 0)
         """The accepted and the current epoch of a new log."""
         self.ensemble: EnsembleIdentity | None = None
-        """The identity that a new log has got."""
+        """The identity that `with_new_log` has given to the data, if any."""
 
     def _write_tree(self, number: int, tree_id: bytes) -> Path:
         with GenerationWriter(self.data_dir, number, tree_id, self.settings.tree) as writer:
@@ -377,7 +387,7 @@ class RestoreJob:
 
     # -- a new log -----------------------------------------------------------------------------
 
-    def anew(
+    def with_new_log(
         self,
         rows: Iterable[tuple[int, bytes]],
         *,
@@ -387,13 +397,14 @@ class RestoreJob:
         epochs: tuple[int, int] = (0, 0),
         verify: Callable[[Path, Path], None] = lambda tree, log: None,
     ) -> int:
-        """REPLACE, or into directories without data. `rows`: the log above the snapshot; their
-        number. `fuzzy`: the snapshot may hold changes of these rows. `epochs`: the least accepted
-        and current one. `verify` gets the new tree and log, and raises if they must not become
-        valid. `identity_at` gets the zxid at which the new log ends, and returns the identity of
-        the data.
+        """Replace all data by the snapshot and a new log of `rows`, and return their number. The
+        next start replays them, as after a crash.
 
-        The next start brings them into the tree, as after a crash."""
+        `fuzzy` means that the snapshot may already contain changes of the rows. `identity_at` takes
+        the last zxid of the new log and returns the identity of the data. `epochs` are the minimum
+        accepted and current epoch. `verify` takes the paths of the new tree and log, and raises an
+        exception to reject them.
+        """
         old = [int(match[1]) for p in self.data_dir.iterdir() if (match := TREE_FILE.match(p.name))]
         number = max(old, default=0) + 1
         fresh = self.log_dir / NEW_LOG
@@ -408,10 +419,10 @@ class RestoreJob:
                 end_sessions_in(path, self.settings)
             _check(path, tree_id, self.settings, self.progress, "the written data is damaged")
             if count and fuzzy:
-                self._let_be_fuzzy(path, end)
+                self._mark_fuzzy(path, end)
             verify(path, fresh)
-            there = dict.fromkeys(files_of(self.log_dir) + files_of(self.data_dir))
-            old_files = [p for p in there if not p.name.startswith(path.name)]
+            present = dict.fromkeys(files_of(self.log_dir) + files_of(self.data_dir))
+            old_files = [p for p in present if not p.name.startswith(path.name)]
             old_identity, new_identity = identity_moves(self.data_dir, self.ensemble)
             new_log = Move(fresh, self.log_dir / LOG_NAME, aside=False)
             self._put_aside([*old_files, *self._given_up(), *old_identity], *new_identity, new_log)
@@ -424,15 +435,16 @@ class RestoreJob:
         return count
 
     def _given_up(self) -> list[Path]:
-        """The snapshots of the data that `anew` gives up: all if the ensemble changes."""
+        """Return the server's snapshots that `with_new_log` moves aside: the later ones, or all if
+        the ensemble changes."""
         if self.unrelated is None:
             return later_snapshots(self.data_dir, self.reader.zxid)
         return [p for p in later_snapshots(self.data_dir, -1) if not p.samefile(self.unrelated)]
 
     def _readable(self, rows: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
-        """The rows of another server's log. Raises OperatorError at a row that no start could
-        apply. Whether a row can be read does not depend on the tree, so each batch begins with the
-        snapshot, and memory does not grow with the log."""
+        """Yield the rows of another server's log, and raise OperatorError at a row that no start
+        could apply. That does not depend on the tree, so each batch is applied to the snapshot
+        alone, and memory does not grow with the log."""
         for number, (zxid, body) in enumerate(rows):
             if number % ROWS_A_COMMIT == 0:
                 apply = self.effects_of(self.reader)
@@ -449,15 +461,17 @@ class RestoreJob:
         move(self.folders, [*moves, *more], self.reader.zxid)
         self.moved = folders_of(moves)
 
-    def _let_be_fuzzy(self, path: Path, end: int) -> None:
-        """Apache ZooKeeper goes on while it writes: its snapshot may hold later changes already."""
+    def _mark_fuzzy(self, path: Path, end: int) -> None:
+        """Record that the tree may contain changes up to the zxid `end`, because Apache ZooKeeper
+        keeps serving while it writes a snapshot."""
         with closing(TreeWriter(path, self.settings)) as tree:
             tree.set_fuzzy(end)
 
     def _write_log(
         self, path: Path, number: int, rows: Iterator[tuple[int, bytes]], least: tuple[int, int]
     ) -> tuple[bytes, int, int]:
-        """A log of `rows`, that goes on above the snapshot: its id, their number, its end."""
+        """Write a log of `rows` for tree generation `number`, with at least the epochs `least`.
+        Returns the log's ID, the number of rows, and the last zxid."""
         claims, _ = read_mark(self.log_dir / MARK_NAME)
         epoch = self.reader.zxid >> 32
         epochs = (max(epoch, least[0]), max(epoch, least[1]))
@@ -466,9 +480,9 @@ class RestoreJob:
         with closing(LogWriter(path, cache_bytes=self.settings.log_cache_bytes)) as log:
             log.replace(number, self.reader.zxid, epochs)
             count = 0
-            while some := list(islice(rows, ROWS_A_COMMIT)):
-                log.append(some)
-                count += len(some)
+            while batch := list(islice(rows, ROWS_A_COMMIT)):
+                log.append(batch)
+                count += len(batch)
             if log.end >> 32 > epoch:
                 log.set_epochs(*(max(log.end >> 32, known) for known in epochs))
             log.db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
@@ -478,8 +492,9 @@ class RestoreJob:
 
     # -- the server's own log ------------------------------------------------------------------
 
-    def onto_log(self) -> int:
-        """KEEP_LOG; how many transactions were replayed."""
+    def with_own_log(self) -> int:
+        """Rebuild the tree from the snapshot and the server's own log (KEEP_LOG). Returns the
+        number of replayed transactions."""
         with explained(path := self._log_to_keep(), MEND_LOG):
             log = LogWriter(path, cache_bytes=self.settings.log_cache_bytes)
         with closing(log):
@@ -501,12 +516,13 @@ class RestoreJob:
         with explained(path := self._log_to_keep(), MEND_LOG), closing(LogReader(path)) as log:
             upto = self._committed(log)
             if not self._compare(log) and upto == self.reader.zxid:
-                self._try_out(log)
+                self._trial_replay(log)
         return upto
 
     def _committed(self, log: LogReader) -> int:
-        """The zxid up to which the log is replayed. A member's leader decides about the rows that
-        the old tree did not have, by the mark or else by the tree itself."""
+        """Return the zxid up to which the log is replayed. A member stops at the zxid of its old
+        tree, by the mark or else by the tree itself, because its leader decides about later
+        rows."""
         flushed, member = 0, is_member(self.reader.db)
         old = tree_path(self.data_dir, log.meta().generation)
         with (
@@ -525,8 +541,8 @@ class RestoreJob:
         return max(flushed, self.reader.zxid)
 
     def _compare(self, log: LogReader) -> bool:
-        """OperatorError unless the log continues the snapshot, and has its digest there. False
-        if only the tree after the replay can show that."""
+        """Raise OperatorError if the log does not continue the snapshot or has another digest
+        there. Returns True if they match, and False if only a replay can tell."""
         zxid, where = self.reader.zxid, str(log.path)
         if not log.meta().purged_to <= zxid <= log.last():
             raise OperatorError(
@@ -545,9 +561,9 @@ class RestoreJob:
             return True
         raise _unidentified(log)
 
-    def _try_out(self, log: LogReader) -> None:
-        """Apply rows that may be uncommitted to the snapshot, only in memory. OperatorError if they
-        have digests, and none is the tree's."""
+    def _trial_replay(self, log: LogReader) -> None:
+        """Apply rows that may be uncommitted to the snapshot, only in memory. Raises OperatorError
+        if they have digests and none matches the tree."""
         state = TreeState(self.reader, cache_bytes=REPLAY_CACHE_BYTES, settings=self.settings.tree)
         with suppress(LogCorrupt, apsw.CorruptError):
             for _, body in islice(log.read(self.reader.zxid), DIGEST_ROWS):
@@ -557,14 +573,15 @@ class RestoreJob:
             raise _unidentified(log)
 
     def _replay(self, log: LogWriter, number: int, upto: int) -> int:
-        """Write the next tree, bring the log into it, check it, and name it."""
+        """Write tree generation `number`, replay the log up to `upto` into it, check it, and name
+        it in the log. Returns the number of replayed transactions."""
         path = self._write_tree(number, log.meta.id)
         mark = Mark(self.log_dir)
         tree = TreeWriter(path, self.settings)
         try:
             now = Opened(log, tree, mark, created=False)
             total = log.count(tree.zxid)
-            # What is good is replayed; the start will say that more is missing.
+            # Replay the intact rows. The next start reports the damage.
             with suppress(LogCorrupt, apsw.CorruptError):
                 replay(now, self.effects_of, self.settings, partial(self.progress, "log"), upto)
             tree.flush()
@@ -586,10 +603,10 @@ class RestoreJob:
 
 
 def later_snapshots(data_dir: Path, zxid: int) -> list[Path]:
-    """The snapshots that a server must not find which goes on at `zxid`: they hold what it has
-    given up, and would be taken for its own."""
-    found = (data_dir / SNAPSHOTS_NAME).glob("snapshot.*")
-    later = sorted(path for path in found if path.is_file() and zxid_of(path.name) > zxid)
+    """Return the server's snapshots above `zxid`, with their by-hand marks. A server that continues
+    from `zxid` must not find them, because they contain discarded transactions."""
+    snapshots = (data_dir / SNAPSHOTS_NAME).glob("snapshot.*")
+    later = sorted(path for path in snapshots if path.is_file() and zxid_of(path.name) > zxid)
     return later + [mark for path in later if (mark := by_hand_mark(path)).exists()]
 
 
@@ -602,15 +619,16 @@ def _unidentified(log: LogReader) -> OperatorError:
 
 
 def _digest_in(log: LogReader, zxid: int) -> int | None:
-    """The digest that transaction `zxid` carries; None if its row is missing or damaged."""
+    """Return the digest in transaction `zxid`; None if it has none, or its row is missing or
+    damaged."""
     with suppress(OperatorError, apsw.CorruptError, Malformed):
-        for found, body in log.read(zxid - 1) if zxid > log.meta().purged_to else ():
-            return txn.decode(body).digest if found == zxid else None
+        for logged, body in log.read(zxid - 1) if zxid > log.meta().purged_to else ():
+            return txn.decode(body).digest if logged == zxid else None
     return None
 
 
 def _digest_at(log: LogReader, zxid: int) -> int | None:
-    """The tree's digest after transaction `zxid`, by the log; None if the log does not say."""
+    """Return the last digest in the log up to `zxid`, or None if none is found."""
     rows: list[Any] = log.db.execute(
         "SELECT body FROM txn WHERE zxid <= ? ORDER BY zxid DESC LIMIT ?", (zxid, DIGEST_ROWS)
     ).fetchall()

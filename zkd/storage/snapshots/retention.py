@@ -1,13 +1,12 @@
 """Snapshot retention: a pure function that selects the snapshots to keep.
 
-The newest ones stay, the last one of each of the last hours, days and weeks that have one, and for
-some time those that a person took. If they need more room than they may have, those go first whose
-neighbours in time are closest, measured by their age; the newest ones stay in any case.
+It keeps the newest snapshots, the last one of each recent hour, day and week that has any, and for
+some time the manual ones. If they exceed the allowed space, the snapshots whose neighbors are
+closest in time, relative to their age, are removed first. The newest always stay.
 
-Snapshots are ordered by their zxids, which never go back. Wall clocks do: a snapshot whose file is
-older than the file of an earlier state counts as taken at the same time, and only differences are
-used. So a clock that jumps moves old snapshots in time together, and makes none of them
-superfluous.
+Snapshots are ordered by zxid, because a wall clock can go back. A snapshot whose file is older than
+the file of an earlier state counts as taken at the same time, and only differences between times
+are used. So a clock that jumps shifts all old snapshots together, and expires none of them.
 """
 
 from __future__ import annotations
@@ -22,15 +21,16 @@ HOUR_S: Final = 3600
 DAY_S: Final = 24 * HOUR_S
 WEEK_S: Final = 7 * DAY_S
 MONDAY_S: Final = 3 * DAY_S
-"""From a Monday to the beginning of Unix time."""
+"""The time from the preceding Monday to the Unix epoch, a Thursday."""
 GAP_MAX_S: Final = 2 * DAY_S
-"""A longer time between two snapshots counts as so much against those that a person took: it may be
-a clock that was put forward."""
+"""The most that the gap between two snapshots adds to the age of a manual one. A longer gap may
+come from a clock that was set forward."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeptSnapshot:
-    """A whole snapshot in a file. `taken_s`: Unix time. `by_hand`: a person wanted this one."""
+    """A complete snapshot file. `taken_s` is its Unix time, and `by_hand` means that a person took
+    it."""
 
     path: Path
     zxid: int
@@ -41,7 +41,8 @@ class KeptSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class RetentionRule:
-    """How many stay. `by_hand_s`: how long those that a person took. `room`: bytes for all."""
+    """How many snapshots of each class are kept. `by_hand_s` is how long manual snapshots are kept,
+    and `room` is the limit in bytes for all."""
 
     newest: int
     hourly: int
@@ -52,13 +53,15 @@ class RetentionRule:
 
 
 def by_hand_mark(path: Path) -> Path:
-    """The empty file beside a snapshot which says that a person took it."""
+    """Return the path of the empty file that marks a snapshot as taken by a person."""
     return path.with_name(f".{path.name}.by-hand")
 
 
-def superfluous(found: Sequence[KeptSnapshot], rule: RetentionRule) -> list[KeptSnapshot]:
+def superfluous(existing: Sequence[KeptSnapshot], rule: RetentionRule) -> list[KeptSnapshot]:
     """Return the snapshots that may be removed, the newest first."""
-    snapshots = sorted(found, key=lambda one: (one.zxid, one.taken_s), reverse=True)
+    snapshots = sorted(
+        existing, key=lambda snapshot: (snapshot.zxid, snapshot.taken_s), reverse=True
+    )
     if not snapshots:
         return []
     times = _times(snapshots, float("inf"))
@@ -66,31 +69,32 @@ def superfluous(found: Sequence[KeptSnapshot], rule: RetentionRule) -> list[Kept
     newest = frozenset(range(max(1, rule.newest)))
     by_hand = {
         number
-        for number, one in enumerate(snapshots)
-        if one.by_hand and by_hand_times[0] - by_hand_times[number] < rule.by_hand_s
+        for number, snapshot in enumerate(snapshots)
+        if snapshot.by_hand and by_hand_times[0] - by_hand_times[number] < rule.by_hand_s
     }
     staying = {number for number in newest if number < len(snapshots)} | by_hand
     staying |= _last_of_each(times, lambda time_s: time_s // HOUR_S, rule.hourly)
     staying |= _last_of_each(times, lambda time_s: time_s // DAY_S, rule.daily)
     staying |= _last_of_each(times, lambda time_s: (time_s + MONDAY_S) // WEEK_S, rule.weekly)
-    sizes = [one.size for one in snapshots]
+    sizes = [snapshot.size for snapshot in snapshots]
     for removable in (staying - newest - by_hand, by_hand - newest):
         staying = _thinned(staying, removable, times, sizes, rule.room)
-    return [one for number, one in enumerate(snapshots) if number not in staying]
+    return [snapshot for number, snapshot in enumerate(snapshots) if number not in staying]
 
 
 def _times(snapshots: Sequence[KeptSnapshot], gap_max_s: float) -> list[float]:
-    """When each was taken, never later than a newer one, and at most so much before the next."""
+    """Return the adjusted time of each snapshot, given newest first: never later than the newer
+    one, and at most `gap_max_s` before it."""
     times = [snapshots[0].taken_s]
-    for newer, one in pairwise(snapshots):
-        times.append(times[-1] - min(max(0.0, newer.taken_s - one.taken_s), gap_max_s))
+    for newer, older in pairwise(snapshots):
+        times.append(times[-1] - min(max(0.0, newer.taken_s - older.taken_s), gap_max_s))
     return times
 
 
 def _last_of_each(
     times: Sequence[float], period_of: Callable[[float], float], count: int
 ) -> set[int]:
-    """The last one of each of the last `count` periods that have one."""
+    """Return the index of the last snapshot in each of the last `count` periods that have any."""
     last: dict[float, int] = {}
     for number, time_s in enumerate(times):
         last.setdefault(period_of(time_s), number)
@@ -104,12 +108,14 @@ def _thinned(
     sizes: Sequence[int],
     room: float,
 ) -> set[int]:
-    """`staying` without the entries of `removable` that are missed least, until the rest fits."""
+    """Return `staying` without the least useful indexes of `removable`, so that the rest fits in
+    `room` if possible."""
     left = sorted(staying)
     used = sum(sizes[number] for number in left)
 
     def distance(at: int) -> float:
-        """Between its neighbours, for its age. Nothing stands for the oldest one."""
+        """Return the time between a snapshot's neighbors, relative to its age. It is infinite for
+        the oldest snapshot, which no other can replace."""
         if at + 1 == len(left):
             return float("inf")
         return (times[left[at - 1]] - times[left[at + 1]]) / (times[0] - times[left[at]] + 1)

@@ -24,8 +24,8 @@ from zkd.storage.txnlog.replay import replayer
 
 
 def fork(data_dir: Path, log_dir: Path) -> EnsembleIdentity:
-    """Give a stopped server's data a forked identity, and drop the members that they remember.
-    Returns the identity that they had. Raises OperatorError."""
+    """Give a stopped server's data a forked identity, and remove its remembered members. Returns
+    the previous identity. Raises OperatorError."""
     path = find_log(log_dir)
     if not path.exists():
         mend = "first copy the dataDir and dataLogDir of the original server there"

@@ -40,51 +40,52 @@ from zkd.tree.state import TreeState
 NAME = re.compile(r"snapshot\.([0-9a-f]+)\.zkd(\.gz)?$")
 TEMPORARY = ".tmp"
 COPY_BYTES = 1 << 20
-TELL_NODES = 1000
-"""How often the progress is reported."""
+PROGRESS_NODES = 1000
+"""The number of znodes that are copied between two reports of progress."""
 
 
 @dataclass(frozen=True)
 class SnapshotInfo:
-    """One snapshot on disk."""
+    """A snapshot file in a server's directory."""
 
     path: Path
     zxid: int
     size: int
-    """Bytes of the file."""
+    """The size of the file in bytes."""
     taken_s: float
-    """Unix time."""
+    """The file's modification time, as Unix time."""
 
     @property
     def packed(self) -> bool:
-        """Whether it is compressed."""
+        """Whether the file is compressed."""
         return self.path.suffix == ".gz"
 
 
 def list_snapshots(folder: Path) -> list[SnapshotInfo]:
-    """All snapshots in a directory, the newest zxid first."""
+    """Return all snapshots in a directory, the highest zxid first."""
     if not folder.is_dir():
         return []
-    found = []
+    snapshots = []
     for path in folder.iterdir():
         match = NAME.match(path.name)
         if match:
             stat = path.stat()
-            found.append(SnapshotInfo(path, int(match[1], 16), stat.st_size, stat.st_mtime))
-    return sorted(found, key=lambda s: (s.zxid, s.taken_s), reverse=True)
+            snapshots.append(SnapshotInfo(path, int(match[1], 16), stat.st_size, stat.st_mtime))
+    return sorted(snapshots, key=lambda s: (s.zxid, s.taken_s), reverse=True)
 
 
 @contextmanager
 def opened(path: Path, scratch: Path, settings: TreeSettings | None = None) -> Iterator[TreeReader]:
-    """A snapshot to read from. One that is compressed, or Apache ZooKeeper's, becomes a tree file
-    in the directory `scratch` meanwhile. Raises NoSnapshot for an invalid file."""
-    found = recognition.recognize_file(path)
-    if found.apache:
-        with _translated(path, scratch, settings) as reader:
+    """Open a snapshot as a tree. A snapshot that is compressed or in Apache ZooKeeper's format is
+    converted to a temporary file in the directory `scratch`. Raises NoSnapshot for an invalid
+    file."""
+    kind = recognition.recognize_file(path)
+    if kind.apache:
+        with _converted(path, scratch, settings) as reader:
             yield reader
         return
     plain = path
-    if found.packed:
+    if kind.packed:
         plain = scratch / f"snapshot-{os.getpid()}.zkd{TEMPORARY}"
     try:
         if plain != path:
@@ -97,8 +98,8 @@ def opened(path: Path, scratch: Path, settings: TreeSettings | None = None) -> I
 
 
 def ensemble_of(path: Path, reader: TreeReader) -> EnsembleIdentity:
-    """The identity of the snapshot `path`, which `reader` reads. A server's tree-N.db has it in the
-    file beside it. Raises OperatorError."""
+    """Return the identity of the snapshot `path`, which `reader` reads. For a tree-N.db it comes
+    from identity.json in the same directory. Raises OperatorError."""
     if TREE_FILE.match(path.name):
         return identity.read_or_empty(path.parent)
     return identity.of_snapshot(read_meta(reader.db), str(path))
@@ -107,8 +108,8 @@ def ensemble_of(path: Path, reader: TreeReader) -> EnsembleIdentity:
 def require_related(
     ensemble: EnsembleIdentity, where: str, data_dir: Path, log_dir: Path, option: str
 ) -> None:
-    """Raises OperatorError if a snapshot with this identity would replace the znodes of another
-    ensemble. `option` names what allows that."""
+    """Raise OperatorError if a snapshot with the identity `ensemble` would replace the znodes of
+    another ensemble. The error suggests the override `option`."""
     present = identity.read_or_empty(data_dir)
     if related(present, ensemble) is False and not _is_empty(data_dir, log_dir):
         raise OperatorError(
@@ -138,7 +139,7 @@ def _is_empty(data_dir: Path, log_dir: Path) -> bool:
 def _tree_of(plain: Path, path: Path) -> TreeReader:
     """Open the SQLite file `plain`, which is the content of the snapshot `path`."""
     with closing(database.open_reader(plain, 1 << 20)) as db:
-        found = read_meta(db)
+        meta = read_meta(db)
         is_log = db.table_exists(None, "txn")
         is_empty = db.execute("SELECT count(*) FROM sqlite_schema").fetchone() == (0,)
     if is_empty:
@@ -153,7 +154,7 @@ def _tree_of(plain: Path, path: Path) -> TreeReader:
             str(path),
             "use a file written by `zkd snapshot`, or the server's tree-N.db",
         )
-    form = found.get("format")
+    form = meta.get("format")
     if not isinstance(form, int):
         raise NoSnapshot(
             "this is the SQLite database of another program, not a snapshot",
@@ -171,9 +172,9 @@ def _tree_of(plain: Path, path: Path) -> TreeReader:
 
 
 @contextmanager
-def _translated(path: Path, scratch: Path, settings: TreeSettings | None) -> Iterator[TreeReader]:
-    """A snapshot of Apache ZooKeeper's as a tree file. What its server had not finished when it
-    wrote the file may be in it already, as in Java: its log would say."""
+def _converted(path: Path, scratch: Path, settings: TreeSettings | None) -> Iterator[TreeReader]:
+    """Open an Apache ZooKeeper snapshot as a temporary tree file. The snapshot is fuzzy: without
+    its log, it may contain parts of later transactions."""
     folder = Path(tempfile.mkdtemp(prefix="snapshot-", suffix=TEMPORARY, dir=scratch))
     try:
         try:
@@ -207,13 +208,13 @@ def _unpack(path: Path, plain: Path) -> None:
 def restore_into(
     writer: GenerationWriter, reader: TreeReader, progress: Progress | None = None
 ) -> int:
-    """Copy a snapshot's tree into the next generation and finish it; its zxid."""
-    tell = progress or (lambda what, done, total: None)
+    """Copy a snapshot's tree into a new generation, finish that file, and return its zxid."""
+    report = progress or (lambda what, done, total: None)
 
     def counted() -> Iterator[NodeRow]:
         for done, node in enumerate(reader.nodes()):
-            if done % TELL_NODES == 0:
-                tell("copy", done, reader.node_count)
+            if done % PROGRESS_NODES == 0:
+                report("copy", done, reader.node_count)
             yield node
 
     writer.nodes(counted())

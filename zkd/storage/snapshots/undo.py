@@ -1,9 +1,9 @@
 """Undoing a restore on a stopped server by moving back the files that it put aside.
 
-The log comes with its write-ahead file, so the state before is whole, with the last transaction
-that was acknowledged. What is there now is put aside in the same way (aside.py), and can come back
-too. If the present data has served, the undo is a restore like any other: it renews the identity
-and ends the sessions (renewal.py).
+The log comes back with its WAL, so the earlier state is complete up to the last acknowledged
+transaction. The current files are moved aside in the same way (aside.py), and can come back too. If
+the present data has served, the undo is a restore like any other: it renews the identity and ends
+the sessions (renewal.py).
 """
 
 from __future__ import annotations
@@ -50,17 +50,18 @@ from zkd.storage.txnlog.replay import EffectsOf
 
 @dataclass(frozen=True)
 class Undone:
-    """What was done. `folder`: whose files are back. `moved`: where those are that were there."""
+    """The result of an undo. The files in `folder` are back, and the files that they replaced are
+    in the directories `moved`."""
 
     folder: Path
     zxid: int
     nodes: int | None
-    """None if not all of the log could be brought into the tree yet."""
+    """The number of znodes; None if the log could not be fully replayed into the tree yet."""
     moved: tuple[Path, ...]
     refusal: OperatorError | None
     """Why the server would refuse to start with these files; None if it starts."""
     ensemble: EnsembleIdentity | None = None
-    """The renewed identity; None if the files are back with their own."""
+    """The renewed identity; None if the files have kept their own identity."""
 
 
 def undo(
@@ -73,13 +74,13 @@ def undo(
     before_replacing: Callable[[], None] = lambda: None,
     renewal: Renewal | None = None,
 ) -> Undone:
-    """Bring back what the last restore has put aside, or what is in `folder`, which a restore or
-    this function has made. OperatorError: nothing was changed. `before_replacing` is called while
-    the present files are in place."""
-    for one in (data_dir, log_dir):
-        if not one.is_dir():
+    """Bring back the files that the last restore moved aside, or the files in `folder`, a
+    replaced-* or undone-* directory. If OperatorError is raised, nothing was changed.
+    `before_replacing` is called while the current files are still in place."""
+    for directory in (data_dir, log_dir):
+        if not directory.is_dir():
             raise OperatorError(
-                "there is no such directory", str(one), "specify the server's dataDir"
+                "there is no such directory", str(directory), "specify the server's dataDir"
             )
     folders = Folders(data_dir, log_dir)
     renewal = renewal or Renewal()
@@ -113,8 +114,8 @@ def _may_have_served(folders: Folders, name: str) -> bool:
 
 
 def _wanted(folders: Folders, folder: Path | None) -> str:
-    """The name of the directories whose files come back. A restore that kept the log gave nothing
-    up: what it has put aside is passed over."""
+    """Return the name of the set whose files come back. Sets from a restore that kept the log are
+    skipped, because it discarded nothing."""
     replaced, undone = (
         [name for name in folders.sets(kind) if find_log(folders.log / name).exists()]
         for kind in (REPLACED, UNDONE)
@@ -135,7 +136,7 @@ def _wanted(folders: Folders, folder: Path | None) -> str:
                 older = f"; for older data, {mend}" if known else ""
                 raise OperatorError(what, str(folders.data / name), again + older)
         raise OperatorError("there is no restore to undo", str(folders.log), mend)
-    beside = {one.resolve() for one in folders.all}
+    beside = {directory.resolve() for directory in folders.all}
     if folder.name not in (*replaced, *undone) or folder.resolve().parent not in beside:
         raise OperatorError(
             "this directory does not contain a log saved by a restore of this server",
@@ -153,13 +154,13 @@ def _exchange(
     *,
     ends_sessions: bool,
 ) -> tuple[Path, ...]:
-    """Put the present files aside, and the files in `name` in their place. The directories that
-    hold the present ones then."""
-    there = [folder / name for folder in folders.all if (folder / name).is_dir()]
+    """Move the current files aside, and the files of the set `name` into their place. Returns the
+    directories of the new set."""
+    sources = [folder / name for folder in folders.all if (folder / name).is_dir()]
     _keep_promise(folders.log, find_log(folders.log / name), settings)
     back = [
         Move(path, folder.parent / path.name, aside=False)
-        for folder in there
+        for folder in sources
         for path in sorted(folder.iterdir())
         if path.name != ABOUT and (path.name != IDENTITY_NAME or renewed is None)
     ]
@@ -168,7 +169,7 @@ def _exchange(
     common = common_zxid(folders.log / name)
     if common is not None:
         present += later_snapshots(folders.data, common)
-    present += [one.target for one in back if one.target.exists()]
+    present += [step.target for step in back if step.target.exists()]
     aside = moves_aside(dict.fromkeys(present), folders.new_set(UNDONE))
     order = folders.data / f"restore-{END_SESSIONS_NAME}"
     try:
@@ -180,13 +181,13 @@ def _exchange(
         (folders.data / NEW_IDENTITY).unlink(missing_ok=True)
         order.unlink(missing_ok=True)
     (folders.data / name / IDENTITY_NAME).unlink(missing_ok=True)
-    for folder in there:
+    for folder in sources:
         remove_empty(folder)
     return folders_of(aside)
 
 
 def _keep_promise(log_dir: Path, path: Path, settings: StorageSettings) -> None:
-    """Write the epoch that this member has accepted since into the log that comes back: without it
+    """Copy the member's current accepted epoch into the log at `path`, which comes back. Otherwise
     the member could follow an older leader."""
     claims, _ = read_mark(log_dir / MARK_NAME)
     if claims is None or not claims.accepted_epoch:
@@ -201,7 +202,8 @@ def _keep_promise(log_dir: Path, path: Path, settings: StorageSettings) -> None:
 
 
 def _with_reserve(log_dir: Path, action: Callable[[], tuple[Path, ...]]) -> tuple[Path, ...]:
-    """On a full disk, do it with the room of the reserve, which the server makes again."""
+    """Run `action`. If the disk is full, release the reserve and run it again; the server recreates
+    the reserve."""
     try:
         return action()
     except (OSError, apsw.Error) as error:

@@ -1,1 +1,9 @@
-"""The tree's SQLite file, tree-N.db: its schema, reader and writer."""
+"""The tree's SQLite file, tree-N.db.
+
+schema.py, sums.py   its rows and their checksums
+reader.py            reads the tree at one zxid, in any process
+writer.py            flushes transactions, with changes.py, noderows.py and counters.py
+generation.py        writes a whole new tree
+migration.py         copies a tree of an earlier format
+stored_settings.py   the server's settings in the `meta` table
+"""

@@ -1,9 +1,9 @@
 """The net effect of many transactions, which the next flush of the tree writes.
 
-`nodes` has one entry a path, in the form of an effect: the last state wins. An entry says as much
-as is known: CREATED everything, CHANGED stat and data, ACL stat and acl, STAT the stat alone,
-DELETED that the node is gone. `fold` is on the busiest process's path: one dict look-up an
-effect, paths are split only when they are written.
+`nodes` has one entry for each path, in the form of an effect, with the path's last state. The kind
+tells which columns are known: CREATED all, CHANGED stat and data, ACL stat and ACL, STAT only the
+stat. DELETED means that the znode is gone. `fold` runs for every write, so it does one dict lookup
+for each effect and leaves the splitting of paths to the flush.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from zkd.tree import stat
 from zkd.tree.effects import ACL, CHANGED, CLOSED, CREATED, DELETED, QUOTA, SESSION, STAT, Effect
 
 ENTRY_BYTES: Final = 400
-"""Memory of one entry beside its path and data: tuple, stat, dict slot, object headers."""
+"""The estimated memory of one entry without its path and data: tuple, stat and dict slot."""
 SESSION_BYTES: Final = 100
 """The estimated memory of one change of a session."""
 _VALUE: Final = 3
@@ -37,7 +37,7 @@ def _length(value: bytes | None) -> int:
 
 
 class Changes:
-    """Net changes of consecutive transactions up to `zxid`."""
+    """The net changes of consecutive transactions up to `zxid`."""
 
     __slots__ = (
         "_closed_digest",
@@ -53,18 +53,18 @@ class Changes:
     def __init__(self) -> None:
         self.nodes: dict[str, Effect] = {}
         self.owners: dict[tuple[int, str], bool] = {}
-        """(raw owner, path) -> whether it is there: ephemerals, containers, TTL nodes."""
+        """For ephemeral, container and TTL znodes: whether each (raw owner, path) now exists."""
         self.sessions: dict[int, int | None] = {}
-        """session -> timeout in ms, None when it is closed."""
+        """The timeout in ms of each changed session, or None if the session was closed."""
         self.zxid = 0
         self.txns = 0
         self.bytes = 0
-        """About how much memory all of this holds."""
+        """The estimated memory of all changes."""
         self._digest_body = b""
         self._closed_digest = 0
 
     def fold(self, txns: Iterable[tuple[Any, ...]]) -> None:
-        """Take in Txns (or (zxid, .., body at 5, effects at 6) tuples) in order."""
+        """Add transactions in zxid order. Only their ZXID, BODY and EFFECTS are read."""
         txn = None
         for txn in txns:
             body: bytes = txn[BODY]
@@ -76,7 +76,7 @@ class Changes:
             self.zxid = txn[ZXID]
 
     def effects(self, effects: list[Effect]) -> None:
-        """Take in the effects of one transaction."""
+        """Add the effects of one transaction."""
         nodes = self.nodes
         path: str
         data: bytes | None
@@ -164,9 +164,12 @@ class Changes:
         self.bytes += size
 
     def digest(self) -> int | None:
-        """The tree's digest after the last of these transactions: what it carries, or, if it is a
-        closeSession without its list, what its effect says; 0 (unknown) if nobody says it. None if
-        all of them are errors, which leave it as it was."""
+        """Return the tree's digest after these transactions, or 0 if it is unknown.
+
+        The last transaction carries the digest, except that a closeSession without a list of paths
+        has it in its effect. Returns None if all transactions are errors, which leave the digest
+        unchanged.
+        """
         body = self._digest_body
         if not body:
             return None

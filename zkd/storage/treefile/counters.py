@@ -1,11 +1,11 @@
 """The highest creation counters of the tree, with their paths.
 
-A sequential name takes its number from its parent's cversion (raw: the number of creates), which
-wraps after 2147483647: whoever watches the highest one is warned in time. Kept: the KEEP highest,
-exactly, as long as any of them is left; when all of them have been deleted, or a tree has come
-from elsewhere, the tree is scanned again in slices.
+A sequential name takes its number from the parent's raw cversion, the number of created children,
+which wraps after 2147483647. Watching the highest counter gives an early warning. At least the KEEP
+highest are tracked. When all tracked znodes have been deleted, or a tree comes from elsewhere, the
+tree is scanned again in slices.
 
-    every counter not in `_top` is <= `_floor`
+    every counter that is not in `_top` is <= `floor`
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from zkd.storage.treefile.schema import join
 
 KEEP = 16
 ROOM = 64
-"""How many counters are held before the lowest are dropped."""
+"""The number of tracked counters above which only the KEEP highest are kept."""
 LOWEST = b"\0\0\0\1"
-"""Counters up to this are not worth a thought."""
+"""The initial floor: counters up to 1 are never tracked."""
 SCAN_ROWS = 100
 SCAN = (
     "SELECT parent, name, substr(stat, 37, 4) FROM node WHERE (parent, name) > (?, ?)"
@@ -30,14 +30,15 @@ SCAN = (
 
 
 class TopCounters:
-    """Fed by the tree's writer with every stat that it writes."""
+    """The highest creation counters. The tree's writer reports every stat that it writes."""
 
     __slots__ = ("_place", "_top", "floor")
 
     def __init__(self, stored: object) -> None:
-        """`stored`: what `store` made, or None if nobody knows (a scan is needed then)."""
+        """`stored` is the result of `store`. Any other value starts a scan of the tree."""
         self.floor = LOWEST
-        """Only counters above this need to go to `note` (4 bytes, big-endian)."""
+        """Only a counter above this value needs to be passed to `note`. Counters are 4 bytes,
+        big-endian."""
         self._top: dict[str, bytes] = {}
         self._place: tuple[str, str] | None = ("", "")
         if isinstance(stored, str):
@@ -53,14 +54,14 @@ class TopCounters:
             self._top = {}
 
     def store(self) -> str | None:
-        """What stands in the tree's meta; None while a scan is under way."""
+        """Return the text for the tree's `meta` table, or None while a scan is in progress."""
         if self._place is not None:
             return None
         top = [(path, int.from_bytes(count, "big")) for path, count in self._top.items()]
         return json.dumps((int.from_bytes(self.floor, "big"), top))
 
     def note(self, path: str, counter: bytes) -> None:
-        """A node has this counter, above `floor`."""
+        """Track the counter of a znode, which must be above `floor`."""
         top = self._top
         top[path] = counter
         if len(top) > ROOM:
@@ -69,14 +70,14 @@ class TopCounters:
             self.floor = best[KEEP][1]
 
     def drop(self, path: str) -> None:
-        """A node is gone."""
+        """Forget a deleted znode, and start a scan if no tracked counter is left."""
         if self._top.pop(path, None) is not None and not self._top and self.floor != LOWEST:
             self.floor = LOWEST
             self._place = ("", "")
 
     def highest(self) -> tuple[str, int]:
-        """(path, counter) of the highest, unsigned: above 2147483647 it has wrapped. ("", 0) if
-        nothing is known."""
+        """Return the path and the unsigned value of the highest counter, or ("", 0) if none is
+        known. A value above 2147483647 has wrapped."""
         top = dict(self._top)  # a flush changes it in another thread
         if not top:
             return "", 0
@@ -89,7 +90,8 @@ class TopCounters:
         return self._place is not None
 
     def scan(self, db: apsw.Connection) -> None:
-        """Look at the next rows of the tree; what is written meanwhile comes by `note`."""
+        """Scan the next slice of the tree. Counters that change during the scan arrive by
+        `note`."""
         assert self._place is not None
         rows: list[Any] = db.execute(SCAN, (*self._place, SCAN_ROWS)).fetchall()
         if self._place == ("", ""):

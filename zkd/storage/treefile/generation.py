@@ -1,9 +1,8 @@
-"""Writing a whole tree into a new file, for SNAP, restore and import.
+"""Writes a whole tree into a new file, for SNAP, restore and import.
 
-The file is nobody's until the log names it: it is written without a journal and without syncs, then
-synced as a whole with its directory. A crash leaves a file that the next start removes.
-`Engine.switch_generation` is the other half. This half needs no engine and no lock: it may run in
-a process of its own.
+The file is unused until the log names it, so it is written without a journal and synced once at the
+end. A crash leaves a file that the next start removes. Writing needs neither the engine nor the
+lock, and may run in its own process. `Engine.switch_generation` installs the result.
 """
 
 from __future__ import annotations
@@ -34,25 +33,27 @@ from zkd.tree.digest import MASK, node_digest
 from zkd.tree.settings import TreeSettings
 
 NodeRow = tuple[str, bytes | None, bytes, bytes | None]
-"""path, data, raw stat (dataLength and numChildren need not be right), acl."""
+"""A znode as (path, data, raw stat, ACL). The stat's dataLength and numChildren may be wrong."""
 
 BATCH = 500
 CACHE_BYTES = 64 << 20
 
 
 def remove_tree(path: Path) -> None:
-    """Remove a database with the files beside it."""
+    """Remove a database, with its WAL, shared memory and journal."""
     for suffix in ("", "-wal", "-shm", "-journal"):
         path.with_name(path.name + suffix).unlink(missing_ok=True)
 
 
 class GenerationWriter:
-    """One new tree-N.db. Either `finish` or `abandon` ends it."""
+    """Writes one new tree-N.db. The caller must call `finish` or `abandon`. As a context manager,
+    the writer abandons the file after an exception."""
 
     def __init__(
         self, folder: Path, generation: int, tree_id: bytes, settings: TreeSettings
     ) -> None:
-        """`generation`: one more than the engine's; `tree_id`: `engine.log.meta.id`."""
+        """For a running server, `generation` is one more than the engine's, and `tree_id` is the ID
+        of its log."""
         self.path = tree_path(folder, generation)
         self.settings = settings
         self.digest = 0
@@ -76,8 +77,8 @@ class GenerationWriter:
             self.abandon()
 
     def nodes(self, nodes: Iterable[NodeRow]) -> int:
-        """Write nodes in any order, each once, the root and /zookeeper among them; how many.
-        OperatorError if a path comes twice."""
+        """Write znodes in any order, and return their number. Raises OperatorError if a path occurs
+        twice."""
         rest = iter(nodes)
         count = 0
         while batch := list(islice(rest, BATCH)):
@@ -116,11 +117,12 @@ class GenerationWriter:
         self.data_bytes += size
 
     def sessions(self, sessions: Iterable[tuple[int, int]]) -> None:
-        """(session, timeout in ms)."""
+        """Write sessions, given as (session ID, timeout in ms)."""
         self.db.executemany(PUT_SESSION, (session_row(*session) for session in sessions))
 
     def finish(self, zxid: int) -> int:
-        """Complete the tree at `zxid` and make file and directory durable; the tree's digest."""
+        """Complete the tree at `zxid`, sync the file and its directory, and return the tree's
+        digest."""
         self._fresh_system_nodes()
         self._count_children()
         put_tree_meta(
@@ -141,8 +143,7 @@ class GenerationWriter:
         return self.digest
 
     def _fresh_system_nodes(self) -> None:
-        """The nodes that every tree has, where the source lacks them (old snapshots have no
-        /zookeeper/config)."""
+        """Add the system znodes that the source lacks. Old snapshots have no /zookeeper/config."""
         find = "SELECT 1 FROM node WHERE parent = ? AND name = ?"
         missing = [
             node
@@ -152,7 +153,8 @@ class GenerationWriter:
         self.nodes(missing)
 
     def _count_children(self) -> None:
-        """Bring every parent's numChildren up to date. OperatorError for a missing parent."""
+        """Set numChildren in the stat of every parent. Raises OperatorError if a parent is
+        missing."""
         count = "SELECT parent, count(*) FROM node WHERE parent {} ? AND name <> ''"
         count += " GROUP BY parent LIMIT ?"
         find = "SELECT stat FROM node WHERE parent = ? AND name = ?"
@@ -162,18 +164,19 @@ class GenerationWriter:
             rows: list[Any] = self.db.execute(count.format(beyond), (last, BATCH)).fetchall()
             for parent, children in rows:
                 path = parent or "/"
-                found: Any = self.db.execute(find, split(path)).fetchone()
-                if found is None:
+                row: Any = self.db.execute(find, split(path)).fetchone()
+                if row is None:
                     raise OperatorError(
                         f"znodes without a parent: {parent} is missing", "", "the source is damaged"
                     )
-                raw = found[0][:56] + children.to_bytes(4, "big") + found[0][60:]
+                (old,) = row
+                raw = old[:56] + children.to_bytes(4, "big") + old[60:]
                 self.db.execute(update, (raw, sums.stat_sum(path, raw), *split(path)))
             if len(rows) < BATCH:
                 return
             last, beyond = rows[-1][0], ">"
 
     def abandon(self) -> None:
-        """Leave nothing behind."""
+        """Close and remove the unfinished file."""
         self.db.close()
         remove_tree(self.path)

@@ -1,12 +1,12 @@
 """Migration of a tree from an earlier storage format, at server startup.
 
-    every row is copied into the next tree-N.db  ->  that is synced  ->  read back and compared
+    every row is copied into the next tree-N.db  ->  it is synced, read back and compared
     ->  one transaction of the log names it  ->  the old file is removed
 
-Before that transaction nothing has changed: a crash leaves a file that the next start removes, and
+Nothing changes before that transaction: a crash leaves a file that the next start removes, and
 earlier versions still open the directory. Checksums are copied as they are, so a damaged row stays
-known as damaged. A tree that cannot be copied, for want of room or because a page is unreadable, is
-gone on with as it is.
+known as damaged. If the disk is too full or a page is unreadable, the server continues with the old
+tree.
 """
 
 from __future__ import annotations
@@ -38,12 +38,14 @@ from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.log import LogWriter
 
 Progress = Callable[[int, int], None]
-"""Called with (steps done, all steps) after each slice; a znode takes two, writing and reading."""
+"""Called with (steps done, all steps) after each slice. Each znode takes two steps: it is written,
+and read back."""
 
 SLICE: Final = 1000
 CACHE_BYTES: Final = 32 << 20
 NODE_BYTES: Final = 400
-"""Room for a znode beside twice its path and data: its other columns, and what pages leave free."""
+"""The estimated space for a znode in addition to twice its path and data: the other columns, and
+unused space in pages."""
 
 TABLES: Final = {
     "node": "parent, name, data, stat, acl, data_sum, stat_sum, acl_sum",
@@ -61,23 +63,26 @@ COPIED: Final = "SELECT parent, name FROM main.node WHERE rowid = last_insert_ro
 
 @dataclass(frozen=True)
 class Migration:
-    """What has become of a tree of an earlier format."""
+    """The result of an attempt to migrate a tree."""
 
-    found: int
-    """Its format."""
+    old_format: int
     nodes: int
     seconds: float
     refusal: OperatorError | None = None
-    """Why it stays as it is; None if it has the present format now."""
+    """Why the tree keeps its old format; None if it was migrated."""
 
 
 def migrated(
     log: LogWriter, tree: TreeWriter, settings: StorageSettings, progress: Progress | None
 ) -> tuple[TreeWriter, Migration | None]:
-    """The server's tree in the present format, and what was done; `tree` itself if it has that
-    format, or cannot be copied. `tree` is the one that the log names, and has taken in nothing."""
-    found: Any = schema.read_meta(tree.db)["format"]
-    if found == formats.TREE:
+    """Migrate `tree` if it has an earlier format. It must be the tree that the log names, with
+    nothing folded yet.
+
+    Returns the tree to use, which is `tree` itself unless the copy succeeded, and the result, which
+    is None if no migration was needed.
+    """
+    old_format: Any = schema.read_meta(tree.db)["format"]
+    if old_format == formats.TREE:
         return tree, None
     began = time.monotonic()
     path = tree_path(tree.path.parent, tree.generation + 1)
@@ -88,7 +93,7 @@ def migrated(
     except (apsw.Error, OSError, OperatorError, UnicodeDecodeError) as error:
         remove_tree(path)
         refusal = _refusal(error, tree)
-        return tree, Migration(found, tree.node_count, time.monotonic() - began, refusal)
+        return tree, Migration(old_format, tree.node_count, time.monotonic() - began, refusal)
     new = TreeWriter(path, settings)
     try:
         log.name_tree(new.generation)
@@ -98,11 +103,11 @@ def migrated(
     failpoints.hit("migration.switched")
     tree.close()
     remove_tree(tree.path)
-    return new, Migration(found, new.node_count, time.monotonic() - began)
+    return new, Migration(old_format, new.node_count, time.monotonic() - began)
 
 
 def _need(tree: TreeWriter) -> int:
-    """Bytes that the new file takes at most, but for large ACLs."""
+    """Return the maximum size of the new file in bytes, disregarding large ACLs."""
     pages: int = tree.db.pragma("page_count")
     size: int = tree.db.pragma("page_size")
     return min(pages * size * 5 // 4, 2 * tree.data_bytes + NODE_BYTES * tree.node_count)
@@ -114,7 +119,7 @@ def _require_room(tree: TreeWriter, path: Path) -> None:
 
 
 def _refusal(error: Exception, tree: TreeWriter) -> OperatorError:
-    """Why the tree keeps its format, and what to do."""
+    """Return the error that explains why the tree keeps its format."""
     if isinstance(error, OperatorError):
         return error
     folder = tree.path.parent
@@ -144,7 +149,7 @@ class _Copy:
         self.done = 0
 
     def run(self) -> None:
-        """A whole, durable copy under its name; any error of SQLite or the system."""
+        """Write, sync and verify the copy. Raises OperatorError, OSError and apsw errors."""
         self.path.touch(0o600)
         self.path.chmod(self.tree.path.stat().st_mode & 0o777)
         flags = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_URI
@@ -188,26 +193,27 @@ class _Copy:
         return {k: v for k, v in schema.read_meta(self.tree.db).items() if k not in own}
 
     def _compare(self) -> None:
-        """Read both files, the new one from the disk; OperatorError if they differ."""
+        """Compare the old file with the new one as it is on the disk. Raises OperatorError if they
+        differ."""
         drop_cached(self.path)
         with closing(database.open_reader(self.path, CACHE_BYTES, self.vfs)) as new:
             for table, columns in TABLES.items():
                 key = ", ".join(columns.split(", ")[:2])
                 rows = f"SELECT {columns} FROM {table} ORDER BY {key}"
                 pairs = zip_longest(self.tree.db.execute(rows), new.execute(rows))
-                while some := list(islice(pairs, SLICE)):
-                    if any(old != copy for old, copy in some):
+                while batch := list(islice(pairs, SLICE)):
+                    if any(old != copy for old, copy in batch):
                         raise OperatorError(
                             "the copy of the tree differs from the original",
                             str(self.path),
                             "check the disk",
                         )
                     if table == "node":
-                        self._step(len(some))
+                        self._step(len(batch))
 
 
 def drop_cached(path: Path) -> None:
-    """Have a durable file read from the disk itself. Not while this process has it open
-    (database.py)."""
+    """Drop a synced file from the page cache, so that it is read from the disk. This process must
+    not have the database open (database.py)."""
     with open_descriptor(path, os.O_RDONLY) as fd:
         os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)

@@ -1,8 +1,8 @@
-"""The rows of `node` in one flush: the fewest statements that bring them up to date.
+"""Writes the changed znodes of one flush with as few statements as possible.
 
-`count` and `size` are what the tree's meta says of its nodes (schema.py), kept up to date. The size
-of a row's former data costs a look-up. Nodes made since the last flush are inserted without one,
-unless their path was there before and was deleted in between.
+`count` and `size` track `node_count` and `data_bytes` of the tree's meta (schema.py). Finding the
+size of a row's old data costs a lookup. A znode that was created since the last flush is inserted
+without that lookup, unless its path still has the row of a deleted znode.
 """
 
 from __future__ import annotations
@@ -23,10 +23,11 @@ OLD: Final = (
     " SELECT total(count), total(size - ifnull(length(data), 0))"
     " FROM k CROSS JOIN node ON parent = p AND name = n"
 )
-"""Adds up two numbers that are given for each of these nodes, if it has a row; the second one less
-the bytes of its data."""
+"""Takes (parent, name, count, size) for several znodes. Over those that have a row, returns the sum
+of `count`, and the sum of `size` minus the length of the stored data."""
 ROWS_AT_ONCE: Final = 32
-"""The most new nodes that one statement inserts; that takes three quarters of the time."""
+"""The maximum number of znodes in one INSERT, which saves a quarter of the time of single
+inserts."""
 MORE_VALUES: Final = "," + PUT_NODE[PUT_NODE.rindex("(") :]
 PUT: Final = PUT_NODE.replace("INSERT", "INSERT OR REPLACE")
 CHILDREN: Final = "FROM node WHERE parent = ? AND name IN "
@@ -53,7 +54,7 @@ class NodeRows:
         self.size = 0
 
     def write(self, chunk: list[Effect], since: int) -> None:
-        """A few changes; `since`: the zxid of the tree on disk."""
+        """Write a few entries of `Changes.nodes`. `since` is the zxid of the tree on disk."""
         if len(chunk) > 1 and _values_bytes(chunk) > VALUES_BYTES:
             self.write(chunk[: len(chunk) // 2], since)
             self.write(chunk[len(chunk) // 2 :], since)
@@ -104,31 +105,33 @@ class NodeRows:
         """Remove the rows of some children. A child that was also created since the last flush has
         no row."""
         among, values = f"({','.join('?' * len(names))})", [parent, *names]
-        found: Any = self.db.execute(COUNT_CHILDREN + among, values).fetchone()
-        count: int = found[0]
+        row: Any = self.db.execute(COUNT_CHILDREN + among, values).fetchone()
+        count: int
+        count, size = row
         if count:
             self.db.execute(DELETE_CHILDREN + among, values)
             self.count -= count
-            self.size -= count * (len(parent) + 1) + int(found[1])
+            self.size -= count * (len(parent) + 1) + int(size)
 
     def _insert(self, fresh: list[Effect]) -> list[Effect]:
-        """Write new nodes; those whose path has a row already are left, and returned."""
+        """Insert new znodes. Returns the entries that were skipped because their path already has a
+        row."""
         left: list[Effect] = []
         for at in range(0, len(fresh), ROWS_AT_ONCE):
-            some = fresh[at : at + ROWS_AT_ONCE]
+            batch = fresh[at : at + ROWS_AT_ONCE]
             values: list[Any] = []
-            for entry in some:
+            for entry in batch:
                 values.extend(_row(entry))
             try:
-                self.db.execute(PUT_NODE + MORE_VALUES * (len(some) - 1), values)
+                self.db.execute(PUT_NODE + MORE_VALUES * (len(batch) - 1), values)
             except apsw.ConstraintError:  # none of them was written
-                left += [some[place] for place in self._insert_each([_row(one) for one in some])]
+                left += [batch[index] for index in self._insert_each([_row(new) for new in batch])]
         self.count += len(fresh) - len(left)
         self.size += _size(fresh) - _size(left)
         return left
 
     def _insert_each(self, rows: Values) -> list[int]:
-        """Write rows one by one; the places of those whose path has a row already."""
+        """Insert rows one by one. Returns the indexes of the rows whose path already exists."""
         left: list[int] = []
         at = 0
         while at < len(rows):
@@ -143,7 +146,7 @@ class NodeRows:
         return left
 
     def _replace(self, entries: list[Effect]) -> None:
-        """Write changes for which it must be known how many bytes of data there were."""
+        """Write the entries that overwrite data, after looking up the size of the old data."""
         puts: Values = []
         data_sets: Values = []
         if_there: list[str | int] = []
@@ -163,9 +166,10 @@ class NodeRows:
                 count, size = 0, 0 if data is None else len(data)
             if_there += (parent, name, count, size)
         rows = ",".join(["(?,?,?,?)"] * len(entries))
-        found: Any = self.db.execute(OLD.format(rows), if_there).fetchone()
-        self.count += int(found[0])
-        self.size += int(found[1])
+        totals: Any = self.db.execute(OLD.format(rows), if_there).fetchone()
+        count_change, size_change = totals
+        self.count += int(count_change)
+        self.size += int(size_change)
         if puts:
             self.db.executemany(PUT, puts)
         if data_sets:
@@ -173,7 +177,7 @@ class NodeRows:
 
 
 def _values_bytes(chunk: list[Effect]) -> int:
-    """The length of the paths, stats, data and ACLs."""
+    """Return the total length of the paths, stats, data and ACLs in these entries."""
     size = 0
     for entry in chunk:
         for value in entry:
@@ -183,7 +187,7 @@ def _values_bytes(chunk: list[Effect]) -> int:
 
 
 def _size(created: list[Effect]) -> int:
-    """The characters of the paths and the bytes of the data."""
+    """Return what CREATED entries add to `data_bytes`: the lengths of their paths and data."""
     size = 0
     path: str
     data: bytes | None
@@ -194,7 +198,7 @@ def _size(created: list[Effect]) -> int:
 
 
 def _row(entry: Effect) -> tuple[Any, ...]:
-    """The values of PUT_NODE for a CREATED effect; the sums are written out, for speed."""
+    """Return the values of PUT_NODE for a CREATED effect. This inlines `node_row`, for speed."""
     path: str
     _, path, raw, data, acl = entry
     parent, _, name = path.rpartition("/")

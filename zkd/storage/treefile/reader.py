@@ -1,10 +1,11 @@
-"""Reading tree-N.db: the tree at one zxid T, while its writer goes on.
+"""Reads tree-N.db at one zxid T, while its writer continues.
 
-A `TreeReader` holds a read transaction all the time: whatever it answers belongs to the same T,
-`zxid`, until `refresh`. A held transaction keeps the writer's WAL from being reused, so its owner
-refreshes whenever storage says so, also when T is the same (see writer.py).
-What does not agree with its checksum (sums.py) is never handed out: RowDamaged.
-Every answer is bounded: what may be large comes row by row, or in slices with a place to continue.
+A `TreeReader` always holds a read transaction, so all its results belong to the same T, `zxid`,
+until `refresh`. That transaction keeps the WAL from being reused, so the reader's owner must
+refresh at every new version that storage announces, even if T is the same (writer.py).
+
+A row that does not match its checksum (sums.py) is never returned: the reader raises RowDamaged.
+Results that may be large come row by row, or in slices with a key to continue from.
 """
 
 from __future__ import annotations
@@ -24,13 +25,13 @@ from zkd.storage.treefile.sums import intact, session_sum, sum_of
 from zkd.tree.paths import ROOT
 
 Node = tuple[bytes | None, bytes, bytes | None]
-"""data, raw stat, acl."""
+"""A znode as (data, raw stat, ACL)."""
 Row = tuple[str, str, bytes | None, bytes, bytes | None]
-"""parent, name, data, raw stat, acl."""
+"""A znode as (parent, name, data, raw stat, ACL). The first two are its key."""
 
-ALONE = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
+_READ_ONLY = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
 NO_OWNER = -(1 << 63)
-"""No session has this id (zkd/zab/sessions/tracker.py)."""
+"""An ID that no session has."""
 QUOTA_ROOT = "/zookeeper/quota"
 LIMITS_NAME = "zookeeper_limits"
 
@@ -51,6 +52,7 @@ ROWS_WITHOUT_DATA = "SELECT parent, name, NULL, stat, acl, NULL, stat_sum, acl_s
 ABOVE = "(parent, name) > (?, ?) ORDER BY parent, name LIMIT ?"
 
 SLICE: Final = 256
+"""The number of rows that `subtree` reads at once."""
 
 
 class TreeReader:
@@ -71,9 +73,8 @@ class TreeReader:
         on_damage: Callable[[RowDamaged], None] | None = None,
         may_lack_values: bool = False,
     ) -> None:
-        """Open one generation; `tree_id`, if given, must be the file's (TreeDamaged).
-
-        `on_damage` is called with every RowDamaged before it is raised. `may_lack_values`: see
+        """Open one generation. Raises TreeDamaged if `tree_id` is given and is not the file's ID.
+        `on_damage` is called with every RowDamaged before it is raised. `may_lack_values` is as in
         `TreeMeta.read`."""
         self.path = path
         self._may_lack_values = may_lack_values
@@ -92,8 +93,8 @@ class TreeReader:
 
     def _read_meta(self) -> None:
         self._last_owner: int | None = None
-        """The greatest session that owns ephemerals, once it was asked for. A server gives its
-        sessions growing ids, so a short session that began after this snapshot is above it."""
+        """The highest session ID that owns ephemerals, or None before the first lookup. Session IDs
+        grow, so a short session that began after this snapshot needs no query."""
         meta = TreeMeta.read(self.db, self.path, may_lack_values=self._may_lack_values)
         self.id = meta.id
         self.generation = meta.generation
@@ -104,7 +105,8 @@ class TreeReader:
         self.fuzzy_upto = meta.fuzzy_upto
 
     def refresh(self) -> int:
-        """Move to the newest snapshot; its zxid. What was handed out before stays as it was."""
+        """Move to the newest state of the file, and return its zxid. Earlier results remain
+        valid."""
         self._cursor.close()
         self.db.execute("ROLLBACK")  # COMMIT would fail after a page could not be read
         self._cursor = self.db.cursor()
@@ -116,7 +118,8 @@ class TreeReader:
     # -- single nodes --------------------------------------------------------------------------
 
     def node(self, path: str) -> Node | None:
-        """data, raw stat and acl; None if there is no such node. "" is the root too."""
+        """Return the data, raw stat and ACL of a znode, or None if it does not exist. "" also
+        denotes the root."""
         parent, _, name = path.rpartition("/")
         try:
             row: Any = self._execute(NODE, (parent, name)).fetchone()
@@ -129,7 +132,8 @@ class TreeReader:
         raise self._damaged(path or "/")
 
     def unchecked(self, path: str) -> tuple[Any, Any, Any, bool] | None:
-        """As `node`, but whatever is there (of any type), and whether it is intact."""
+        """Return the unverified data, stat and ACL of a znode, and whether they match their
+        checksums; None if it does not exist. Damaged values may have any type."""
         parent, _, name = path.rpartition("/")
         row: Any = self._execute(NODE, (parent, name)).fetchone()
         if row is None:
@@ -138,7 +142,7 @@ class TreeReader:
         return data, stat, acl, intact(path or "/", row)
 
     def _damaged(self, path: str, error: Exception | None = None) -> RowDamaged:
-        """The error to raise for a damaged row, after it has been reported."""
+        """Report a damaged row to `on_damage`, and return the error to raise."""
         why = f"cannot be read ({error})" if error else "does not match its checksum"
         mend = MEND_READ if isinstance(error, apsw.CorruptError) else MEND_ROW
         return self._reported(f"the data of {path} {why}", mend)
@@ -183,8 +187,8 @@ class TreeReader:
     # -- slices --------------------------------------------------------------------------------
 
     def children(self, path: str, after: str = "", limit: int = 1000) -> tuple[list[str], bool]:
-        """The names of at most `limit` children above `after`, in the order of their UTF-8 bytes,
-        and whether there are more."""
+        """Return the names of at most `limit` children above `after`, in the order of their UTF-8
+        bytes, and whether there are more."""
         parent = "" if path == "/" else path
         try:
             names = [name for (name,) in self._execute(CHILDREN, (parent, after, limit + 1))]
@@ -196,7 +200,8 @@ class TreeReader:
         return names, more
 
     def last_child(self, path: str) -> str:
-        """The name of the last child in the order of UTF-8 bytes; "" if there is none."""
+        """Return the name of the last child in the order of UTF-8 bytes, or "" if the znode has no
+        children."""
         try:
             row: Any = self._execute(LAST_CHILD, ("" if path == "/" else path,)).fetchone()
         except (apsw.CorruptError, UnicodeDecodeError) as e:
@@ -206,10 +211,10 @@ class TreeReader:
     def count_below(
         self, path: str, after: tuple[str, str] | None = None, limit: int = 10_000
     ) -> tuple[int, tuple[str, str] | None]:
-        """How many nodes of the subtree below `path` (itself left out) come after the place
-        `after`, at most `limit`; and the place to go on from, None at the end.
+        """Count at most `limit` descendants of `path` whose keys are above `after`.
 
-        The direct children are one row range, everything deeper another: begin with None.
+        Returns the count and the key to continue from, which is None at the end. Pass None to
+        begin. The children form one range of keys, and all deeper znodes form another.
         """
         top = "" if path == "/" else path
         if after is None:
@@ -222,8 +227,9 @@ class TreeReader:
         return self._count(after, top + "0", limit)
 
     def usage(self, path: str) -> tuple[int, int]:
-        """Nodes and bytes of data of the subtree at `path`, itself included; (0, 0) if there is no
-        such node. Reads the whole subtree: only for the moment a quota is made."""
+        """Return the number of znodes and the bytes of data in the subtree at `path`, including its
+        root; (0, 0) if it does not exist. This reads the whole subtree, so use it only when a quota
+        is created."""
         own = self.node(path)
         if own is None:
             return 0, 0
@@ -234,8 +240,9 @@ class TreeReader:
                 row: Any = self._execute(USAGE, (start, "", end)).fetchone()
             except apsw.CorruptError as e:
                 raise self._damaged(f"some znodes below {path}", e) from e
-            count += row[0]
-            size += int(row[1])
+            znodes, data_bytes = row
+            count += znodes
+            size += int(data_bytes)
         return count, size
 
     def _count(
@@ -251,21 +258,20 @@ class TreeReader:
         return int(row[0]), None
 
     def scan(self, after: tuple[str, str] = ("", "\0"), limit: int = 1000) -> list[Row]:
-        """(parent, name, data, stat, acl) of at most `limit` rows above a place in key order
-        (parents before children within a level, not depth first). The root alone is
-        `node("/")`: begin with ("", "") to leave it out."""
+        """Return at most `limit` rows above the key `after`, ordered by parent and name, which is
+        not depth first. The root is never included."""
         return list(self.rows(ABOVE, (*after, limit)))
 
     def scan_unchecked(self, after: tuple[str, str], limit: int) -> list[tuple[Any, ...]]:
-        """As `scan`, but (parent, name, data, stat, acl, whether it is intact), whatever is there
-        (the values may be of any type)."""
+        """Return rows like `scan`, but unverified, each with an additional field that tells whether
+        it is intact. Damaged values may have any type."""
         rows: list[Any] = self._execute(ROWS + ABOVE, (*after, limit)).fetchall()
         return [(*row[:5], intact(join(row[0], row[1]), row[2:])) for row in rows]
 
     # -- small tables --------------------------------------------------------------------------
 
     def ephemerals(self, owner: int) -> list[str]:
-        """The paths of a session's ephemerals."""
+        """Return the sorted paths of a session's ephemerals."""
         if self._last_owner is None:
             row: Any = self._execute("SELECT max(owner) FROM ephemeral").fetchone()
             self._last_owner = NO_OWNER if row[0] is None else row[0]
@@ -276,25 +282,25 @@ class TreeReader:
         return [path for (path,) in rows]
 
     def ephemerals_for_client(self, owner: int) -> list[str]:
-        """As `ephemerals`, but raises RowDamaged, which refuses one request. The end of a session
-        must not be refused."""
+        """Return the same as `ephemerals`, but raise damage as RowDamaged, which refuses one
+        request. Do not use this to close a session, which must not be refused."""
         try:
             return self.ephemerals(owner)
         except (apsw.CorruptError, UnicodeDecodeError) as e:
             raise self._damaged("some ephemeral znodes", e) from e
 
     def ephemeral_owners(self) -> list[tuple[int, int]]:
-        """(session, number of ephemerals) of every session that has any."""
+        """Return (session, number of ephemerals) for every session that owns any."""
         sql = "SELECT owner, count(*) FROM ephemeral GROUP BY owner"
         rows: list[Any] = self._execute(sql).fetchall()
         return rows
 
     def sessions(self) -> dict[int, int]:
-        """session -> timeout_ms."""
+        """Return the timeout in ms of each session."""
         return self._sessions("true", ())
 
     def session_timeout(self, session: int) -> int | None:
-        """The timeout of a session in ms; None if there is no such session."""
+        """Return the timeout of a session in ms, or None if there is no such session."""
         return self._sessions("id = ?", (session,)).get(session)
 
     def _sessions(self, condition: str, values: tuple[int, ...]) -> dict[int, int]:
@@ -306,13 +312,13 @@ class TreeReader:
         return {session: timeout for session, timeout, _ in rows}
 
     def specials(self) -> list[tuple[str, int]]:
-        """(path, raw owner) of containers and TTL nodes."""
+        """Return (path, raw owner) of all container and TTL znodes."""
         sql = "SELECT path, owner FROM special ORDER BY path"
         rows: list[Any] = self._execute(sql).fetchall()
         return rows
 
     def acl_lists(self) -> list[bytes]:
-        """Every ACL that occurs, but world:anyone:31. Reads all nodes."""
+        """Return every distinct ACL except world:anyone:31. This reads all znodes."""
         sql = "SELECT DISTINCT acl, acl_sum FROM node WHERE acl IS NOT NULL"
         rows: list[Any] = self._execute(sql).fetchall()
         if not all(isinstance(acl, bytes) and sum_of(acl) == stored for acl, stored in rows):
@@ -320,26 +326,25 @@ class TreeReader:
         return [acl for acl, _ in rows]
 
     def quotas(self) -> list[tuple[str, bytes | None]]:
-        """(path, data) of every zookeeper_limits node."""
+        """Return (path, data) of every zookeeper_limits znode."""
         values = QUOTA_ROOT + "/", QUOTA_ROOT + "0", LIMITS_NAME
         rows = self.rows("parent > ? AND parent < ? AND name = ?", values)
-        found = [(join(parent, name), data) for parent, name, data, _, _ in rows]
+        limits = [(join(parent, name), data) for parent, name, data, _, _ in rows]
         own = self.node(join(QUOTA_ROOT, LIMITS_NAME))
         if own is not None:
-            found.append((join(QUOTA_ROOT, LIMITS_NAME), own[0]))
-        return found
+            limits.append((join(QUOTA_ROOT, LIMITS_NAME), own[0]))
+        return limits
 
     def close(self) -> None:
-        """Give the snapshot up."""
         self.db.close()
 
 
 def main_zxid(path: Path, vfs: str = "") -> int | None:
-    """T of a tree's main file alone, as if it had no WAL; None if it does not say. Not while this
-    process has the file open (database.py)."""
+    """Return the zxid in a tree's main file, ignoring its WAL, or None if it is unreadable. This
+    process must not have the file open (database.py)."""
     uri = path.absolute().as_uri() + "?immutable=1"
     try:
-        with closing(apsw.Connection(uri, flags=ALONE, vfs=vfs or None)) as db:
+        with closing(apsw.Connection(uri, flags=_READ_ONLY, vfs=vfs or None)) as db:
             row: Any = db.execute("SELECT value FROM meta WHERE key = 'zxid'").fetchone()
     except apsw.Error:  # half of a checkpoint, which the WAL completes
         return None
@@ -354,7 +359,7 @@ def open_tree(
     vfs: str = "",
     on_damage: Callable[[RowDamaged], None] | None = None,
 ) -> TreeReader:
-    """A reader of the generation that the log names at this moment."""
+    """Open a reader of the generation that the log currently names."""
     from zkd.storage.txnlog.log import LogReader
 
     with closing(LogReader(find_log(log_dir), vfs=vfs)) as log:
@@ -375,17 +380,17 @@ def open_tree(
 
 
 class RowSource(Protocol):
-    """A tree at one zxid, as `TreeReader` reads it."""
+    """A tree at one zxid that can be read in key order, such as a `TreeReader`."""
 
     def node(self, path: str) -> Node | None:
-        """Data, raw stat and ACL of a znode; None if there is none."""
+        """Return the data, raw stat and ACL of a znode, or None if it does not exist."""
 
     def scan(self, after: tuple[str, str], limit: int) -> list[Row]:
-        """About `limit` rows above a parent and a name; none only at the end."""
+        """Return about `limit` rows above the key `after`. Only the end gives an empty list."""
 
 
 def subtree(tree: RowSource, path: str) -> Iterator[Row]:
-    """The znode at a path and all below it; nothing if it does not exist."""
+    """Yield the znode at `path` and its descendants in key order; nothing if it does not exist."""
     node = tree.node(path)
     if node is None:
         return

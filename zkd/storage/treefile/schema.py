@@ -1,4 +1,4 @@
-"""Reading and writing the tables of formats.py, and what a fresh tree holds.
+"""The rows of the tables in formats.py, and the contents of a fresh tree.
 
 In `node` a path is split at its last slash: `/a/b` is ('/a', 'b'), `/a` is ('', 'a') and the root
 is ('', ''). So the children of P are the rows with parent = P ('' for the root), and everything
@@ -8,7 +8,7 @@ below P is a range of parents: P itself, and from P + '/' to before P + '0'.
 and data, because the metrics of Apache ZooKeeper do so (`DataTree.approximateDataSize`, and its
 second name "/" for the root): a fresh tree has 5 nodes and 44 bytes.
 
-What the columns and the key with `sum` in their names hold: sums.py.
+sums.py describes the checksum columns, and the key `sum` in `meta`.
 """
 
 from __future__ import annotations
@@ -54,28 +54,28 @@ FRESH_NODES: tuple[tuple[str, bytes, bytes, bytes | None], ...] = (
 
 
 def split(path: str) -> tuple[str, str]:
-    """(parent, name) as the table has them."""
+    """Return the key of a path's row: (parent, name)."""
     parent, _, name = path.rpartition("/")
     return parent, name
 
 
 def join(parent: str, name: str) -> str:
-    """The path of a row."""
+    """Return the path of the row with this key."""
     return f"{parent}/{name}"
 
 
 def signed(digest: int) -> int:
-    """An unsigned 64-bit number as SQLite can hold it."""
+    """Convert an unsigned 64-bit number to the signed number that SQLite can store."""
     return digest - (1 << 64) if digest >> 63 else digest
 
 
 def unsigned(value: int) -> int:
-    """The reverse of `signed`."""
+    """Convert a stored number back to an unsigned 64-bit number."""
     return value & 0xFFFFFFFFFFFFFFFF
 
 
 def read_meta(db: apsw.Connection) -> dict[str, int | str | bytes]:
-    """All of `meta`; empty if the table is not there."""
+    """Return all values of the `meta` table; empty if the table does not exist."""
     if not db.table_exists(None, "meta"):
         return {}
     rows: list[Any] = db.execute("SELECT key, value FROM meta").fetchall()
@@ -83,7 +83,7 @@ def read_meta(db: apsw.Connection) -> dict[str, int | str | bytes]:
 
 
 def require(db: apsw.Connection, tables: str, path: Path) -> None:
-    """The file has just these tables; TreeDamaged otherwise."""
+    """Raise TreeDamaged unless the file's schema consists of exactly the statements in `tables`."""
     wanted = {part.strip() for part in tables.split(";") if part.strip()}
     rows: Any = db.execute("SELECT sql FROM sqlite_schema")
     if {sql for (sql,) in rows} != wanted:
@@ -102,70 +102,72 @@ def require(db: apsw.Connection, tables: str, path: Path) -> None:
 
 @dataclass(frozen=True)
 class TreeMeta:
-    """What a tree says about itself, in the transaction of its nodes."""
+    """The values in a tree's `meta` table, which are written in the same transaction as its
+    znodes."""
 
     id: bytes
     generation: int
     zxid: int
     digest: int
-    """Unsigned; 0 is unknown."""
+    """The unsigned digest of the tree; 0 if it is unknown."""
     node_count: int
     data_bytes: int
     fuzzy_upto: int
-    """Some nodes may come from later transactions, up to this one: a leader wrote the snapshot
-    while its tree went on. Digests say nothing before it."""
+    """Znodes may contain changes of later transactions up to this zxid, because the tree comes from
+    a snapshot that was taken during writes. Digests are meaningless below this zxid."""
 
     @classmethod
     def read(cls, db: apsw.Connection, path: Path, *, may_lack_values: bool = False) -> TreeMeta:
-        """From an open tree; TreeDamaged if it is not a zkd file, or has the table OMITTED."""
-        found: dict[str, Any] = dict(read_meta(db))
-        form = formats.TREES.get(found.get("format", 0))
-        if form is None or not isinstance(found.get("id"), bytes):
-            what, mend = formats.refusal(found, formats.TREES)
+        """Read the values of an open tree. Raises TreeDamaged if they are damaged, if the format is
+        unknown, or if the tree has the table OMITTED and `may_lack_values` is false."""
+        values: dict[str, Any] = dict(read_meta(db))
+        form = formats.TREES.get(values.get("format", 0))
+        if form is None or not isinstance(values.get("id"), bytes):
+            what, mend = formats.refusal(values, formats.TREES)
             mend += ", or `zkd restore SNAPSHOT --keep-log` (docs/repair.md)"
             raise TreeDamaged(f"not a readable tree: {what}", str(path), mend)
         if not (may_lack_values and db.table_exists(None, OMITTED)):
             require(db, form.tables, path)
         names = ("generation", "zxid", "digest", "node_count", "data_bytes")
-        numbers: list[Any] = [found.get(name) for name in names]
-        whole = found.get("sum") == sums.meta_sum(found)
-        if not whole or not all(isinstance(number, int) for number in numbers):
+        numbers: list[Any] = [values.get(name) for name in names]
+        is_intact = values.get("sum") == sums.meta_sum(values)
+        if not is_intact or not all(isinstance(number, int) for number in numbers):
             raise TreeDamaged(
                 "the meta table is damaged",
                 str(path),
                 "run `zkd restore SNAPSHOT --keep-log` (docs/repair.md)",
             )
         generation, zxid, digest, node_count, data_bytes = numbers
-        fuzzy_upto: int = found.get("fuzzy_upto", 0)
+        fuzzy_upto: int = values.get("fuzzy_upto", 0)
         return cls(
-            found["id"], generation, zxid, unsigned(digest), node_count, data_bytes, fuzzy_upto
+            values["id"], generation, zxid, unsigned(digest), node_count, data_bytes, fuzzy_upto
         )
 
 
 def put_meta(db: apsw.Connection, values: dict[str, int | bytes | str]) -> None:
-    """Write some of `meta`, within the caller's transaction."""
+    """Write values to `meta`, within the caller's transaction."""
     db.executemany(PUT_META, list(values.items()))
 
 
 def put_tree_meta(db: apsw.Connection, values: dict[str, int | bytes | str]) -> None:
-    """Write some of a tree's `meta` and the sum over it, within the caller's transaction."""
+    """Write values to a tree's `meta` and update its checksum, within the caller's transaction."""
     put_meta(db, {**values, "sum": sums.meta_sum(read_meta(db) | values)})
 
 
 def node_row(
     path: str, data: bytes | None, stat: bytes, acl: bytes | None
 ) -> tuple[str, str, bytes | None, bytes, bytes | None, int | None, int, int | None]:
-    """The values of `PUT_NODE`."""
+    """Return the values for `PUT_NODE`, including the checksums."""
     return (*split(path), data, stat, acl, *sums.row(path, data, stat, acl))
 
 
 def session_row(session: int, timeout: int) -> tuple[int, int, int]:
-    """The values of `PUT_SESSION`."""
+    """Return the values for `PUT_SESSION`, including the checksum."""
     return session, timeout, sums.session_sum(session, timeout)
 
 
 def create_tree(db: apsw.Connection, tree_id: bytes, generation: int) -> None:
-    """Make the tables of an empty file, without any node, in one transaction."""
+    """Create the tables in an empty file, without any znode, in one transaction."""
     form = formats.TREES[formats.TREE]
     with db:
         db.execute(form.tables)
@@ -185,7 +187,7 @@ def create_tree(db: apsw.Connection, tree_id: bytes, generation: int) -> None:
 
 
 def fill_fresh(db: apsw.Connection) -> None:
-    """Put the nodes of a new tree into an empty one."""
+    """Insert FRESH_NODES into a tree that has no znodes."""
     with db:
         db.executemany(PUT_NODE, [node_row(*node) for node in FRESH_NODES])
         put_tree_meta(

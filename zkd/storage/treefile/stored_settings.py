@@ -28,7 +28,8 @@ _EMULATED: Final = "emulate_353"
 
 
 def store(db: apsw.Connection, data_dir: Path, log_dir: Path, settings: StorageSettings) -> None:
-    """Write the settings that differ from the stored ones. `db`: a tree with no other writer."""
+    """Write the settings that differ from the stored ones. The tree `db` must have no other
+    writer."""
     settle_owners(db, settings.tree)
     folder = log_dir.resolve()
     is_apart = folder != data_dir.resolve()
@@ -49,15 +50,17 @@ def is_member(db: apsw.Connection) -> bool:
 
 
 def log_dir_of(data_dir: Path) -> Path:
-    """The directory of the log that belongs to the tree in `data_dir`: this one, if it has a log or
-    nothing says where another one is, or if `data_dir` is a copy of the log's own dataDir."""
+    """Return the dataLogDir of the tree in `data_dir`. That is `data_dir` itself if it contains a
+    log, if the tree names no other directory with a log, or if the tree is a copy."""
     if find_log(data_dir).exists() or not data_dir.is_dir():
         return data_dir
-    found = [int(match[1]) for path in data_dir.iterdir() if (match := TREE_FILE.match(path.name))]
-    if not found:
+    generations = [
+        int(match[1]) for path in data_dir.iterdir() if (match := TREE_FILE.match(path.name))
+    ]
+    if not generations:
         return data_dir
     try:
-        with closing(database.open_reader(tree_path(data_dir, max(found)), 1 << 16)) as db:
+        with closing(database.open_reader(tree_path(data_dir, max(generations)), 1 << 16)) as db:
             meta = read_meta(db)
     except (apsw.Error, UnicodeDecodeError) as error:
         if database.is_full(error):
@@ -91,8 +94,8 @@ def _is_copy(data_dir: Path, original: object, log_dir: Path) -> bool:
 def settle_owners(db: apsw.Connection, settings: TreeSettings) -> None:
     """Move znodes with negative owners to the table that the settings select, in one transaction.
 
-    `ephemeral` has the znodes of sessions, `special` the containers and TTL znodes. What a negative
-    owner is depends on `emulate353TTLNodes`, and in files of earlier versions on
+    `ephemeral` has the znodes of sessions, `special` the containers and TTL znodes. The meaning of
+    a negative owner depends on `emulate353TTLNodes`, and in files of earlier versions on
     `extendedTypesEnabled`. The row `emulate_353` says by which value the tables were written. A
     server that has another value, or finds no such row, moves the znodes."""
     emulated = int(settings.emulate_353 and settings.extended_types_enabled)

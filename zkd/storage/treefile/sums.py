@@ -2,13 +2,14 @@
 
     data_sum = sum_of(data)    stat_sum = sum_of(path, stat)    acl_sum = sum_of(acl)
 
-One sum a column, because most changes of a node write the stat alone, or data and stat: a sum over
-the row would have to read the rest first. The path goes into the stat's, so that a row is never
-taken for another one's. An absent value (data None, the ACL open to all) has no sum.
+Each column has its own checksum, because most changes write only the stat, or data and stat. A
+checksum over the row would have to read the rest first. The stat's checksum covers the path, so a
+row is never mistaken for another. NULL (no data, or the open ACL) has no checksum.
 
-Adler-32, not CRC-32: it costs a third (60 ns for 100 bytes) on the way of every flushed row, and
-finds every change of fewer than eight neighbouring bits; SQLite's pages have no checksum at all.
-`meta` has one sum over what readers rely on, the table of sessions one a row.
+Adler-32 costs a third of CRC-32 (60 ns for 100 bytes) for every flushed row, and detects every
+change of fewer than eight neighboring bits. SQLite's pages have no checksum at all.
+
+`meta` has one checksum over the values that readers rely on, and each session row has one.
 """
 
 from __future__ import annotations
@@ -22,27 +23,29 @@ SEALED: Final = (
     *("format", "id", "generation", "zxid", "digest", "node_count", "data_bytes"),
     "fuzzy_upto",  # only in a tree that came from another server
 )
+"""The keys of `meta` that its checksum covers."""
 
 
 def sum_of(value: bytes | None) -> int | None:
-    """The checksum of data or of an ACL."""
+    """Return the checksum of a znode's data or ACL; None for NULL."""
     return None if value is None else adler32(value)
 
 
 def stat_sum(path: str, stat: bytes) -> int:
-    """The checksum of a stat in the row of `path`."""
+    """Return the checksum of the stat in the row of `path`."""
     return adler32(stat, adler32(path.encode()))
 
 
 def row(
     path: str, data: bytes | None, stat: bytes, acl: bytes | None
 ) -> tuple[int | None, int, int | None]:
-    """The three sums of a whole row, in the order of the columns."""
+    """Return the checksums of a znode's data, stat and ACL."""
     return sum_of(data), stat_sum(path, stat), sum_of(acl)
 
 
 def intact(path: str, values: tuple[object, ...]) -> bool:
-    """Whether (data, stat, acl, data_sum, stat_sum, acl_sum) agree; values of any type."""
+    """Whether a row's (data, stat, acl, data_sum, stat_sum, acl_sum) match. Damaged values may have
+    any type."""
     data, stat, acl, data_sum, stat_sum, acl_sum = values
     try:
         return (
@@ -55,10 +58,10 @@ def intact(path: str, values: tuple[object, ...]) -> bool:
 
 
 def session_sum(session: object, timeout: object) -> int:
-    """The checksum of a row of the table of sessions; values of any type."""
+    """Return the checksum of a session's row. Damaged values may have any type."""
     return crc32(repr((session, timeout)).encode())
 
 
 def meta_sum(values: Mapping[str, object]) -> int:
-    """The checksum of a tree's meta values."""
+    """Return the checksum of the SEALED values of a tree's `meta`."""
     return crc32(repr([values[key] for key in SEALED if key in values]).encode())

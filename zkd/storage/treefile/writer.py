@@ -1,17 +1,16 @@
 """The only writer of tree-N.db, which buffers committed transactions and flushes their net effect.
 
-    zxid (T, on disk and visible) <= last zxid taken in        synced <= zxid
+    synced (durable) <= zxid (T, visible to readers) <= taken (folded)
 
-One flush is one SQLite transaction; its last statement writes T, so readers see the tree at one
-zxid at every moment. What comes in meanwhile is gathered for the next flush. Flush, sync and
-checkpoint run in a thread, so that the log's appends do not wait for them; nothing else touches the
-connection meanwhile. SQLite works without Python's lock, and the thread needs that only for the
-rows of the next CHUNK.
+A flush is one SQLite transaction whose last statement writes T, so readers always see the tree at
+one zxid. Transactions that arrive meanwhile are folded for the next flush. Flush, sync and
+checkpoint run in a thread, so that the log's appends do not wait for them; nothing else uses the
+connection during that time. SQLite works without the GIL, which the thread needs only to prepare
+the rows of the next CHUNK.
 
-A WAL can be started again from its beginning only when all of it is in the main file and no
-reader uses it. So: commit, `version` grows (readers refresh), a moment later a checkpoint,
-`version` grows again (readers refresh, from the main file now), and the next flush reuses the file.
-Whoever holds a reader refreshes it at every new `version`.
+A WAL can restart from its beginning only when all of it is in the main file and no reader uses it.
+So after a flush `version` grows, and readers refresh. A checkpoint follows a moment later,
+`version` grows again, and readers refresh to the main file. The next flush then reuses the WAL.
 
 In an ensemble each member has its slot of a cycle (stagger.py). It flushes when its slot begins,
 which is never later than a standalone server would, and checkpoints half a cycle later. A flush
@@ -56,19 +55,19 @@ from zkd.tree.paths import CONFIG as CONFIG_PATH
 
 FRAME_BYTES = database.FRAME_HEADER_BYTES + database.PAGE_BYTES
 CHUNK = 32
-"""Nodes written at once."""
+"""The number of rows that a flush writes between two checks whether it was halted."""
 TRASH = 1000
-"""Entries freed between two looks at the clock."""
+"""The number of flushed entries that are freed between two checks of the deadline."""
 RUN = 512
-"""Paths sorted at once."""
+"""The number of paths that are sorted at once."""
 SAMPLED = 32
-"""One path of this many says where the pieces of a merge begin."""
+"""`in_order` samples one of this many paths to find the borders of its pieces."""
 READERS_S = 0.2
 """How long readers get to refresh before a checkpoint."""
 RETRY_S = 1.0
-"""After a full disk."""
+"""The pause before a flush is retried after a full disk."""
 CYCLE_S = 2.0
-"""All members of an ensemble have one slot in this time."""
+"""The length of the cycle in which each member of an ensemble has one slot."""
 OVERDUE_WALS = 3
 """A WAL of this many times its size is checkpointed without waiting for the member's slot."""
 
@@ -100,7 +99,7 @@ class TreeWriter:
         )
         self.wal_frames = 0
         self._synced_bytes = 0
-        """So much of the WAL was on the disk after the last flush."""
+        """The length of the WAL that was synced after the last flush."""
         self.db.set_wal_hook(self._wal_hook)
         self._checkpointer: apsw.Connection | None = None
         meta = TreeMeta.read(self.db, path)
@@ -113,51 +112,54 @@ class TreeWriter:
         self._fuzzy_upto = meta.fuzzy_upto
         values = read_meta(self.db)
         self.based: Any = values.get("based", 0)
-        """The WAL goes on from a main file that holds this zxid at least."""
+        """The lowest zxid of a main file to which the WAL may be applied."""
         self.synced = self.zxid
-        """The zxid that the disk holds whatever happens: log rows up to it may go."""
+        """The last zxid that is durable in the tree. The log may be purged up to it."""
         self.version = 0
-        """Grows whenever readers should refresh."""
+        """A number that grows whenever readers should refresh."""
         self.taken = self.zxid
-        """The last zxid taken in."""
+        """The last zxid that was folded."""
         self.full = False
-        """The last flush ended on a full disk; it is tried again."""
+        """Whether the last job of the thread failed on a full disk. A failed flush is retried."""
         self.refusals = 0
-        """How often the disk was full."""
+        """The number of jobs that failed on a full disk."""
         self.flushes = self.checkpoints = 0
         self.flush_s = 0.0
         self._new = Changes()
         self._since = 0.0
         self._since_unix = 0.0
-        """The same moment by the wall clock, which is read once so that a jump delays no flush."""
+        """The arrival of the oldest unflushed transaction by the wall clock; `_since` is the
+        monotonic time. The wall clock is read only once, so that a jump delays no flush."""
         self._planned_by: StorageSettings | None = None
         self._after_s = 0.0
-        """What `_flush_after_s` has said for the oldest transaction, by those settings."""
-        self._old: Changes | None = None
+        """The cached result of `_flush_after_s`, for the settings `_planned_by`."""
+        self._flushing: Changes | None = None
         self._began = 0.0
         self.counters = TopCounters(values.get("counters"))
         self._rows = NodeRows(self.db, self.counters)
         self._trash: dict[str, Effect] = {}
-        """What was written and is not freed yet: freeing many objects takes long too."""
+        """Flushed entries that are freed in slices, because freeing many objects at once is
+        slow."""
         self._counts = (self.node_count, self.data_bytes, self.digest)
         self._job: Future[Any] | None = None
         self._after: Callable[[Any], None] = _nothing
         self._retry_at = 0.0
         self._checkpoint_at = 0.0
         self._hurried = False
-        """Somebody waits for the thread's end."""
+        """Whether a caller is waiting for the thread, which then syncs without pauses."""
         self._halted = False
-        """What is under way ends unfinished."""
+        """Whether a running flush must stop without committing."""
         self._worker = ThreadPoolExecutor(1, thread_name_prefix="tree")
 
     def _wal_hook(self, db: apsw.Connection, name: str, frames: int) -> int:
         self.wal_frames = frames
         return apsw.SQLITE_OK
 
-    # -- taking in -----------------------------------------------------------------------------
+    # -- folding -- -----------------------------------------------------------------------------
 
     def accumulate(self, txns: Iterable[tuple[Any, ...]]) -> None:
-        """Take in committed, durable Txns, in order and each once."""
+        """Fold committed, durable transactions for the next flush. Pass each one once, in zxid
+        order."""
         new = self._new
         if not new.txns:
             self._since = time.monotonic()
@@ -168,22 +170,25 @@ class TreeWriter:
             self.taken = new.zxid
 
     def set_digest(self, digest: int) -> None:
-        """Write the digest of the tree at T anew (nothing has been taken in yet)."""
+        """Replace the stored digest of the tree at T. Nothing may have been folded yet."""
         with self.db:
             put_tree_meta(self.db, {"digest": signed(digest)})
         self.digest = digest
 
     def set_fuzzy(self, upto: int) -> None:
-        """The nodes may be newer than T, up to this zxid (nothing taken in yet)."""
+        """Record that znodes may contain changes up to the zxid `upto`. Nothing may have been
+        folded yet."""
         with self.db:
             put_tree_meta(self.db, {"fuzzy_upto": upto})
         self._fuzzy_upto = upto
 
     def set_configuration(self, text: bytes, version: int, time_ms: int) -> None:
-        """Write the data of /zookeeper/config, unless it is there (nothing has been taken in yet).
+        """Write the data of /zookeeper/config if it differs. Nothing may have been folded yet.
 
-        Each server of an ensemble sets it for itself, outside all transactions; no digest covers
-        it. The stat is Apache ZooKeeper's: version -1, mzxid the configuration's version."""
+        Each member sets this znode for itself, outside any transaction, and no digest covers it.
+        The stat is as in Apache ZooKeeper: its version is -1, and its mzxid is the configuration's
+        version.
+        """
         row: Any = self.db.execute(CONFIG_ROW, split(CONFIG_PATH)).fetchone()
         if row is None or row[0] == text or not intact(CONFIG_PATH, row):
             return  # new checksums would hide the damage
@@ -198,24 +203,23 @@ class TreeWriter:
 
     @property
     def pinned_bytes(self) -> int:
-        """Memory of what is not on disk yet."""
-        return self._new.bytes + (self._old.bytes if self._old is not None else 0)
+        """The estimated memory of the unflushed changes."""
+        return self._new.bytes + (self._flushing.bytes if self._flushing is not None else 0)
 
     @property
     def pinned_txns(self) -> int:
-        """Transactions that are not on disk yet."""
-        return self._new.txns + (self._old.txns if self._old is not None else 0)
+        """The number of transactions that are folded but not flushed."""
+        return self._new.txns + (self._flushing.txns if self._flushing is not None else 0)
 
     @property
     def fuzzy(self) -> bool:
-        """What was taken in does not reach the end of a snapshot that its server wrote while its
-        tree went on. The next flush goes beyond it: between, the nodes are of no one zxid, and
-        the digest of a transaction is not theirs."""
+        """Whether the folded transactions end below `fuzzy_upto` of the tree's snapshot. No flush
+        is due until then, because the znodes belong to no single zxid and match no digest."""
         return self.taken < self._fuzzy_upto
 
     @property
     def busy(self) -> bool:
-        """Whether something is running in the thread."""
+        """Whether the thread is running a flush, a sync or a checkpoint."""
         return self._job is not None
 
     def _due(self, now: float) -> bool:
@@ -232,8 +236,8 @@ class TreeWriter:
         )
 
     def _flush_after_s(self) -> float:
-        """The age of the oldest transaction at which it is flushed: the flush interval, or for a
-        member the last beginning of its slot within that."""
+        """Return the age at which the oldest transaction is flushed: the flush interval, or for a
+        member the last start of its slot within that interval."""
         interval_s, ranked = self.settings.flush_interval_s, self.settings.rank
         if ranked is None:
             return interval_s
@@ -255,8 +259,9 @@ class TreeWriter:
     # -- work ----------------------------------------------------------------------------------
 
     def work(self, deadline: float) -> bool:
-        """Slices until `deadline`. True if there is more for the caller to do at once; False if
-        nothing is due, or a thread is at it. apsw errors other than a full disk go through."""
+        """Collect the thread's result, start a flush or checkpoint that is due, and do background
+        work until `deadline`. Returns True if more work is ready for the caller. Raises errors of
+        SQLite and the system, except a full disk."""
         self._collect()
         while self._trash:
             for _ in range(min(TRASH, len(self._trash))):
@@ -266,42 +271,44 @@ class TreeWriter:
         now = time.monotonic()
         if self._job is not None:
             return False
-        if self._old is None:
+        if self._flushing is None:
             if self._checkpoint_at and now >= self._checkpoint_at and self._may_checkpoint(now):
                 self._checkpoint_at = 0.0
                 self._run(self._checkpoint, self._checkpointed)
                 return False
             if not self._due(now):
-                return self._look(deadline)
-            self._old, self._new = self._new, Changes()
+                return self._scan_counters(deadline)
+            self._flushing, self._new = self._new, Changes()
             self._since = now
         elif now < self._retry_at:
             return False
-        self._begin()
+        self._start_flush()
         return False
 
-    def _look(self, deadline: float) -> bool:
-        """Nothing else to do: go on with the scan for the highest counters, if one is due."""
+    def _scan_counters(self, deadline: float) -> bool:
+        """Continue a scan for the highest counters until `deadline`. Returns True if it is
+        unfinished."""
         while self.counters.scanning:
             self.counters.scan(self.db)
             if time.monotonic() >= deadline:
                 return self.counters.scanning
         return False
 
-    def _begin(self) -> None:
+    def _start_flush(self) -> None:
         self._began = time.monotonic()
         self._run(self._flush, self._flushed)
 
     def flush(self) -> None:
-        """Write everything that was taken in, now. Errors go through."""
+        """Flush and sync all folded transactions, and wait for the end. Raises all errors,
+        including a full disk."""
         self._hurried = True
         try:
             self._wait()
-            while self._old is not None or self._new.txns:
+            while self._flushing is not None or self._new.txns:
                 self._retry_at = 0.0
-                if self._old is None:
-                    self._old, self._new = self._new, Changes()
-                self._begin()
+                if self._flushing is None:
+                    self._flushing, self._new = self._new, Changes()
+                self._start_flush()
                 self._wait()
                 if self.full:
                     raise apsw.FullError(f"{self.path}: the disk is full")
@@ -309,7 +316,7 @@ class TreeWriter:
             self._hurried = False
 
     def retry(self) -> None:
-        """There is room again: do not wait longer."""
+        """Cancel the pause after a full disk, because there is room again."""
         self._retry_at = 0.0
 
     def _wait(self) -> None:
@@ -322,7 +329,7 @@ class TreeWriter:
         self._job = self._worker.submit(job)
 
     def _collect(self) -> None:
-        """Take what the thread has finished."""
+        """If the thread has finished its job, run the job's callback or handle its error."""
         job = self._job
         if job is None or not job.done():
             return
@@ -330,12 +337,13 @@ class TreeWriter:
         try:
             result = job.result()
         except (apsw.Error, OSError) as e:
-            self._give_up(e)
+            self._job_failed(e)
             return
         self._after(result)
 
-    def _give_up(self, error: apsw.Error | OSError) -> None:
-        """Roll back; a full disk is waited for, anything else is the end."""
+    def _job_failed(self, error: apsw.Error | OSError) -> None:
+        """Roll back a failed job. Schedule a retry if the disk is full; otherwise raise the
+        error."""
         if self.db.in_transaction:
             self.db.execute("ROLLBACK")
         if not database.is_full(error):
@@ -347,15 +355,16 @@ class TreeWriter:
     # -- one flush, in the thread --------------------------------------------------------------
 
     def _flush(self) -> None:
-        assert self._old is not None
-        for _ in self._write(self._old):
+        assert self._flushing is not None
+        for _ in self._write(self._flushing):
             if self._halted:
                 return
         self.db.execute("COMMIT")
         failpoints.hit("tree.after-commit")
 
     def _write(self, changes: Changes) -> Iterator[None]:
-        """Everything of one flush but its COMMIT; yields where it may be interrupted."""
+        """Run all statements of a flush except its COMMIT. Yields wherever the flush may be
+        halted."""
         self._counts = (self.node_count, self.data_bytes, self.digest)
         rows = self._rows
         rows.count, rows.size = self.node_count, self.data_bytes
@@ -372,8 +381,8 @@ class TreeWriter:
                 rows.write([nodes[path] for path in piece[at : at + CHUNK]], self.zxid)
                 yield
         owners = iter(changes.owners.items())
-        while some := list(islice(owners, CHUNK)):
-            self._write_owners(some)
+        while chunk := list(islice(owners, CHUNK)):
+            self._write_owners(chunk)
             yield
         sessions = iter(changes.sessions.items())
         while ids := list(islice(sessions, CHUNK)):
@@ -384,13 +393,13 @@ class TreeWriter:
         self._write_meta(changes)
         failpoints.hit("tree.before-commit")
 
-    def _write_owners(self, some: list[tuple[tuple[int, str], bool]]) -> None:
+    def _write_owners(self, chunk: list[tuple[tuple[int, str], bool]]) -> None:
         execute = self.db.execute
-        for key, there in some:
+        for key, exists in chunk:
             if ephemeral.kind(key[0], self.settings.tree) == ephemeral.NORMAL:
-                execute(PUT_OWNER if there else DELETE_OWNER, key)
+                execute(PUT_OWNER if exists else DELETE_OWNER, key)
             else:
-                execute(PUT_SPECIAL if there else DELETE_SPECIAL, key)
+                execute(PUT_SPECIAL if exists else DELETE_SPECIAL, key)
 
     def _write_meta(self, changes: Changes) -> None:
         count, size, digest = self._rows.count, self._rows.size, self.digest
@@ -410,14 +419,14 @@ class TreeWriter:
             values["counters"] = counters
         put_tree_meta(self.db, values)
 
-    # -- after it ------------------------------------------------------------------------------
+    # -- after a flush -------------------------------------------------------------------------
 
     def _flushed(self, _: object) -> None:
-        assert self._old is not None
-        self.zxid = self._old.zxid
+        assert self._flushing is not None
+        self.zxid = self._flushing.zxid
         self.node_count, self.data_bytes, self.digest = self._counts
-        self._trash = self._old.nodes
-        self._old = None
+        self._trash = self._flushing.nodes
+        self._flushing = None
         self.full = False
         self.flushes += 1
         self.flush_s = time.monotonic() - self._began
@@ -433,12 +442,16 @@ class TreeWriter:
         return zxid
 
     def _patience(self) -> float:
-        """The more has come in for the next flush, the sooner this one must be at its end."""
+        """Return the `Patience` of a sync, which falls to 0 as changes accumulate for the next
+        flush."""
         return 0.0 if self._hurried else 1.0 - self._new.bytes / (2 * self.settings.flush_bytes)
 
     def _synced(self, zxid: int) -> None:
         self.synced = zxid
-        if self.wal_frames * 4096 >= self.settings.tree_wal_bytes and not self._checkpoint_at:
+        if (
+            self.wal_frames * database.PAGE_BYTES >= self.settings.tree_wal_bytes
+            and not self._checkpoint_at
+        ):
             self._checkpoint_at = time.monotonic() + READERS_S
 
     def _checkpoint(self) -> tuple[int, int]:
@@ -463,29 +476,31 @@ class TreeWriter:
             self._checkpoint_at = time.monotonic() + 1.0
 
     def halt(self) -> None:
-        """End what is under way; what was not flushed is dropped (the log has it)."""
+        """Stop the thread and roll back a running flush. Unflushed transactions remain in the
+        log."""
         self._hurried = self._halted = True
         self._worker.shutdown()
-        self._collect_quietly()
+        self._discard_job()
 
     def close(self) -> None:
-        """Close the file, after `halt`."""
+        """Halt the thread and close the file, without a flush."""
         self.halt()
         if self._checkpointer is not None:
             self._checkpointer.close()
         self.db.close()
 
-    def _collect_quietly(self) -> None:
+    def _discard_job(self) -> None:
         self._job = None
         if self.db.in_transaction:
             self.db.execute("ROLLBACK")
 
 
 def in_order(runs: list[list[str]]) -> Iterator[list[str]]:
-    """The paths of sorted runs, in order, in pieces of about RUN.
+    """Merge sorted runs of paths, and yield the result in pieces of about RUN paths.
 
-    Each piece is the part of every run between two borders, sorted: `heapq.merge` takes ten times
-    as long."""
+    Each piece is the sorted part of all runs between two borders. `heapq.merge` takes ten times as
+    long.
+    """
     if len(runs) < 2:
         yield from runs
         return
@@ -506,6 +521,7 @@ def _nothing(_: object) -> None:
 
 
 def configuration_stat(raw: bytes, version: int, time_ms: int, size: int) -> bytes:
-    """The stat of /zookeeper/config when a server shows another configuration there."""
+    """Return the stat of /zookeeper/config after a configuration of `size` bytes is written to
+    it."""
     head, tail = (raw, version, raw[16:24], time_ms), (-1, raw[36:52], size, raw[56:])
     return CONFIG_STAT.pack(*head, *tail)

@@ -1,1 +1,8 @@
-"""The transaction log's SQLite file, transactions.db."""
+"""The transaction log, transactions.db.
+
+log.py      the rows, their writer and their reader
+mark.py     the file that shows when the log has lost its end
+keeper.py   checkpoints and the purge
+replay.py   passes committed transactions to the tree
+scan.py     reads damaged logs, for `zkd log`
+"""

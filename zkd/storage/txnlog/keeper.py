@@ -1,14 +1,14 @@
 """Maintenance of the log: checkpointing its WAL and purging old rows.
 
-A WAL begins again at its start when all of it is in the main file. A thread copies it there beside
-the appends, STEP_BYTES at a time, and brings each step to the disk piece by piece: an append's
-fsync never waits for more than one step, and seldom for more than a piece. When the WAL is full,
-what the appends have added meanwhile, at most TAIL_BYTES, is copied between two appends, so that
-the next one finds the WAL empty. That costs writes milliseconds, so a log that is much written to
-gets a larger WAL, step by step, and needs it less often.
+A WAL restarts from its beginning when all of it is in the main file. A thread copies it there
+during the appends, in steps of STEP_BYTES, and syncs each step in paced pieces. So an append's
+fsync never waits for more than a step, and seldom for more than a piece. When the WAL is full, its
+tail of at most TAIL_BYTES is copied between two appends, and the next append restarts the WAL. That
+delays writes by milliseconds, so the WAL of a busy log is extended to restart less often.
 
 Large values can arrive faster than the thread copies them, and the history may always be reading.
-So when the WAL has twice its size, appends wait until all of it is copied.
+So when the WAL has twice its normal size, appends wait until all of it is copied, and up to
+READERS_MS for its readers. A longer read lets the WAL grow.
 
 A member of an ensemble begins each step in its own slot (stagger.py), unless the WAL has grown by
 half its size since the step was due.
@@ -34,8 +34,8 @@ from zkd.storage.stagger import wait_for_slot
 from zkd.storage.txnlog.log import ALL_ZXIDS, PURGE_BYTES, LogWriter
 
 PURGE_ROWS = 256
-"""Log rows removed in one transaction: their pages are written anew, 90 KB of small rows, and the
-next append's fsync has to wait for that."""
+"""The number of rows that one purge removes. This rewrites 90 KB of pages for small rows, and the
+next append's fsync has to wait for them."""
 PURGE_SLACK = 64
 """In quiet moments the log is purged when it is longer than allowed by 1/PURGE_SLACK. Otherwise it
 may get twice as long."""
@@ -46,55 +46,59 @@ the disk space that would be free without the log."""
 WEIGH_S = 0.25
 """How often the size of the log is measured."""
 STEP_BYTES = 4 << 20
-"""How much of the WAL the thread copies at a time, if there is not more already."""
+"""The amount of uncopied WAL at which the thread starts a checkpoint."""
 TAIL_BYTES = 1 << 20
-"""How much of the WAL the log's own connection may checkpoint inside a slice."""
+"""The maximum amount of WAL that is checkpointed between two appends."""
 READERS_MS = 50
 """How long appends wait for the readers of an overdue WAL."""
 WAL_START_BYTES = 4 << 20
-"""The WAL of a server that has just been started."""
+"""The size to which the WAL is extended at startup."""
 WAL_STEP_BYTES = 1 << 20
 """How many bytes the WAL's file grows by at once."""
 RETRY_S = 1.0
-"""After a full disk, before the next checkpoint."""
+"""The pause between a full disk and the next checkpoint."""
 SLOT_S = 0.15
 """A member's slot for a step. It is short because a busy WAL is full within a few seconds."""
 
 
 class LogKeeper:
-    """Owns the checkpoints and the purge of one log. Errors of SQLite go through."""
+    """Checkpoints and purges one log. Its methods pass SQLite's errors on."""
 
     def __init__(self, log: LogWriter, settings: StorageSettings) -> None:
         self.log = log
         self.settings = settings
         self.rows = log.count(ALL_ZXIDS)
-        """Rows in the log."""
+        """The number of rows in the log."""
         self._new_rows = self._new_bytes = 0
         self.checkpoints = 0
-        """How often the WAL became free to begin again."""
+        """The number of complete checkpoints, after each of which the WAL restarts."""
         self.used_bytes = 0
         """The size of the log's content when it was last measured."""
         self.backlog_bytes = 0
-        """An estimate of how much of that content the history has not copied."""
+        """An estimate of the bytes in the log that the history has not copied."""
         self.hold_bytes = HOLD_BYTES_MAX
         """The size of the log above which the purge waits for neither history nor learners."""
         self._weigh_at = 0.0
         self._opened_end = log.end
-        """Earlier rows count as no backlog: after a start, the history has not reported yet."""
+        """The end of the log at startup. Earlier rows do not count as backlog, because the history
+        has not reported its position yet."""
         self._allowed = settings.log_retain
         self._purging = False
         self._frame_bytes = database.FRAME_HEADER_BYTES + log.page_bytes
-        self._step, self._tail = STEP_BYTES // log.page_bytes, TAIL_BYTES // log.page_bytes
+        self._step_frames, self._tail_frames = (
+            STEP_BYTES // log.page_bytes,
+            TAIL_BYTES // log.page_bytes,
+        )
         """STEP_BYTES and TAIL_BYTES in frames."""
-        self._at = self._next = settings.log_wal_bytes // self._frame_bytes
-        """The WAL begins again when it has this many frames: in general, and the next time."""
-        self._grace = max(self._at, self._step)
-        """The WAL is overdue when it has this many frames more than it should have."""
-        self._overdue_at = self._at + self._grace
+        self._full_frames = self._next = settings.log_wal_bytes // self._frame_bytes
+        """The normal length of a full WAL in frames, and the length at which it restarts next."""
+        self._grace = max(self._full_frames, self._step_frames)
+        """The number of frames beyond its normal length at which the WAL is overdue."""
+        self._overdue_at = self._full_frames + self._grace
         self._copied = 0
         """How many frames of the WAL are in the main file too."""
-        self._step_at = self._step
-        """The thread begins again when the WAL has this many frames."""
+        self._step_at = self._step_frames
+        """The length of the WAL in frames at which the thread starts its next step."""
         self._wal_bytes = database.wal_path(log.path).stat().st_size
         self._retry_at = 0.0
         self._job: Future[int] | None = None
@@ -102,17 +106,17 @@ class LogKeeper:
         self._worker = ThreadPoolExecutor(1, thread_name_prefix="log")
 
     def appended(self, rows: int, size: int) -> None:
-        """This many rows with this many bytes were appended."""
+        """Count an appended batch of `rows` rows and `size` bytes."""
         self.rows += rows
         self._new_rows += rows
         self._new_bytes += size
 
     def recount(self) -> None:
-        """Rows were removed by somebody else."""
+        """Count the rows again after a truncation or a new generation."""
         self.rows = self.log.count(ALL_ZXIDS)
 
     def became_full(self) -> None:
-        """The disk is full: a checkpoint soon, what it frees may help."""
+        """After a full disk, schedule a complete checkpoint, so that the WAL's space is reused."""
         self._next = 0
         self._retry_at = time.monotonic() + RETRY_S
 
@@ -122,7 +126,8 @@ class LogKeeper:
         return self._job is not None
 
     def checkpoint(self) -> None:
-        """Begin a checkpoint, or end one."""
+        """Extend the WAL, collect the thread's finished step, and start the next step, as each is
+        due."""
         frames = self.log.wal_frames
         room = self._wal_bytes - frames * self._frame_bytes
         if room < WAL_STEP_BYTES // 2 and self._wal_bytes < self.settings.log_wal_bytes:
@@ -137,24 +142,29 @@ class LogKeeper:
             gains_on_appends = gained > left > self._grace
             if frames >= self._overdue_at and gained > 0 and not gains_on_appends:
                 self._catch_up(frames)
-            elif frames >= self._next and 0 < left <= self._tail:
+            elif frames >= self._next and 0 < left <= self._tail_frames:
                 with self.log.syncing("FULL"):
                     total, done = database.checkpoint(self.log.db)
                 if total == done:
                     self._copied = frames
-            if self._copied >= frames:  # more than now: the WAL has begun again already
+            if self._copied >= frames:  # greater if the WAL has already restarted
                 self.log.wal_frames = self._copied = 0
                 self.checkpoints += 1
-                self._next, self._step_at = self._at, self._step
-                self._overdue_at = self._at + self._grace
+                self._next, self._step_at = self._full_frames, self._step_frames
+                self._overdue_at = self._full_frames + self._grace
                 return
             if self._copied > before:
-                self._step_at = self._copied + self._step
-            else:  # somebody reads an old state
-                self._next = self._step_at = frames + self._at // 8
+                self._step_at = self._copied + self._step_frames
+            else:  # a reader holds an old state
+                self._next = self._step_at = frames + self._full_frames // 8
         wanted = frames >= min(self._next, self._step_at)
-        if frames and wanted and time.monotonic() >= self._retry_at and self._may_begin(frames):
-            self._job = self._worker.submit(self._in_thread)
+        if (
+            frames
+            and wanted
+            and time.monotonic() >= self._retry_at
+            and self._may_start_step(frames)
+        ):
+            self._job = self._worker.submit(self._copy_step)
 
     def _catch_up(self, frames: int) -> None:
         """Copy the rest of an overdue WAL. If a reader prevents that, the WAL grows by its normal
@@ -166,7 +176,7 @@ class LogKeeper:
         else:
             self._overdue_at = frames + self._grace
 
-    def _may_begin(self, frames: int) -> bool:
+    def _may_start_step(self, frames: int) -> bool:
         """Whether a step that is due begins now: in the member's slot, or when it is overdue."""
         ranked = self.settings.rank
         if ranked is None or frames >= min(self._next, self._step_at) + self._slack():
@@ -175,16 +185,17 @@ class LogKeeper:
         return not wait_for_slot(rank, members, SLOT_S, time.time())
 
     def _slack(self) -> int:
-        """How many frames a member's WAL may grow by while a step waits for its slot; none when the
-        disk is full or the log is being closed."""
-        return 0 if self.settings.rank is None else min(self._next, self._at) // 2
+        """Return how many frames a member's WAL may grow by while a step waits for its slot; 0 if
+        the disk is full or the log is being closed."""
+        return 0 if self.settings.rank is None else min(self._next, self._full_frames) // 2
 
     def _patience(self) -> float:
-        """The fuller the WAL is, the sooner it must be in the main file."""
+        """Return the `Patience` of a step, which falls to 0 as the WAL fills up."""
         return 1.0 - self.log.wal_frames / max(1, self._next + self._slack())
 
-    def _in_thread(self) -> int:
-        """Copy what is in the WAL now, and bring it to the disk; how many frames are copied."""
+    def _copy_step(self) -> int:
+        """In the thread, copy the WAL to the main file and sync it. Returns the number of frames
+        that are now copied."""
         failpoints.hit("log.checkpoint")
         if self._connection is None:
             self._connection = database.open_writer(
@@ -219,9 +230,11 @@ class LogKeeper:
             self.hold_bytes = min(HOLD_BYTES_MAX, available // HOLD_SHARE)
 
     def purge(self, upto: int, *, quiet: bool) -> None:
-        """One slice of old rows, none above `upto`. More of them are no reason to hurry: what is
-        not `quiet` comes often, and what is quiet should stay so. But a slice may take twice what
-        was appended since the last call, or a busy log would grow without bound."""
+        """Remove one slice of old rows, none above `upto`. `quiet` means that no write is waiting.
+
+        A backlog does not enlarge the slice, because writes would wait for it. But a slice may be
+        twice what was appended since the last call, or a busy log would grow without bound.
+        """
         new_rows, new_bytes = self._new_rows, self._new_bytes
         self._new_rows = self._new_bytes = 0
         if not self.settings.purge or upto <= self.log.meta.purged_to:
@@ -239,7 +252,8 @@ class LogKeeper:
         self._purging = gone > 0
 
     def finish(self) -> None:
-        """The last checkpoint. An error of the thread's checkpoint goes through first."""
+        """Checkpoint the whole WAL before a close. Raises any error of the thread's last step
+        first, except a full disk."""
         self.close()
         if self._job is not None:
             with suppress(apsw.FullError):
@@ -248,7 +262,7 @@ class LogKeeper:
             database.empty_wal(self.log.db)
 
     def close(self) -> None:
-        """Wait for the thread, which hurries, and close its connection."""
+        """Make the thread finish without pauses, wait for it, and close its connection."""
         self._next = 0
         self._worker.shutdown()
         if self._connection is not None:

@@ -1,13 +1,14 @@
-"""The transaction log, one row a transaction, each with a CRC chained to the row before.
+"""The transaction log, one row for each transaction, with a CRC that is chained to the previous
+row.
 
     row(z).crc = crc32(row(z).body, row(before z).crc)        chain_base: crc before the first row
     purged_to <= every zxid in the log                        end = last row, or purged_to if none
 
 Rows are consecutive: z + 1 follows z, or any row of a later epoch. A batch is one SQLite
-transaction, so it is there as a whole or not at all. A meta value changes in the same transaction
+transaction, so it is stored completely or not at all. A meta value changes in the same transaction
 as the rows that it belongs to.
 
-`cut` grows with every transaction that makes the log end earlier (see mark.py).
+`cut` grows with every transaction that shortens the log (see mark.py).
 """
 
 from __future__ import annotations
@@ -33,12 +34,12 @@ from zkd.storage.treefile.schema import PUT_META, put_meta, read_meta, require
 
 READ_SLICE = 256
 READ_SLICE_BYTES = 8 << 20
-"""A slice with this many bytes ends before it has READ_SLICE rows."""
+"""One read returns at most READ_SLICE rows, and ends early at this many bytes."""
 ROWS_AT_ONCE: Final = 64
 INSERTS: Final = [
     "INSERT INTO txn VALUES" + ",".join(["(?,?,?)"] * rows) for rows in range(ROWS_AT_ONCE + 1)
 ]
-"""By the number of rows: a statement of many costs less than one for each."""
+"""The INSERT statement for each number of rows. One statement is faster than one for each row."""
 SELECT = "SELECT zxid, body, crc FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid LIMIT ?"
 FIRST = "SELECT zxid FROM txn ORDER BY zxid LIMIT 1"
 LAST = "SELECT zxid, crc FROM txn ORDER BY zxid DESC LIMIT 1"
@@ -49,22 +50,24 @@ JOINED = (
     "SELECT CAST(group_concat(body, '') AS BLOB), json_group_array(length(body)) FROM txn"
     " WHERE zxid > ? AND zxid <= ?"
 )
-"""SQLite does not promise the order of the rows here; the chain of checksums shows it."""
+"""Joins the bodies of a range of rows. SQLite does not guarantee their order, so the caller must
+verify the chain of checksums."""
 JOINED_ROW_BYTES = 4096
 """Rows of this size or more are not joined by SQLite."""
 JOINED_ROWS_FIRST = 64
 JOINED_BYTES = 96 << 10
 JOINED_BYTES_MAX = 4 << 20
-"""The bytes that one such query should give, and that it may give for more than one row."""
+"""One JOINED query aims at JOINED_BYTES, and is limited to this size unless it reads a single
+row."""
 BACKWARDS = "SELECT zxid, body, crc FROM txn WHERE zxid < ? ORDER BY zxid DESC LIMIT ?"
 UNCHECKED = "SELECT zxid, body FROM txn WHERE zxid > ? ORDER BY zxid LIMIT ?"
 SIZES = "SELECT length(body) FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid {} LIMIT ?"
 SIZES_READ = 32
 OLDEST = "SELECT total(n) FROM (SELECT length(body) AS n FROM txn ORDER BY zxid LIMIT ?)"
 PURGE_BYTES = 1 << 20
-"""How many bytes of large rows are removed at once: each of their pages has to be read."""
+"""The maximum bytes that one purge removes. Each page of a large row has to be read to free it."""
 PURGE_SAMPLE = 4
-"""This many rows give the first estimate of how many rows that is."""
+"""The number of rows from which a purge first estimates the row size."""
 OK: Final = apsw.SQLITE_OK
 MAX_ZXID = 0x7FFF_FFFF_FFFF_FFFF
 ALL_ZXIDS = -(1 << 63)
@@ -72,12 +75,12 @@ ALL_ZXIDS = -(1 << 63)
 
 @dataclass
 class LogMeta:
-    """The row values of the log's `meta`."""
+    """The values in the log's `meta` table."""
 
     format: int
     id: bytes
     generation: int = 0
-    """The tree that belongs to this log; 0 until the first one is made."""
+    """The N of the tree-N.db that belongs to this log; 0 until the first tree is created."""
     incarnation: int = 0
     accepted_epoch: int = 0
     current_epoch: int = 0
@@ -85,20 +88,21 @@ class LogMeta:
     purged_to: int = 0
     chain_base: int = 0
     losses: int = 0
-    """How often the operator let the log go on below what was durable: since then the same zxid
-    may be another transaction."""
+    """How often this log has continued after losing durable transactions. After each loss, a zxid
+    may denote a different transaction than before."""
     incomplete_at: int = -1
-    """The `cut` at which a member's log was found to lack something that it had acknowledged. A
-    snapshot of the leader and the operator's word both end that state with the next cut."""
+    """The `cut` at which a member's log was found to lack acknowledged transactions. A snapshot
+    from the leader or `--accept-log-end` ends that state by increasing `cut`."""
 
     @classmethod
     def read(cls, db: apsw.Connection, path: Path) -> LogMeta:
-        """From an open log; OperatorError if it is not a zkd file."""
-        found = read_meta(db)
-        known = {k: v for k, v in found.items() if k in cls.__dataclass_fields__}
-        form = formats.LOGS.get(found.get("format", 0))  # type: ignore[arg-type]
-        if form is None or not isinstance(found.get("id"), bytes):
-            what, mend = formats.refusal(found, formats.LOGS)
+        """Read the values of an open log. Raises OperatorError if they are damaged, or if the file
+        is not a log in a known format."""
+        values = read_meta(db)
+        known = {k: v for k, v in values.items() if k in cls.__dataclass_fields__}
+        form = formats.LOGS.get(values.get("format", 0))  # type: ignore[arg-type]
+        if form is None or not isinstance(values.get("id"), bytes):
+            what, mend = formats.refusal(values, formats.LOGS)
             raise OperatorError(f"not a readable log: {what}", str(path), mend)
         require(db, form.tables, path)
         if not all(isinstance(v, int) for k, v in known.items() if k != "id"):
@@ -111,25 +115,29 @@ class LogMeta:
 
 
 def follows(zxid: int, before: int) -> bool:
-    """Whether `zxid` may be the row after `before`."""
+    """Whether `zxid` may directly follow `before`: as the next counter, or in a later epoch."""
     return zxid == before + 1 or zxid >> 32 > before >> 32
 
 
 def count_between(after: int, last: int) -> int:
-    """How many transactions lie above one zxid up to another; of several epochs only the last."""
+    """Return the number of transactions in (after, last]. If that range spans several epochs, only
+    the last epoch is counted."""
     if after >> 32 == last >> 32:
         return max(0, last - after)
     return last & 0xFFFF_FFFF if after < last else 0
 
 
-def chained(rows: Sequence[tuple[Any, ...]], place: int, end: int, crc: int) -> list[Any]:
-    """The zxid, body and checksum of each row of the log, in one list. The rows follow one that
-    ends at `end` with the checksum `crc`; each has its zxid first, its body at `place`."""
+def chained(rows: Sequence[tuple[Any, ...]], body_index: int, end: int, crc: int) -> list[Any]:
+    """Return the zxid, body and checksum of each new row, in one flat list.
+
+    Each of `rows` has its zxid first and its body at `body_index`. `end` and `crc` are the zxid and
+    the checksum of the row before them.
+    """
     values: list[Any] = []
     chain: Any = crc
     for row in rows:
         zxid: int = row[0]
-        body: bytes = row[place]
+        body: bytes = row[body_index]
         assert zxid == end + 1 or zxid >> 32 > end >> 32, (hex(end), hex(zxid))
         chain = crc32(body, chain)
         end = zxid
@@ -140,7 +148,7 @@ def chained(rows: Sequence[tuple[Any, ...]], place: int, end: int, crc: int) -> 
 
 
 def insertion(values: list[Any]) -> list[tuple[str, Sequence[Any]]]:
-    """The statements that insert the rows from `chained`, with their values."""
+    """Return the INSERT statements, each with its values, for a list from `chained`."""
     statements: list[tuple[str, Sequence[Any]]] = []
     most: int = database.VALUES_BYTES
     begin = size = 0
@@ -156,9 +164,9 @@ def insertion(values: list[Any]) -> list[tuple[str, Sequence[Any]]]:
 
 
 class LogWriter:
-    """The only writer of the log. Errors of SQLite go through as they are: the engine judges them.
+    """The only writer of the log. It passes SQLite's errors on, and the engine classifies them.
 
-    `wal_frames` is the length of the WAL that is in use; the file itself is kept at its size.
+    `end` is the last zxid. `wal_frames` is the used length of the WAL, whose file keeps its size.
     """
 
     def __init__(
@@ -175,8 +183,8 @@ class LogWriter:
         self.db.set_wal_hook(self._wal_hook)
         self._execute = self.db.execute
         self._main = -1
-        """A descriptor of the main file. It is closed behind the database, whose locks end with
-        the first descriptor of this process that is closed."""
+        """A descriptor of the main file, or -1. It is closed only after the database, because
+        closing any descriptor drops this process's locks on the file."""
         if not self.db.table_exists(None, "meta"):
             self._create()
         self.meta = LogMeta.read(self.db, path)
@@ -202,10 +210,10 @@ class LogWriter:
 
     # -- appending -----------------------------------------------------------------------------
 
-    def append(self, rows: Sequence[tuple[Any, ...]], place: int = 1) -> None:
-        """Commit rows of (zxid, ..., body at `place`, ...), durably; `end` is the last of them.
-        Nothing, or all."""
-        values = chained(rows, place, self.end, self._crc)
+    def append(self, rows: Sequence[tuple[Any, ...]], body_index: int = 1) -> None:
+        """Commit rows durably, all or none. Each row has its zxid first and its body at
+        `body_index`."""
+        values = chained(rows, body_index, self.end, self._crc)
         failpoints.hit("log.before-insert")
         statements = insertion(values)
         if len(statements) == 1 and not failpoints.armed():
@@ -217,7 +225,7 @@ class LogWriter:
 
     @contextmanager
     def syncing(self, level: str) -> Iterator[None]:
-        """Use another level of `PRAGMA synchronous` meanwhile."""
+        """Use another level of `PRAGMA synchronous` within the block."""
         self._execute(f"PRAGMA synchronous = {level}")
         try:
             yield
@@ -231,7 +239,7 @@ class LogWriter:
     # -- meta ----------------------------------------------------------------------------------
 
     def _update(self, statements: Iterable[tuple[str, Sequence[Any]]], point: str) -> None:
-        """Some statements in one transaction."""
+        """Run statements in one transaction, with the fail point `point` before the commit."""
         self._execute("BEGIN IMMEDIATE")
         try:
             for sql, values in statements:
@@ -242,33 +250,34 @@ class LogWriter:
             self._roll_back()
 
     def open_incarnation(self) -> int:
-        """The next incarnation, committed durably."""
+        """Increase the incarnation durably, and return its new number."""
         number = self.meta.incarnation + 1
         self._update([(PUT_META, ("incarnation", number))], "log.incarnation")
         self.meta.incarnation = number
         return number
 
     def set_epochs(self, accepted: int, current: int) -> None:
-        """Both epochs in one durable transaction."""
+        """Write both epochs in one durable transaction."""
         puts = [(PUT_META, ("accepted_epoch", accepted)), (PUT_META, ("current_epoch", current))]
         self._update(puts, "log.epoch")
         self.meta.accepted_epoch = accepted
         self.meta.current_epoch = current
 
-    # -- making it shorter ---------------------------------------------------------------------
+    # -- shortening ------- ---------------------------------------------------------------------
 
     def crc_at(self, zxid: int) -> int:
-        """The chain's value after the last row up to `zxid`."""
+        """Return the checksum of the last row up to `zxid`, or `chain_base` if there is no such
+        row."""
         row: Any = self._execute(CRC_UP_TO, (zxid,)).fetchone()
         return int(row[1]) if row else self.meta.chain_base
 
     def has(self, zxid: int) -> bool:
-        """Whether the log may end at `zxid`: it is one of its rows, or where it begins."""
-        found = self._execute("SELECT 1 FROM txn WHERE zxid = ?", (zxid,)).fetchone()
-        return found is not None or zxid == self.meta.purged_to
+        """Whether the log can be truncated to `zxid`, which must be a row or `purged_to`."""
+        row = self._execute("SELECT 1 FROM txn WHERE zxid = ?", (zxid,)).fetchone()
+        return row is not None or zxid == self.meta.purged_to
 
     def truncate(self, zxid: int) -> None:
-        """Remove every row above `zxid`, which stays; one durable transaction."""
+        """Remove every row above `zxid` in one durable transaction."""
         self._update(
             [
                 ("DELETE FROM txn WHERE zxid > ?", (zxid,)),
@@ -280,8 +289,11 @@ class LogWriter:
         self._find_end()
 
     def give_up(self, zxid: int, tree_zxid: int, cut: int) -> None:
-        """The operator's word: the log ends at `zxid`, though it had promised more (`cut`: the
-        mark's, which counts less from now on). Rows below a tree that is beyond the log go too."""
+        """End the log at `zxid` although later transactions were durable (`--accept-log-end`).
+
+        The new cut is above `cut`, the mark's, so the mark no longer applies. If the tree is ahead
+        of the log, all rows are removed and the log continues at `tree_zxid`.
+        """
         beyond = tree_zxid > self.end
         values = {"cut": max(self.meta.cut, cut) + 1, "losses": self.meta.losses + 1}
         if beyond:
@@ -294,12 +306,13 @@ class LogWriter:
         self._find_end()
 
     def mark_incomplete(self) -> None:
-        """Remember durably that this log lacks something."""
+        """Record durably that this log may lack acknowledged transactions."""
         self._update([(PUT_META, ("incomplete_at", self.meta.cut))], "log.truncate")
         self.meta.incomplete_at = self.meta.cut
 
     def succeed(self, tree_id: bytes, generation: int, zxid: int, *, losses: int) -> None:
-        """Make this new log the incomplete successor of the lost log of a tree."""
+        """Make this new log replace the lost log of the tree at `zxid`, and mark it as
+        incomplete."""
         with self.db:
             put_meta(self.db, {"id": tree_id, "losses": losses})
         self.replace(generation, zxid, (zxid >> 32, zxid >> 32))
@@ -307,12 +320,13 @@ class LogWriter:
         self.db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
 
     def unchecked(self, after: int, limit: int) -> list[tuple[int, bytes]]:
-        """(zxid, body) of rows above `after` as they are there, good or not."""
+        """Return (zxid, body) of at most `limit` rows above `after`, without verifying them."""
         rows: list[Any] = self._execute(UNCHECKED, (after, limit)).fetchall()
         return [(zxid, body) for zxid, body in rows if isinstance(body, bytes)]
 
     def name_tree(self, generation: int) -> None:
-        """Name another tree, whose zxid is one of this log's; one durable transaction."""
+        """Switch to another generation of the tree durably, and keep the rows. The new tree's zxid
+        must be in this log."""
         self._update([(PUT_META, ("generation", generation))], "log.truncate")
         self.meta.generation = generation
 
@@ -323,8 +337,9 @@ class LogWriter:
         epochs: tuple[int, int] | None,
         rows: Sequence[tuple[int, bytes]] = (),
     ) -> None:
-        """Name another tree that holds everything up to `zxid`: no row stays, the log begins above
-        it with `rows`, in one durable transaction that sets (accepted, current) epochs too."""
+        """Switch to another generation of the tree, which is at `zxid`, and replace all rows by
+        `rows`. The same durable transaction sets `epochs` (accepted, current), if they are
+        given."""
         inserts = chained(rows, 1, zxid, 0)
         values: dict[str, int] = {
             "generation": generation,
@@ -341,11 +356,11 @@ class LogWriter:
         self.end, _, self._crc = inserts[-3:] or (zxid, b"", 0)
 
     def purge(self, upto: int, limit: int, most_bytes: int = PURGE_BYTES) -> int:
-        """Remove at most `limit` of the oldest rows and about `most_bytes`, none above `upto`; how
-        many went.
+        """Remove at most `limit` of the oldest rows and about `most_bytes`, none above `upto`.
+        Returns the number of removed rows.
 
-        Without an fsync of its own: it may be undone by a power loss, the next append's makes it
-        last."""
+        A purge is not synced, so a power loss before the next append may undo it.
+        """
         limit = min(
             limit, 1 + int(most_bytes * PURGE_SAMPLE / (1 + self._oldest_bytes(PURGE_SAMPLE)))
         )
@@ -374,13 +389,13 @@ class LogWriter:
         return float(row[0])
 
     def first(self) -> int | None:
-        """The oldest zxid that is there."""
+        """Return the zxid of the oldest row, or None if the log is empty."""
         row: Any = self._execute(FIRST).fetchone()
         return None if row is None else int(row[0])
 
     def count(self, after: int) -> int:
-        """How many rows there are above a zxid. They are consecutive in each epoch, so only the
-        ends of the epochs are looked up."""
+        """Return the number of rows above `after`. Rows are consecutive within an epoch, so only
+        the ends of each epoch are read."""
         total = 0
         while True:
             row: Any = self._execute(
@@ -397,18 +412,19 @@ class LogWriter:
             total += after - first + 1
 
     def used_bytes(self) -> int:
-        """Bytes of the log's file that hold something."""
+        """Return the size of the log's file without its free pages."""
         return self.page_bytes * int(
             self.db.pragma("page_count") - self.db.pragma("freelist_count")
         )
 
     def verify(self, after: int) -> Iterator[tuple[int, bytes]]:
-        """The rows above `after`, each checked; LogCorrupt at the first that does not fit."""
+        """Yield (zxid, body) of the rows above `after`. Raises LogCorrupt at the first damaged
+        row."""
         return _checked(self.db, self.path, after, MAX_ZXID, self.crc_at(after))
 
     def sync_main(self, pages: Iterable[int], patience: Patience) -> None:
-        """Bring to the disk what a checkpoint has copied into these pages of the main file. For any
-        thread."""
+        """Sync the main file after a checkpoint has written `pages`, at a pace that spares the
+        appends. Any thread may call this."""
         if self._main < 0:
             self._main = os.open(self.path, os.O_RDONLY | os.O_CLOEXEC)
         pieces = sorted({(page - 1) * self.page_bytes // PIECE_BYTES for page in pages})
@@ -418,7 +434,6 @@ class LogWriter:
             os.fdatasync(self._main)
 
     def close(self) -> None:
-        """Close the file."""
         self.db.close()
         if self._main >= 0:
             os.close(self._main)
@@ -428,7 +443,7 @@ class LogWriter:
 def _slice(
     db: apsw.Connection, sql: str, values: tuple[int, ...], slice_bytes: int = READ_SLICE_BYTES
 ) -> tuple[list[Any], bool]:
-    """The first rows (zxid, body, ...) of a query, and whether there may be more."""
+    """Return the first rows (zxid, body, ...) of a query, and whether there may be more."""
     rows: list[Any] = []
     size = 0
     with closing(db.execute(sql, (*values, READ_SLICE))) as cursor:
@@ -459,7 +474,7 @@ def _checked(
     crc: int,
     slice_bytes: int = READ_SLICE_BYTES,
 ) -> Iterator[tuple[int, bytes]]:
-    """Rows in (after, upto] in slices, the chain going on from `crc`."""
+    """Yield the verified (zxid, body) in (after, upto]. `crc` is the checksum of the row before."""
     good = after
     while True:
         rows, more = _slice(db, SELECT, (good, upto), slice_bytes)
@@ -475,9 +490,10 @@ def _checked(
 
 
 class LogReader:
-    """Reads the log beside its writer, in read transactions that last one slice each.
+    """Reads the log while its writer runs, with a short read transaction for each slice.
 
-    A reader that is slower than the purge gets LogCorrupt with `good` = where it was.
+    A reader that the purge overtakes gets LogCorrupt, whose `good` is the last zxid that it has
+    read.
     """
 
     def __init__(self, path: Path, *, cache_bytes: int = 1 << 20, vfs: str = "") -> None:
@@ -485,28 +501,30 @@ class LogReader:
         self.db = database.open_reader(path, cache_bytes, vfs)
 
     def meta(self) -> LogMeta:
-        """The present meta values."""
+        """Read the current values of the `meta` table."""
         return LogMeta.read(self.db, self.path)
 
     def last(self) -> int:
-        """Where the log ends. (Durable: a row is seen only after its commit's fsync.)"""
+        """Return the zxid at which the log ends. It is durable, because readers see a row only
+        after the fsync of its commit."""
         with self.db:
             row: Any = self.db.execute(LAST).fetchone()
             end: int = row[0] if row else self.meta().purged_to
         return end
 
     def first(self) -> int | None:
-        """The oldest zxid that is there."""
+        """Return the zxid of the oldest row, or None if the log is empty."""
         row: Any = self.db.execute(FIRST).fetchone()
         return None if row is None else int(row[0])
 
     def floor(self, zxid: int) -> int | None:
-        """The highest zxid that is there and not above this one."""
+        """Return the zxid of the last row up to `zxid`, or None if there is no such row."""
         row: Any = self.db.execute(CRC_UP_TO, (zxid,)).fetchone()
         return None if row is None else int(row[0])
 
     def row_bytes(self, after: int, upto: int) -> int:
-        """The mean size of a row in (after, upto], of some at its ends; 0 if there is none."""
+        """Estimate the mean size of the rows in (after, upto] from both ends of the range; 0 if it
+        is empty."""
         sizes = [
             size
             for order in ("", "DESC")
@@ -515,8 +533,8 @@ class LogReader:
         return sum(sizes) // len(sizes) if sizes else 0
 
     def read(self, after: int, upto: int = MAX_ZXID) -> Iterator[tuple[int, bytes]]:
-        """(zxid, body) of every row in (after, upto], checked against the chain. LogCorrupt if
-        rows above `after` have been purged, or one is damaged."""
+        """Yield the verified (zxid, body) of every row in (after, upto]. Raises LogCorrupt if a row
+        is damaged or has been purged."""
         with self.db:
             meta = self.meta()
             row: Any = self.db.execute(CRC_UP_TO, (after,)).fetchone()
@@ -531,17 +549,18 @@ class LogReader:
         return _checked(self.db, self.path, after, upto, row[1] if row else meta.chain_base)
 
     def body(self, zxid: int) -> bytes | None:
-        """The transaction with this zxid, unchecked; None if there is no such row."""
+        """Return the transaction with this zxid, unverified, or None if there is no such row."""
         row: Any = self.db.execute("SELECT body FROM txn WHERE zxid = ?", (zxid,)).fetchone()
         return None if row is None else bytes(row[0])
 
     def joined(self, after: int, upto: int, size: int) -> tuple[int, bytes, list[int]]:
-        """The first transactions in (after, upto], about `size` bytes of them: the zxid before the
-        first one, which is above `after` if rows have been purged; their bodies, one behind the
-        other; and the length of each. LogCorrupt if one is damaged.
+        """Read about `size` bytes of the first transactions in (after, upto], as one byte string.
 
-        SQLite joins the rows, and the chain is checked for many at once: no object is made for a
-        row, which would take three times as long."""
+        Returns the zxid before the first transaction (above `after` if rows have been purged), the
+        concatenated bodies, and the length of each. Raises LogCorrupt if a row is damaged. SQLite
+        joins the rows and one checksum covers many, which is three times as fast as an object for
+        each row.
+        """
         if self.row_bytes(after, upto) >= JOINED_ROW_BYTES:
             return self._joined_here(after, upto, size)
         pieces: list[bytes] = []
@@ -549,19 +568,20 @@ class LogReader:
         begin, rows = after, JOINED_ROWS_FIRST
         while size > 0:
             with self.db:
-                before, last, piece, some = self._joined(after, upto, rows)
+                before, last, piece, piece_lengths = self._joined(after, upto, rows)
             if not pieces:
                 begin = before
-            if not some or (pieces and before != after):
+            if not piece_lengths or (pieces and before != after):
                 break
             pieces.append(piece)
-            lengths += some
+            lengths += piece_lengths
             size -= len(piece)
-            after, rows = last, max(1, JOINED_BYTES * len(some) // len(piece))
+            after, rows = last, max(1, JOINED_BYTES * len(piece_lengths) // len(piece))
         return begin, b"".join(pieces), lengths
 
     def _chain_at(self, zxid: int) -> tuple[int, int]:
-        """The zxid and the checksum of the last row up to a zxid, or those before the first row."""
+        """Return the zxid and checksum of the last row up to `zxid`, or else `purged_to` and
+        `chain_base`."""
         row: Any = self.db.execute(CRC_UP_TO, (zxid,)).fetchone()
         if row is None:
             meta = self.meta()
@@ -569,7 +589,8 @@ class LogReader:
         return row[0], row[1]
 
     def _joined_here(self, after: int, upto: int, size: int) -> tuple[int, bytes, list[int]]:
-        """`joined` for large rows, of which SQLite would read each several times."""
+        """Do the work of `joined` in Python, for large rows, which SQLite would read several
+        times."""
         bodies: list[bytes] = []
         with self.db:
             before, crc = self._chain_at(after)
@@ -581,26 +602,26 @@ class LogReader:
         return before, b"".join(bodies), [len(body) for body in bodies]
 
     def _joined(self, after: int, upto: int, rows: int) -> tuple[int, int, bytes, list[int]]:
-        """At most this many rows of `joined`, within a read transaction: the zxid before them, the
-        last one, the bodies and their lengths."""
+        """Join at most `rows` rows, within the caller's read transaction. Returns the zxid before
+        them, their last zxid, their bodies and their lengths."""
         before, crc = self._chain_at(after)
         row: Any = self.db.execute(NEXT, (before, upto)).fetchone()
         if row is None:
             return before, before, b"", []
         (first,) = row
-        found: Any = None
-        while found is None:
+        result: Any = None
+        while result is None:
             end = min(upto, first + rows - 1)
             longest = self.db.limit(apsw.SQLITE_LIMIT_LENGTH, JOINED_BYTES_MAX if rows > 1 else -1)
             try:
-                found = self.db.execute(JOINED, (before, end)).fetchone()
+                result = self.db.execute(JOINED, (before, end)).fetchone()
             except apsw.TooBigError:
                 if rows == 1:
                     raise
                 rows = max(1, rows // 16)
             finally:
                 self.db.limit(apsw.SQLITE_LIMIT_LENGTH, longest)
-        piece, lengths = found
+        piece, lengths = result
         last, last_crc = self._chain_at(end)
         if crc32(piece, crc) != last_crc:
             bodies = [body for _, body in _checked(self.db, self.path, before, end, crc)]
@@ -608,7 +629,7 @@ class LogReader:
         return before, last, piece, json.loads(lengths)
 
     def backwards(self) -> Iterator[tuple[int, bytes]]:
-        """(zxid, body) of every row, the newest first. Raises LogCorrupt at a damaged row."""
+        """Yield (zxid, body) of every row, the newest first. Raises LogCorrupt at a damaged row."""
         before = MAX_ZXID
         while True:
             with self.db:
@@ -624,5 +645,4 @@ class LogReader:
             before = rows[-1][0]
 
     def close(self) -> None:
-        """Close the file."""
         self.db.close()

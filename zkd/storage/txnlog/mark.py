@@ -1,11 +1,10 @@
 """The mark: a small file beside the log that shows when the log has lost its end.
 
-`transactions.mark` says what this server has claimed to be durable. It is written after every
-commit, and never synced by itself: it is there after kill -9, and after a power loss it may be
-older, but it never says more than was durable. Two slots are written in turn, each with its own
-checksum, so one torn write leaves the other. `cut` counts the transactions that make the log end
-earlier on purpose (TRUNC, the next generation): a mark of an older cut says nothing about the
-present log.
+`transactions.mark` records what this server has reported as durable. It is written after every
+commit, but not synced: it survives kill -9, and after a power loss it may be older, but it never
+claims more than was durable. Two slots, each with a checksum, are written in turn, so a torn write
+leaves the other slot. `cut` counts the deliberate shortenings of the log (TRUNC, a new generation).
+A mark with an older cut says nothing about the end of the current log.
 """
 
 from __future__ import annotations
@@ -28,7 +27,8 @@ _CRC: Final = struct.Struct(">I")
 
 @dataclass
 class MarkClaims:
-    """What a mark says. `tree_synced` is the zxid that tree-`generation`.db had on disk."""
+    """The contents of a mark. `zxid` is the durable end of the log, and `tree_synced` is the
+    durable zxid of tree-`generation`.db. The other fields repeat `LogMeta`."""
 
     log_id: bytes = bytes(16)
     cut: int = 0
@@ -41,7 +41,8 @@ class MarkClaims:
 
 
 class Mark:
-    """The mark file, open for writing; `claims` is what it said when it was opened, or None."""
+    """The mark file, open for writing. `claims` is its content at the time of opening, or None if
+    no slot was valid."""
 
     def __init__(self, folder: Path) -> None:
         self.path = folder / MARK_NAME
@@ -56,7 +57,7 @@ class Mark:
         return fd
 
     def renew(self, claims: MarkClaims) -> None:
-        """Make the file again, which was removed, durably."""
+        """Recreate the file after its removal, durably."""
         fd = self._open()
         os.close(self._fd)
         self._fd = fd
@@ -64,7 +65,7 @@ class Mark:
         self.sync()
 
     def write(self, claims: MarkClaims) -> None:
-        """Put a claim into the older slot. No fsync: see above."""
+        """Write the claims into the older slot, without an fsync."""
         self._seq = seq = self._seq + 1
         body = _MARK.pack(
             MAGIC,
@@ -82,21 +83,20 @@ class Mark:
             os.pwrite(self._fd, body + _CRC.pack(crc32(body)), (seq & 1) * SLOT)
         except OSError as e:
             if e.errno not in (errno.ENOSPC, errno.EDQUOT):
-                raise  # a file system that needs room to overwrite: the mark stays older
+                raise  # an overwrite can fail on a full disk; an older mark is still true
 
     def sync(self) -> None:
-        """Make the mark durable (after the log was made shorter on purpose)."""
+        """Make the mark durable. Call this after a deliberate shortening of the log."""
         os.fdatasync(self._fd)
 
     def close(self) -> None:
-        """Close the file."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
 
 
 def read_mark(path: Path) -> tuple[MarkClaims | None, int]:
-    """The newer valid slot of a mark file and its sequence number; (None, 0) without one."""
+    """Return the claims in the newer valid slot and their sequence number, or (None, 0)."""
     try:
         content = path.read_bytes()
     except FileNotFoundError:

@@ -24,9 +24,10 @@ from zkd.tree.effects import Effect
 from zkd.tree.state import TreeState
 
 EffectsOf = Callable[[TreeReader], Callable[[bytes], list[Effect]]]
-"""Given the tree at T, returns what computes the effects of each transaction above T, in order."""
+"""Takes the tree at T, and returns a function that computes the effects of a transaction. That
+function must be called for each transaction above T, in order."""
 REPLAY_CACHE_BYTES = 16 << 20
-"""Nodes kept while the log is replayed."""
+"""The size of the cache of znodes while the log is replayed."""
 
 FOLD_TXNS: Final = 64
 """The maximum number of transactions that are folded between two checks of the deadline."""
@@ -37,7 +38,8 @@ Txn = tuple[Any, ...]
 
 
 def replayer(settings: StorageSettings) -> EffectsOf:
-    """Return the `effects_of` for an `Engine`: the tree's own rules over the tree on disk."""
+    """Return the `effects_of` for an `Engine`, which applies zkd/tree's rules to the tree on
+    disk."""
 
     def over(reader: TreeReader) -> Callable[[bytes], list[Effect]]:
         return TreeState(reader, cache_bytes=REPLAY_CACHE_BYTES, settings=settings.tree).apply

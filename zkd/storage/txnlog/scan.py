@@ -1,8 +1,7 @@
-"""Reading a transaction log for inspection, with all intact transactions and all damage.
+"""Reads a transaction log for inspection, with all intact transactions and all damage.
 
-What a server may go on from is another matter: it stops at the first fault (log.py, log_file.py).
-Here a damaged transaction is reported and left out, and what follows it is read. No more than a
-slice of the log is in memory.
+Recovery and import stop at the first fault. Here a damaged transaction is reported and skipped, and
+reading continues after it. At most one slice of the log is in memory.
 """
 
 from __future__ import annotations
@@ -41,28 +40,29 @@ TORN: Final = "the file ends in the middle of a transaction"
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """Something that is not as it should be. `harmless`: the server has done it on purpose."""
+    """Damage or a gap in a log. It is `harmless` if the server has caused it on purpose."""
 
     where: str
     what: str
     harmless: bool = False
 
 
-Tell = Callable[[Fault], None]
+OnFault = Callable[[Fault], None]
 
 
 class ScannedLog(Protocol):
-    """The log of one server."""
+    """The log of a zkd or Apache ZooKeeper server, open for inspection."""
 
-    def rows(self, after: int, upto: int, tell: Tell) -> Iterator[Row]:
-        """The good transactions in (after, upto], in their order; `tell` gets each fault."""
+    def rows(self, after: int, upto: int, on_fault: OnFault) -> Iterator[Row]:
+        """Yield the intact transactions in (after, upto] in order, and pass each fault to
+        `on_fault`."""
 
     def close(self) -> None:
         """Close the files."""
 
 
 def zxid_of(body: bytes) -> int:
-    """The zxid that a transaction has in its header."""
+    """Return the zxid in a transaction's header."""
     return int.from_bytes(body[12:20], "big", signed=True)
 
 
@@ -71,7 +71,8 @@ def zxid_of(body: bytes) -> int:
 
 @dataclass(frozen=True, slots=True)
 class _Slice:
-    """Rows (zxid, body, crc) behind `before`, the row in front of them, which has this `crc`."""
+    """Consecutive rows (zxid, body, crc). `before` and `crc` belong to the row before them, and
+    `more` is whether further rows may follow."""
 
     purged_to: int
     before: int
@@ -81,89 +82,89 @@ class _Slice:
 
 
 class ZkdLog:
-    """transactions.db, also beside its writer: each slice is one short read transaction."""
+    """transactions.db. Each slice is one short read transaction, so the server may be running."""
 
     def __init__(self, path: Path) -> None:
-        """Raises OperatorError, apsw.Error."""
+        """Open the log. Raises OperatorError and apsw errors."""
         self._log = LogReader(path)
         self._where = str(path)
         self._log.meta()
 
-    def rows(self, after: int, upto: int, tell: Tell) -> Iterator[Row]:
-        place = max(after, self._log.meta().purged_to)
+    def rows(self, after: int, upto: int, on_fault: OnFault) -> Iterator[Row]:
+        position = max(after, self._log.meta().purged_to)
         chain: tuple[int, set[int]] | None = None
-        """The last zxid that was read, and the values from which the next row's CRC may go on."""
+        """The last zxid that was read, and the checksums to which the next row may be chained."""
         while True:
             try:
-                found = self._slice(place, upto)
+                part = self._slice(position, upto)
             except UNREADABLE as error:
-                there = self._readable_after(place, upto)
-                end = "" if there is None else f" and before 0x{there:x}"
-                what = f"the transactions after 0x{place:x}{end} cannot be read: {error}"
-                tell(Fault(self._where, what))
-                if there is None:
+                readable = self._readable_after(position, upto)
+                end = "" if readable is None else f" and before 0x{readable:x}"
+                what = f"the transactions after 0x{position:x}{end} cannot be read: {error}"
+                on_fault(Fault(self._where, what))
+                if readable is None:
                     return
-                place, chain = there - 1, (there - 1, set())
+                position, chain = readable - 1, (readable - 1, set())
                 continue
-            if chain is not None and found.purged_to > place:
-                what = f"the server has removed the transactions up to 0x{found.purged_to:x}"
-                tell(Fault(self._where, f"{what} meanwhile", harmless=True))
-            if chain is None or (chain[1] and chain[0] != found.before):
-                chain = found.before, {found.crc}  # a member may have replaced the log's end
-            for row in found.rows:
-                good, chain = self._judge(chain, row, tell)
+            if chain is not None and part.purged_to > position:
+                what = f"the server has removed the transactions up to 0x{part.purged_to:x}"
+                on_fault(Fault(self._where, f"{what} meanwhile", harmless=True))
+            if chain is None or (chain[1] and chain[0] != part.before):
+                chain = part.before, {part.crc}  # a member may have replaced the log's end
+            for row in part.rows:
+                good, chain = self._check_row(chain, row, on_fault)
                 if good:
                     yield row[:2]
-            if not found.more:
+            if not part.more:
                 return
-            place = max(chain[0], place + 1)
+            position = max(chain[0], position + 1)
 
-    def _judge(
-        self, chain: tuple[int, set[int]], row: tuple[int, Any, int], tell: Tell
+    def _check_row(
+        self, chain: tuple[int, set[int]], row: tuple[int, Any, int], on_fault: OnFault
     ) -> tuple[bool, tuple[int, set[int]]]:
-        """Whether a row is good, and how the chain goes on behind it. An empty set of values: what
-        lies before the row is not known."""
+        """Return whether a row is intact, and the chain after it. A chain without checksums means
+        that the previous row is unknown."""
         (before, values), (zxid, body, stored) = chain, row
         fits = not values or follows(zxid, before)
         if not isinstance(body, bytes) or len(body) < HEADER_BYTES or zxid_of(body) != zxid:
-            tell(Fault(self._where, f"transaction 0x{zxid:x} is damaged"))
+            on_fault(Fault(self._where, f"transaction 0x{zxid:x} is damaged"))
             return False, (zxid if fits else before + 1, {stored})
         if not fits:
-            tell(Fault(self._where, missing(before, zxid)))
+            on_fault(Fault(self._where, missing(before, zxid)))
         elif values:
             possible = {zlib.crc32(body, value) for value in values}
             if stored not in possible:
-                tell(Fault(self._where, f"the checksum of transaction 0x{zxid:x} is wrong"))
+                on_fault(Fault(self._where, f"the checksum of transaction 0x{zxid:x} is wrong"))
                 return False, (zxid, possible | {stored})
         return True, (zxid, {stored})
 
     def _slice(self, place: int, upto: int) -> _Slice:
-        """The next rows; fewer if what follows them cannot be read."""
+        """Read the rows after `place`. The slice ends early before an unreadable page."""
         db = self._log.db
         db.execute("BEGIN")
         try:
             meta = self._log.meta()
-            found = _Slice(meta.purged_to, *self._row_before(place, meta), [], more=True)
+            part = _Slice(meta.purged_to, *self._row_before(place, meta), [], more=True)
             size = 0
             cursor = db.execute(SELECT, (place, upto, READ_SLICE))
             try:
                 for zxid, body, stored in cursor:
-                    found.rows.append((zxid, body, stored))
+                    part.rows.append((zxid, body, stored))
                     size += len(body) if isinstance(body, bytes) else 0
                     if size >= READ_SLICE_BYTES:
-                        return found
+                        return part
             except UNREADABLE:
-                if not found.rows:
+                if not part.rows:
                     raise
-                return found
+                return part
             finally:
                 cursor.close(True)  # it would raise the same error again
         finally:
             db.execute("ROLLBACK")  # after such an error nothing can be committed
-        return replace(found, more=len(found.rows) == READ_SLICE)
+        return replace(part, more=len(part.rows) == READ_SLICE)
 
     def _row_before(self, place: int, meta: LogMeta) -> tuple[int, int]:
-        """The last row up to `place`, and its CRC."""
+        """Return the zxid and the CRC of the last row up to `place`."""
         try:
             row: Any = self._log.db.execute(CRC_UP_TO, (place,)).fetchone()
         except UNREADABLE:  # `rows` has just passed over it
@@ -171,9 +172,10 @@ class ZkdLog:
         return row or (meta.purged_to, meta.chain_base)
 
     def _readable_after(self, place: int, upto: int) -> int | None:
-        """The first zxid behind damaged pages: found in ever longer steps, then by halves."""
-        low, step, there = place, 1, None
-        while (there := self._first_after(place + step, upto)) is None:
+        """Return the first readable zxid after damaged pages, or None. Searches in doubling steps,
+        then by bisection."""
+        low, step, readable = place, 1, None
+        while (readable := self._first_after(place + step, upto)) is None:
             low = place + step
             step *= 2
             if place + step >= upto:
@@ -181,15 +183,15 @@ class ZkdLog:
         high = place + step
         while high - low > 1:
             middle = (low + high) // 2
-            found = self._first_after(middle, upto)
-            if found is None:
+            zxid = self._first_after(middle, upto)
+            if zxid is None:
                 low = middle
             else:
-                high, there = middle, found
-        return there
+                high, readable = middle, zxid
+        return readable
 
     def _first_after(self, place: int, upto: int) -> int | None:
-        """The zxid of the next row; None if there is none, or it cannot be read."""
+        """Return the zxid of the row after `place`, or None if it is missing or unreadable."""
         try:
             row: Any = self._log.db.execute(SELECT, (place, upto, 1)).fetchone()
         except UNREADABLE:
@@ -201,7 +203,7 @@ class ZkdLog:
 
 
 def missing(before: int, zxid: int) -> str:
-    """What to say when `zxid` does not follow `before`."""
+    """Return the message for a gap between `before` and `zxid`."""
     return f"the transactions after 0x{before:x} and before 0x{zxid:x} are missing"
 
 
@@ -209,23 +211,23 @@ def missing(before: int, zxid: int) -> str:
 
 
 class ApacheLog:
-    """Files log.ZXID, in their order."""
+    """Apache ZooKeeper's log files, which the caller passes in zxid order."""
 
     def __init__(self, files: Sequence[Path]) -> None:
         self._files = files
 
-    def rows(self, after: int, upto: int, tell: Tell) -> Iterator[Row]:
+    def rows(self, after: int, upto: int, on_fault: OnFault) -> Iterator[Row]:
         last: int | None = None
         for path in self._files:
             begun = False
-            for zxid, body in _file_rows(path, tell):
+            for zxid, body in _file_rows(path, on_fault):
                 if last is not None and not follows(zxid, last):
                     what = missing(last, zxid)
                     if not begun:
                         what += (
                             ": the server received them in a snapshot, or their file was removed"
                         )
-                    tell(Fault(str(path), what, harmless=not begun))
+                    on_fault(Fault(str(path), what, harmless=not begun))
                 last, begun = zxid, True
                 if zxid > upto:
                     return
@@ -233,15 +235,15 @@ class ApacheLog:
                     yield zxid, body
 
     def close(self) -> None:
-        """Nothing stays open."""
+        """Do nothing: each file is open only while it is read."""
 
 
-def _file_rows(path: Path, tell: Tell) -> Iterator[Row]:
+def _file_rows(path: Path, on_fault: OnFault) -> Iterator[Row]:
     """Yield the transactions of one file. A transaction with a wrong checksum has an empty body."""
     with path.open("rb") as file:
         header = file.read(LOG_HEADER_BYTES)
         if header and not header.startswith(LOG_MAGIC):
-            tell(Fault(str(path), "this is not an Apache ZooKeeper transaction log"))
+            on_fault(Fault(str(path), "this is not an Apache ZooKeeper transaction log"))
             return
         last = -1
         for record in read_records(file):
@@ -250,13 +252,13 @@ def _file_rows(path: Path, tell: Tell) -> Iterator[Row]:
                 last = record.zxid
                 yield last, record.body
             elif record.flaw is Flaw.TORN:
-                tell(Fault(where, TORN))
+                on_fault(Fault(where, TORN))
             elif record.flaw is Flaw.LENGTH:
                 what = f"invalid length ({record.size}): the rest of the file is skipped"
-                tell(Fault(where, what))
+                on_fault(Fault(where, what))
             else:
                 after = "" if last < 0 else f" after 0x{last:x}"
-                tell(Fault(where, f"the checksum of the transaction{after} is wrong"))
+                on_fault(Fault(where, f"the checksum of the transaction{after} is wrong"))
                 if last >= 0:
                     last += 1
                     yield last, b""

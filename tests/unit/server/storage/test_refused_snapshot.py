@@ -12,7 +12,7 @@ import pytest
 from tests.harness.data_files import new_generation
 from tests.unit.server.peer.peer_support import LAUNCH, Child, configured
 from zkd.base.bus import messages as bus
-from zkd.server.storage.process import Storage
+from zkd.server.storage.process import StorageProcess
 from zkd.storage.repair.check import check
 from zkd.storage.treefile import stored_settings
 
@@ -28,7 +28,7 @@ def no_room(*_: Any) -> None:
 def test_its_file_is_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, full: str) -> None:
     child: Any = Child(configured(tmp_path, initLimit="10", syncLimit="5", **MEMBERS))
     child.served, child.alive = False, lambda: None
-    storage = Storage(child)
+    storage = StorageProcess(child)
 
     def answer(kind: type, *fields: Any) -> type | None:
         storage._handle(kind(*fields))
