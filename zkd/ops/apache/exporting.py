@@ -1,6 +1,7 @@
 """Writes the data directories that Apache ZooKeeper starts from, for `zkd export`.
 
-Each `version-2` is written under another name, read back and compared, and renamed last.
+Each `version-2` is written under another name, read back and compared, and renamed last. Arguments
+that were meant for `zkd subtree export` are refused with a hint.
 """
 
 from __future__ import annotations
@@ -57,10 +58,10 @@ _ADDRESS: Final = re.compile(r"[^/]+:\d+(/.*)?")
 
 @dataclass(frozen=True, slots=True)
 class ExportSource:
-    """A tree at `zxid` and what else a server has on disk.
+    """The data to export: a tree at `zxid`, and the rest of a server's state.
 
-    `nodes` gives the znodes sorted by parent and name, and is called twice. `rows` are the (zxid,
-    body) that the log has above the tree. `epochs`: the accepted and the current one.
+    `nodes` yields the znodes sorted by parent and name, and is called twice. `rows` are the log's
+    (zxid, body) above the tree. `epochs` are the accepted and the current epoch.
     """
 
     zxid: int
@@ -75,7 +76,8 @@ class ExportSource:
 
 @dataclass(frozen=True, slots=True)
 class Exported:
-    """What was written. `properties`: the Java system properties that Apache ZooKeeper needs."""
+    """The result of an export. `properties` are the Java system properties that Apache ZooKeeper
+    needs for the data."""
 
     snapshot: Path
     zxid: int
@@ -292,7 +294,7 @@ def require_directories(target: Path, target_log: Path | None) -> None:
 
 
 def _require_no_znode(target: Path, source: ExportSource) -> None:
-    """Raises OperatorError if the directory has the name of a znode, and is no dataDir already."""
+    """Raise OperatorError if `target` is also the path of a znode and is not already a dataDir."""
     if not target.is_absolute() or target.name == FOLDER or (target / MYID).exists():
         return
     key = split(str(target))
@@ -303,7 +305,8 @@ def _require_no_znode(target: Path, source: ExportSource) -> None:
 
 @contextmanager
 def _server(server: Config) -> Iterator[ExportSource]:
-    """A server's committed tree, and the rest of its log: a member may have acknowledged that."""
+    """Open a server's committed tree with the rest of its log, which a member may have
+    acknowledged."""
     settings = tree_settings(server)
     with (
         closing(open_current(server.data_dir, server.data_log_dir, settings)) as tree,
@@ -340,9 +343,10 @@ def _snapshot(path: Path) -> Iterator[ExportSource]:
 
 
 def _first_transactions(floor: int, sessions: Mapping[int, int]) -> Iterator[tuple[int, bytes]]:
-    """What a restored standalone server would write at its first start: it begins the epoch above
-    `floor`, and closes the ended sessions (renewal.py). Closing session 0 changes nothing."""
-    ended = sorted(one for one, timeout in sessions.items() if timeout == ENDED_SESSION_MS)
+    """Return the transactions that a restored standalone server would write at its first start.
+    They begin the epoch above `floor`, and close the ended sessions (renewal.py). Closing session 0
+    changes nothing."""
+    ended = sorted(session for session, timeout in sessions.items() if timeout == ENDED_SESSION_MS)
     now_ms = time.time_ns() // 1_000_000
     for zxid, session in enumerate(ended or [0], ((floor + 1) << 32) + 1):
         yield zxid, HEADER.pack(session, 0, zxid, now_ms, Op.CLOSE_SESSION)

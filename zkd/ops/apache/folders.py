@@ -26,12 +26,12 @@ NUMBER_BYTES: Final = 100
 STOP_IT: Final = "stop Apache ZooKeeper first; for a trial, import a copy of its directories"
 
 FileStates = dict[Path, tuple[int, int]]
-"""Size and time of the last change in ns, by file."""
+"""The size and the modification time in ns of each file."""
 
 
 @dataclass(frozen=True, slots=True)
 class ApacheFolders:
-    """The directory with the snapshots and that with the log files; both are usually
+    """The directory of the snapshots and the directory of the logs; both are usually
     `version-2`."""
 
     snapshot_dir: Path
@@ -43,27 +43,27 @@ class ApacheFolders:
 
         Raises OperatorError if they do not exist, are swapped, or have no file of Apache ZooKeeper.
         """
-        found = cls(_inner(data_dir), _inner(log_dir or data_dir))
-        if found.snapshots():
-            return found
-        if cls(found.log_dir, found.log_dir).snapshots():
+        folders = cls(_inner(data_dir), _inner(log_dir or data_dir))
+        if folders.snapshots():
+            return folders
+        if cls(folders.log_dir, folders.log_dir).snapshots():
             raise OperatorError(
                 "the snapshots are in the second directory",
-                str(found.log_dir),
+                str(folders.log_dir),
                 "specify the dataDir first, then the dataLogDir",
             )
-        if not found.logs():
+        if not folders.logs():
             mend = f"specify the dataDir from its zoo.cfg, which contains the directory {FOLDER}"
             if find_log(data_dir).exists():
                 mend = "this is zkd data: copy it with `zkd snapshot` and `zkd restore`"
             what = "this directory contains no Apache ZooKeeper snapshot or transaction log"
-            raise OperatorError(what, str(found.snapshot_dir), mend)
-        return found
+            raise OperatorError(what, str(folders.snapshot_dir), mend)
+        return folders
 
     def snapshots(self) -> list[Path]:
         """All files that are named like snapshots, the newest first."""
-        found = [path for path in self.snapshot_dir.iterdir() if zxid_of(path.name) >= 0]
-        return sorted(found, key=lambda path: (-zxid_of(path.name), path.name))
+        paths = [path for path in self.snapshot_dir.iterdir() if zxid_of(path.name) >= 0]
+        return sorted(paths, key=lambda path: (-zxid_of(path.name), path.name))
 
     def logs(self) -> list[Path]:
         """All log files, the oldest first."""
@@ -85,8 +85,8 @@ class ApacheFolders:
         states: FileStates = {}
         for path in (*self.snapshots(), *self.logs()):
             with contextlib.suppress(FileNotFoundError):
-                found = path.stat()
-                states[path] = (found.st_size, found.st_mtime_ns)
+                status = path.stat()
+                states[path] = (status.st_size, status.st_mtime_ns)
         return states
 
     def require_unchanged(self, before: FileStates) -> None:
@@ -112,7 +112,7 @@ class ApacheFolders:
 
 
 def _written_log(link: Path, logs: dict[str, Path]) -> Path | None:
-    """The one of `logs` that a descriptor in /proc writes to."""
+    """Return the file of `logs` that a descriptor in /proc has open for writing, or None."""
     with contextlib.suppress(OSError):
         log = logs.get(link.readlink().name)
         if log is not None and link.lstat().st_mode & stat.S_IWUSR and link.samefile(log):
@@ -121,7 +121,7 @@ def _written_log(link: Path, logs: dict[str, Path]) -> Path | None:
 
 
 def outer(folder: Path) -> Path:
-    """The dataDir or dataLogDir for itself, or for the `version-2` in it."""
+    """Return the parent of `folder` if it is a `version-2` directory, otherwise `folder` itself."""
     return folder.parent if folder.name == FOLDER else folder
 
 

@@ -1,7 +1,8 @@
 """Builds a stopped server's files from Apache ZooKeeper's data directories, for `zkd import`.
 
 The source is read twice, into a model and into the new files. These become valid only after both
-agree in every znode and session, in the same step as restored files (storage/restore.py).
+agree in every znode and session, in the same step as restored files
+(zkd/storage/snapshots/restore.py).
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ from zkd.tree.ephemeral import ENDED_SESSION_MS
 
 @dataclass(frozen=True, slots=True)
 class ImportOptions:
-    """What the operator allows: the options of `zkd import` with these names."""
+    """The options of `zkd import` that have these names."""
 
     replace: bool = False
     accept_log_end: bool = False
@@ -51,8 +52,9 @@ class ImportOptions:
 
 @dataclass(frozen=True, slots=True)
 class Imported:
-    """What was imported. `moved`: the directories with the previous data. `settings`: those that
-    the znodes need. `refusal`: why the server would not start; None if it starts."""
+    """The result of an import. `moved` are the directories with the previous data, and `settings`
+    are the keys that the znodes need. `refusal` is why the server would not start; None if it
+    starts."""
 
     source: SourceState
     nodes: int
@@ -185,7 +187,8 @@ def import_folders(
 
 
 def _require_log(source: ApacheFolders) -> None:
-    """Without a log file the operator has probably forgotten the dataLogDir."""
+    """Refuse a source without log files, because the operator has probably omitted the
+    dataLogDir."""
     separate = source.log_dir != source.snapshot_dir and source.log_dir.name == FOLDER
     if not source.logs() and not separate:
         raise OperatorError(
@@ -210,7 +213,7 @@ def _judge_digest(source: ApacheFolders, state: SourceState, options: ImportOpti
 
 
 def _keep_my_id(data_dir: Path, my_id: int | None) -> int | None:
-    """Write the file myid unless it exists; the number that it has then."""
+    """Write the file myid unless it exists, and return the number in it."""
     own = read_number(data_dir / MYID, ID_MAX)
     if own is not None or my_id is None:
         return own
@@ -220,7 +223,7 @@ def _keep_my_id(data_dir: Path, my_id: int | None) -> int | None:
 
 
 def _advice(server: Config, needed: dict[str, str], sessions: int) -> list[str]:
-    """What the configuration lacks for the imported data."""
+    """Return advice on the settings that the configuration lacks for the imported data."""
     enabled = {
         "extendedTypesEnabled": server.extended_types_enabled,
         "emulate353TTLNodes": server.emulate_353_ttl_nodes,

@@ -53,14 +53,14 @@ class _Node(NamedTuple):
     size: int
     pzxid: int
     crc: int
-    """Of path and data, as the digest has it."""
+    """The CRC-32 of path and data, which is part of the digest."""
     hash: bytes | None
-    """Of the data; None for null."""
+    """The hash of the data; None for null."""
     acl: bytes | None
 
 
 def _content(path: str, data: bytes | None) -> tuple[int, bytes | None]:
-    """The fields `crc` and `hash`."""
+    """Return the fields `crc` and `hash` of a znode."""
     crc = crc32(data or b"", crc32(b"" if path == "/" else path.encode()))
     return crc, None if data is None else hashlib.blake2b(data, digest_size=16).digest()
 
@@ -77,7 +77,7 @@ def _digest(path: str, node: _Node | None) -> int:
 
 
 def _acl(entries: Iterable[rec.ACL] | None) -> bytes | None:
-    listed = [(one.perms, one.id.scheme, one.id.id) for one in entries or ()]
+    listed = [(entry.perms, entry.id.scheme, entry.id.id) for entry in entries or ()]
     return acls.compact(acls.encode(listed))
 
 
@@ -123,7 +123,7 @@ class ApacheModel:
     # -- transactions --------------------------------------------------------------------------
 
     def apply(self, body: bytes) -> int | None:
-        """Apply a transaction; the digest that it carries, if any. Raises Malformed."""
+        """Apply a transaction, and return the digest that it carries, if any. Raises Malformed."""
         decoded = txn.decode(body)
         header, record = decoded.header, decoded.record
         if isinstance(record, rec.CreateSessionTxn):
@@ -168,7 +168,8 @@ class ApacheModel:
         header: txn.TxnHeader,
         record: rec.CreateTxn | rec.CreateContainerTxn | rec.CreateTTLTxn,
     ) -> None:
-        """A znode that a fuzzy snapshot has is created again: the log has all its changes."""
+        """Create a znode, even if the fuzzy snapshot already has it: the log has all its
+        changes."""
         path, zxid, time_ms = record.path or "", header.zxid, header.time_ms
         above = split(path)[0] or "/"
         parent = self._get(above)
@@ -192,7 +193,7 @@ class ApacheModel:
         self._put(path, self._get(path), new)
 
     def _delete(self, path: str, zxid: int) -> None:
-        """A znode with children stays: a fuzzy snapshot has them from a later create of it."""
+        """Delete a znode unless it has children, which a fuzzy snapshot has from a later create."""
         above = split(path)[0] or "/"
         parent = self._get(above)
         if parent is not None and zxid > parent.pzxid:
@@ -264,7 +265,7 @@ class ApacheModel:
         lacking = {path for path in (CONFIG, QUOTAS) if not self.has(path)}  # old snapshots
         for row, other in zip_longest(rows, (node for node in nodes if node[0] not in lacking)):
             if row is None or other is None or row[0] != other[0]:
-                path = min((one[0] for one in (row, other) if one is not None), key=split)
+                path = min((side[0] for side in (row, other) if side is not None), key=split)
                 return f"{path} is only in one of them"
             path, children, mine, its = row[0], row[1], _Node._make(row[2:]), _node(*other)
             if path.startswith(QUOTAS) and path.endswith(USAGE):

@@ -32,14 +32,14 @@ ACCEPT_END: Final = "--accept-log-end imports the available data, without the mi
 
 @dataclass(slots=True)
 class SourceState:
-    """What a server's directories hold. `snapshot` is None if the log begins with the empty
-    tree."""
+    """The state in Apache ZooKeeper's directories. `snapshot` is None if the log begins with the
+    empty tree."""
 
     snapshot: Path | None = None
     snapshot_zxid: int = 0
     zxid: int = 0
     transactions: int = 0
-    """Of the log above the snapshot."""
+    """The number of transactions in the log above the snapshot."""
     snapshot_digest: int | None = None
     """The tree's digest at `snapshot_zxid`, if the snapshot has it."""
     digest_equal: bool | None = None

@@ -15,7 +15,7 @@ OPEN: Final = (1 << 63) - 1
 JOURNAL: Final = "callers.jsonl"
 """In a server's history: the callers of transactions that are in no segment yet, one a line."""
 _REACHED: Final = b'\n["reached", '
-"""Begins a line of the journal that earlier releases skip (`reached_line`)."""
+"""The prefix of a `reached_line` in the journal. Earlier releases skip such lines."""
 
 
 class Caller(NamedTuple):
@@ -39,12 +39,13 @@ class Caller(NamedTuple):
         return cls(int(session), int(first), int(last), str(address), str(identity), int(server))
 
     def upto(self, zxid: int) -> Caller:
-        """This caller as far as it is certain for a source that knows nothing above a zxid."""
+        """Return this caller with its range cut at `zxid`, above which its source knows nothing."""
         return self if self.last <= zxid else self._replace(last=zxid)
 
 
 class Callers:
-    """Callers by session. One replaces an earlier one that has the same session and beginning."""
+    """Callers by session. A new caller replaces an earlier one with the same session and first
+    zxid."""
 
     def __init__(self, callers: Iterable[Caller] = ()) -> None:
         self._sessions: dict[int, dict[int, Caller]] = {}
@@ -78,7 +79,9 @@ class Callers:
     def find(self, session: int, zxid: int) -> Caller | None:
         """The sender of a transaction; None if that is not known."""
         known = self._sessions.get(session, {}).values()
-        return max((one for one in known if one.first <= zxid <= one.last), default=None)
+        return max(
+            (caller for caller in known if caller.first <= zxid <= caller.last), default=None
+        )
 
     def within(self, sessions: Iterable[int], after: int, last: int) -> list[Caller]:
         """Return these sessions' callers that may have written above `after` up to `last`."""
@@ -113,13 +116,13 @@ def read_journal(folder: Path) -> Callers:
 
 def parse_journal(content: bytes) -> Callers:
     """The callers in the content of a journal, without lines that were cut."""
-    found = Callers()
+    callers = Callers()
     for line in io.BytesIO(content):
         try:
-            found.add(Caller.of(json.loads(line)))
+            callers.add(Caller.of(json.loads(line)))
         except BAD_JSON:
             continue
-    return found
+    return callers
 
 
 def read_reached(folder: Path) -> dict[int, int]:

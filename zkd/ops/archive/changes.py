@@ -37,7 +37,7 @@ def needles_of_subtree(path: str) -> list[bytes]:
         return [b""]
     own = path.encode()
     above = [own[:at] for at in range(1, len(own)) if own[at : at + 1] == b"/"]
-    return [own, _CLOSE_SESSION, *(int_(len(one)) + one for one in above)]
+    return [own, _CLOSE_SESSION, *(int_(len(ancestor)) + ancestor for ancestor in above)]
 
 
 class ChangeFinder:
@@ -72,13 +72,13 @@ class ChangeFinder:
     def _applied(self, entry: txn.DecodedTxn) -> list[TxnChange]:
         """Return the changes of a transaction unless it has failed. The end of a session need not
         name its ephemeral znodes, so the ones that the session was seen to create are added."""
-        header, found = entry.header, changes(entry)
-        if header.type == Op.MULTI and Op.ERROR in [one.type for one in found]:
+        header, listed = entry.header, changes(entry)
+        if header.type == Op.MULTI and Op.ERROR in [change.type for change in listed]:
             return []
         if header.type == Op.CLOSE_SESSION and (seen := self._ephemerals.get(header.session)):
-            unnamed = sorted(seen - {one.path for one in found})
-            found += [TxnChange(header, Op.DELETE, path, None) for path in unnamed]
-        return found
+            unnamed = sorted(seen - {change.path for change in listed})
+            listed += [TxnChange(header, Op.DELETE, path, None) for path in unnamed]
+        return listed
 
     def _note_owner(self, change: TxnChange) -> None:
         path, session = change.path, change.header.session

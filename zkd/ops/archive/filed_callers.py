@@ -22,13 +22,13 @@ def segment_files(store: Store, ranges: Iterable[tuple[int, int]]) -> list[Segme
     """The segments of all timelines that overlap one of the ranges of zxids, by their beginnings. A
     range is given as `after` and `upto`. Raises OperatorError."""
     wanted = list(ranges)
-    found = [
+    files = [
         file
         for name in (store.names() if wanted else ())
         if isinstance(file := parse(name), SegmentFile)
         and any(file.after < upto and after < file.last for after, upto in wanted)
     ]
-    return sorted(found, key=lambda file: file.after)
+    return sorted(files, key=lambda file: file.after)
 
 
 def callers_in(store: Store, file: SegmentFile) -> list[Caller]:
@@ -53,7 +53,7 @@ def amend(store: Store, file: SegmentFile, callers: Callers) -> None:
     removed is left alone. Raises OperatorError."""
     known = Callers(callers_in(store, file))
     offered = callers.within(callers.sessions(), file.after, file.last)
-    lacking = [one for one in offered if not known.covers(one.upto(file.last))]
+    lacking = [caller for caller in offered if not known.covers(caller.upto(file.last))]
     if not lacking:
         return
     try:
@@ -61,7 +61,7 @@ def amend(store: Store, file: SegmentFile, callers: Callers) -> None:
     except (Missing, Damaged):
         return
     sessions = segment.sessions()
-    if added := [one for one in lacking if one.session in sessions]:
+    if added := [caller for caller in lacking if caller.session in sessions]:
         merged = Callers(segment.callers)
         merged.widen(added)
         segment.callers = list(merged)

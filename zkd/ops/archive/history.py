@@ -49,57 +49,66 @@ class Point:
 
     @property
     def ensemble(self) -> EnsembleIdentity:
-        """Whose data these are; the empty identity if that is not known."""
+        """The identity of the timeline's data; empty if it is unknown."""
         return self.timeline.ensemble
 
     def time_ms(self) -> int | None:
-        """The time of its transaction; None if only its snapshot is known. Raises OperatorError."""
+        """The time of the point's transaction; None if only a snapshot covers it. Raises
+        OperatorError."""
         body = self.timeline.transaction(self.zxid)
         return None if body is None else time_of(body)
 
 
 class ArchiveHistory:
-    """Timelines; a server's present one comes last. All methods raise OperatorError."""
+    """All timelines of an archive, with a server's current one last. All methods raise
+    OperatorError."""
 
     def __init__(self, timelines: Sequence[Timeline], where: str) -> None:
-        """`where` names them in messages."""
+        """`where` names the archive in messages."""
         self.timelines = timelines
         self.where = where
 
     def spans(self) -> list[Span]:
         """The ranges in which all transactions are known, by their beginnings."""
-        found = [span for timeline in self.timelines for span in timeline.spans()]
-        return sorted(found, key=lambda span: span.first_ms)
+        spans = [span for timeline in self.timelines for span in timeline.spans()]
+        return sorted(spans, key=lambda span: span.first_ms)
 
     def highest_zxid(self) -> int:
         """The highest zxid that a timeline is known to have reached, also if files are missing."""
         return max((timeline.end() for timeline in self.timelines), default=0)
 
     def identity_at(self, point: Point) -> EnsembleIdentity:
-        """The identity of which a restore to a point makes the next one. It is the point's, but a
-        fork that goes back to before the fork does not become the original's successor."""
+        """Return the identity that a restore to `point` renews. It is the point's own, except that
+        a fork which goes back to before the fork does not become the original's successor."""
         present = self.timelines[-1]
         if present.is_present and lineage_of(point.ensemble) & set(present.ensemble.copy_of):
             return present.ensemble
         return point.ensemble
 
     def given_up(self, point: Point) -> list[EnsembleIdentity]:
-        """The identities that a restore to a point ends besides `identity_at`: those of all
-        timelines that restores and recoveries connect with it. For `EnsembleIdentity.renewed`."""
+        """Return the identities that a restore to `point` ends besides `identity_at`: all that
+        restores and recoveries connect with it. They are passed to `EnsembleIdentity.renewed`."""
         own = self.identity_at(point)
-        found = dict.fromkeys(timeline.ensemble for timeline in self.timelines)
-        return [one for one in found if one != own and related(own, one) is not False]
+        ensembles = dict.fromkeys(timeline.ensemble for timeline in self.timelines)
+        return [
+            ensemble
+            for ensemble in ensembles
+            if ensemble != own and related(own, ensemble) is not False
+        ]
 
     def passed_over(self, point: Point) -> list[Timeline]:
-        """The other timelines that end behind a point, or cannot be ordered with it."""
+        """Return the other timelines that end after `point`, or cannot be ordered with it."""
         own = point.timeline
         return [
-            one
-            for one in self.timelines
-            if one is not own
-            and one.end()
-            and not lineage.follows(own, one)
-            and (lineage.height(one) > lineage.height(own) or not lineage.comparable(own, one))
+            timeline
+            for timeline in self.timelines
+            if timeline is not own
+            and timeline.end()
+            and not lineage.follows(own, timeline)
+            and (
+                lineage.height(timeline) > lineage.height(own)
+                or not lineage.comparable(own, timeline)
+            )
         ]
 
     # -- changes -------------------------------------------------------------------------------
@@ -121,18 +130,18 @@ class ArchiveHistory:
         upto = MAX_ZXID if until.zxid is None else until.zxid
         for segment in self._segments((since.zxid or 0) - 1, upto, earliest, latest):
             try:
-                found = list(finder.changes(segment))
+                entries = list(finder.changes(segment))
             except Malformed as error:
                 what = f"a transaction after 0x{segment.after:x} cannot be read: {error}"
                 raise Damaged(what, self.where) from error
-            yield from (change for change in found if earliest <= change.time_ms <= latest)
+            yield from (change for change in entries if earliest <= change.time_ms <= latest)
 
     def _segments(self, after: int, upto: int, earliest: float, latest: float) -> Iterator[Segment]:
         """The transactions of all timelines that may lie between two zxids and two times. One that
         several timelines have comes once, with the callers that all of them know."""
         done: list[tuple[Timeline, Span]] = []
         spans = [(timeline, span) for timeline in self.timelines for span in timeline.spans()]
-        if all(related(one.ensemble, spans[0][0].ensemble) for one, _ in spans):
+        if all(related(timeline.ensemble, spans[0][0].ensemble) for timeline, _ in spans):
             spans.sort(key=lambda pair: (pair[0].ensemble.floor, pair[1].first))
         else:
             spans.sort(key=lambda pair: pair[1].first_ms)
@@ -150,7 +159,9 @@ class ArchiveHistory:
                     continue
                 begin, end = max(begin, runs[0].first), min(end, max(run.last for run in runs))
             begin = max([begin, *(_shared_end(timeline, span, *other) for other in done)])
-            others = [one for one, its in spans[number + 1 :] if its.first_ms <= span.last_ms]
+            others = [
+                timeline for timeline, its in spans[number + 1 :] if its.first_ms <= span.last_ms
+            ]
             for segment in timeline.segments(begin, end):
                 for other in others:
                     _add_callers(segment, other)
@@ -160,22 +171,23 @@ class ArchiveHistory:
     def callers(self, zxids: Iterable[int]) -> Iterator[Caller]:
         """The callers that may have sent the transactions with these zxids."""
         wanted = sorted(set(zxids))
-        found = Callers()
+        senders = Callers()
         for timeline in self.timelines:
             done = -1
             for zxid in wanted:
                 if zxid > done and (segment := next(timeline.segments(zxid - 1, wanted[-1]), None)):
                     done = segment.last
-                    found.widen(certain_callers(segment.callers, done))
-        return iter(found)
+                    senders.widen(certain_callers(segment.callers, done))
+        return iter(senders)
 
     # -- moments -------------------------------------------------------------------------------
 
     def find(self, moment: Moment, timeline: str | None = None) -> Point:
-        """The point that a moment means. `timeline`: the name of the only one to look at."""
-        chosen = [one for one in self.timelines if timeline in (None, one.name)]
+        """Return the point that `moment` denotes. `timeline` restricts the search to the timeline
+        of that name."""
+        chosen = [other for other in self.timelines if timeline in (None, other.name)]
         if timeline is not None and not chosen:
-            known = ", ".join(one.name for one in self.timelines) or "none"
+            known = ", ".join(timeline.name for timeline in self.timelines) or "none"
             raise OperatorError(f"there is no timeline {timeline}", self.where, f"known: {known}")
         if moment.zxid is not None:
             return self._at_zxid(moment.zxid, chosen)
@@ -193,8 +205,10 @@ class ArchiveHistory:
                 self.where,
                 "select one of them with --timeline",
             )
-        for one in reversed(last):
-            if (one.is_present or one.described) and (point := _point(one, one.end())):
+        for timeline in reversed(last):
+            if (timeline.is_present or timeline.described) and (
+                point := _point(timeline, timeline.end())
+            ):
                 return point
         why = ""
         if last:
@@ -206,9 +220,9 @@ class ArchiveHistory:
     def _at_time(self, time_ms: float, timelines: Sequence[Timeline]) -> Point:
         moment = Moment(time_ms=time_ms)
         refusal = self._not_covered(moment, timelines)
-        for one in reversed(timelines):
-            for state in times.states_at(one, time_ms):
-                if (point := _point(one, state.zxid)) is None:
+        for timeline in reversed(timelines):
+            for state in times.states_at(timeline, time_ms):
+                if (point := _point(timeline, state.zxid)) is None:
                     continue
                 if (mark := times.objection(state, time_ms, timelines)) is None:
                     return point
@@ -230,14 +244,19 @@ class ArchiveHistory:
         )
 
     def _at_zxid(self, zxid: int, timelines: Sequence[Timeline]) -> Point:
-        found = [point for one in timelines if (point := _point(one, _before(one, zxid)))]
-        if not found:
+        points = [
+            point for timeline in timelines if (point := _point(timeline, _before(timeline, zxid)))
+        ]
+        if not points:
             raise self._not_covered(Moment(zxid), timelines)
         # A timeline that has the transaction comes before one that only begins with its snapshot.
-        chosen = max(reversed(found), key=lambda point: point.time_ms() is not None)
-        others = [one for one in timelines if _may_differ(chosen, one, zxid)]
+        chosen = max(reversed(points), key=lambda point: point.time_ms() is not None)
+        others = [timeline for timeline in timelines if _may_differ(chosen, timeline, zxid)]
         if others:
-            used = {one.name: Point(one, zxid).time_ms() for one in (chosen.timeline, *others)}
+            used = {
+                timeline.name: Point(timeline, zxid).time_ms()
+                for timeline in (chosen.timeline, *others)
+            }
             which = ", ".join(
                 name if time is None else f"{name} at {time_text(time)}"
                 for name, time in used.items()
@@ -267,14 +286,15 @@ class ArchiveHistory:
 
 
 def _before(timeline: Timeline, zxid: int) -> int:
-    """The zxid itself; for the beginning of an epoch, which is no transaction, the one before."""
+    """Return `zxid`, or the preceding zxid if it is the beginning of an epoch, which is not a
+    transaction."""
     if zxid and not zxid & COUNTER:
         return next((segment.after for segment in timeline.segments(zxid, zxid + 1)), zxid)
     return zxid
 
 
 def _point(timeline: Timeline, zxid: int) -> Point | None:
-    """A zxid of a timeline; None if its tree cannot be made."""
+    """Return the point at `zxid`, or None if the timeline cannot restore its tree."""
     if not any(span.first <= zxid <= span.last for span in timeline.restorable()):
         return None
     is_base = zxid == 0 or any(zxid == base for base, _ in timeline.bases())
@@ -303,7 +323,7 @@ def _may_differ(point: Point, other: Timeline, zxid: int) -> bool:
 
 
 def _is_lost(timeline: Timeline, zxid: int) -> bool:
-    """Whether a timeline does not know if it had a transaction with this zxid."""
+    """Whether it is unknown if a timeline had a transaction with this zxid."""
     return not any(span.first < zxid <= span.last for span in timeline.spans())
 
 
@@ -356,5 +376,5 @@ def with_archive(renewal: Renewal, store: Store) -> Renewal:
     return replace(
         renewal,
         highest_zxid=max(renewal.highest_zxid, history.highest_zxid()),
-        archived=(*renewal.archived, *(one.ensemble for one in history.timelines)),
+        archived=(*renewal.archived, *(timeline.ensemble for timeline in history.timelines)),
     )

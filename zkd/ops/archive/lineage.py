@@ -31,47 +31,48 @@ COMPARED_NODES: Final = 10_000
 
 
 def succeeds(later: EnsembleIdentity, earlier: EnsembleIdentity) -> bool:
-    """Whether a restore or a recovery has made `later` of `earlier`."""
+    """Whether `later` results from a restore or a recovery of `earlier`."""
     if earlier.known:
         return earlier.known in later.former
     is_later = later.floor > earlier.floor
     return is_later and bool(earlier.former) and earlier.former[-1] in later.former
 
 
-def is_same(one: EnsembleIdentity, other: EnsembleIdentity) -> bool:
+def is_same(first: EnsembleIdentity, second: EnsembleIdentity) -> bool:
     """Whether two identities are of one ensemble. Restored data may have no ID yet."""
-    if one.known and other.known:
-        return one.known == other.known
-    return bool(one.former) and (one.former, one.floor) == (other.former, other.floor)
+    if first.known and second.known:
+        return first.known == second.known
+    return bool(first.former) and (first.former, first.floor) == (second.former, second.floor)
 
 
 # -- timelines ---------------------------------------------------------------------------------
 
 
 def floor_of(timeline: Timeline) -> int:
-    """The zxid above all that were known when the timeline's data was restored; 0 if they were
-    never restored."""
+    """Return the zxid above which a timeline's data continued after its restore; 0 if it was never
+    restored."""
     floor = timeline.ensemble.floor
     return (floor + 1) << 32 if floor else 0
 
 
 def height(timeline: Timeline) -> tuple[int, int]:
-    """Orders timelines that are `comparable`. Restored data is above all that they replace."""
+    """Return a sort key for timelines that are `comparable`. Restored data sorts above the data
+    that it replaces."""
     end = timeline.end()
     return max(end, floor_of(timeline)), end
 
 
 def follows(later: Timeline, earlier: Timeline) -> bool:
-    """Whether the writer of a timeline has replaced another timeline by it."""
+    """Whether the writer of `later` has recorded that it replaces `earlier`."""
     if later is earlier or earlier.is_present:
         return False
     manifest = later.described
     return later.is_present or (manifest is not None and earlier.name in manifest.follows)
 
 
-def are_rivals(one: Timeline, other: Timeline) -> bool:
+def are_rivals(first: Timeline, second: Timeline) -> bool:
     """Whether a writer has seen that two copies of the same data have gone different ways."""
-    pairs = (one.described, other.name), (other.described, one.name)
+    pairs = (first.described, second.name), (second.described, first.name)
     return any(manifest is not None and name in manifest.rivals for manifest, name in pairs)
 
 
@@ -80,10 +81,10 @@ def has_taken_over(later: Timeline, earlier: Timeline) -> bool:
     return follows(later, earlier) and are_rivals(later, earlier)
 
 
-def agree(one: Timeline, other: Timeline) -> bool | None:
-    """Whether one timeline has the last transaction of the other. False if it has another one in
-    its place, None if the files do not say."""
-    lower, higher = sorted((one, other), key=Timeline.end)
+def agree(first: Timeline, second: Timeline) -> bool | None:
+    """Whether one timeline has the last transaction of the other. False if it has a different
+    transaction at that zxid, and None if the files cannot tell."""
+    lower, higher = sorted((first, second), key=Timeline.end)
     zxid = lower.end()
     time_ms = next((run.last_ms for run in lower.runs() if run.last == zxid), None)
     return None if time_ms is None else has_transaction(higher, zxid, time_ms)
@@ -101,22 +102,22 @@ def has_transaction(timeline: Timeline, zxid: int, time_ms: int) -> bool | None:
     return body is not None and time_of(body) == time_ms
 
 
-def comparable(one: Timeline, other: Timeline) -> bool:
-    """Whether the higher zxid is the later one in two timelines."""
-    if one is other:
+def comparable(first: Timeline, second: Timeline) -> bool:
+    """Whether zxids order the two timelines, so that a higher zxid is a later state."""
+    if first is second:
         return True
-    lower, higher = sorted((one, other), key=height)
-    if are_rivals(one, other):
+    lower, higher = sorted((first, second), key=height)
+    if are_rivals(first, second):
         return False
     if succeeds(higher.ensemble, lower.ensemble):
         return True
-    pairs = (one.described, other.name), (other.described, one.name)
+    pairs = (first.described, second.name), (second.described, first.name)
     are_peers = any(manifest is not None and name in manifest.peers for manifest, name in pairs)
     if floor_of(higher) > height(lower)[0] and (are_peers or follows(higher, lower)):
-        return related(one.ensemble, other.ensemble) is not False
-    if are_peers or is_same(one.ensemble, other.ensemble):
-        return agree(one, other) is not False
-    return agree(one, other) is True and not (one.ensemble.known and other.ensemble.known)
+        return related(first.ensemble, second.ensemble) is not False
+    if are_peers or is_same(first.ensemble, second.ensemble):
+        return agree(first, second) is not False
+    return agree(first, second) is True and not (first.ensemble.known and second.ensemble.known)
 
 
 def is_begun(timeline: Timeline) -> bool:
@@ -127,26 +128,28 @@ def is_begun(timeline: Timeline) -> bool:
 def open_ends(timelines: Sequence[Timeline]) -> list[Timeline]:
     """The timelines that no other one has replaced."""
     begun = list(filter(is_begun, timelines))
-    found = [one for one in begun if not any(follows(other, one) for other in begun)]
-    return [one for one in found if not any(_branches_off(other, one) for other in found)]
+    ends = [timeline for timeline in begun if not any(follows(other, timeline) for other in begun)]
+    return [
+        timeline for timeline in ends if not any(_branches_off(other, timeline) for other in ends)
+    ]
 
 
 def last_of(timelines: Sequence[Timeline]) -> tuple[list[Timeline], list[Timeline]]:
-    """The timelines that end with the last state, and those that may end later for all that is
-    known. The last state is certain only if the second list is empty."""
-    found = open_ends(timelines)
-    if not found:
-        return [], [one for one in timelines if one.pieces()]
-    top = max(map(height, found))
-    last = [one for one in found if height(one) == top]
+    """Return the timelines that end with the latest state, and the timelines that might end later.
+    The latest state is certain only if the second list is empty."""
+    ends = open_ends(timelines)
+    if not ends:
+        return [], [timeline for timeline in timelines if timeline.pieces()]
+    top = max(map(height, ends))
+    last = [timeline for timeline in ends if height(timeline) == top]
     doubtful = [
-        one
-        for one in found
-        if one is not last[-1]
+        timeline
+        for timeline in ends
+        if timeline is not last[-1]
         and (
-            one.described is None
-            or any(are_rivals(one, other) for other in found)
-            or not comparable(last[-1], one)
+            timeline.described is None
+            or any(are_rivals(timeline, other) for other in ends)
+            or not comparable(last[-1], timeline)
         )
     ]
     return last, doubtful
@@ -158,7 +161,9 @@ def _branches_off(later: Timeline, earlier: Timeline) -> bool:
     """
     if not all(map(_is_of_old_release, (later, earlier))) or later is earlier:
         return False
-    begin, its_begin = (min(piece.first for piece in one.pieces()) for one in (later, earlier))
+    begin, its_begin = (
+        min(piece.first for piece in timeline.pieces()) for timeline in (later, earlier)
+    )
     began_ms = min(span.first_ms for span in later.spans())
     if begin <= its_begin or began_ms < max(span.last_ms for span in earlier.spans()):
         return False

@@ -41,13 +41,14 @@ class Manifest:
     zxid: int = 0
     time_ms: int = 0
     ensemble: EnsembleIdentity = field(default_factory=EnsembleIdentity)
-    """Whose data these are."""
+    """The identity of the timeline's data."""
     follows: tuple[str, ...] = ()
     """The timelines that this timeline has replaced."""
     peers: tuple[str, ...] = ()
-    """The timelines of the same ensemble by their data, where an identity is missing."""
+    """The timelines that lack an identity but belong to the same ensemble, judging by their
+    data."""
     rivals: tuple[str, ...] = ()
-    """The timelines of copies of this data that have gone their own way."""
+    """The timelines of copies of this data that have diverged."""
     first: int | None = None
     """The zxid from which the timeline could be restored at its beginning (timeline.py)."""
 
@@ -58,31 +59,32 @@ class Manifest:
 
     @classmethod
     def decode(cls, text: bytes, where: str) -> Manifest:
-        """What `encode` was given. Raises OperatorError, Damaged if the text is no manifest."""
+        """Parse the output of `encode`. Raises Damaged if the text is not a manifest, and
+        OperatorError for an unknown format."""
         try:
-            found = json.loads(text)
-            require_format(found["format"], where)
-            given = found["origin"]
+            fields = json.loads(text)
+            require_format(fields["format"], where)
+            given = fields["origin"]
             members = tuple(map(str, given["members"]))
             return cls(
                 Origin(str(given["host"]), str(given["data_dir"]), int(given["server"]), members),
-                int(found["zxid"]),
-                int(found["time_ms"]),
-                EnsembleIdentity.from_fields(found.get("ensemble", {})),
-                tuple(map(str, found.get("follows", ()))),
-                tuple(map(str, found.get("peers", ()))),
-                tuple(map(str, found.get("rivals", ()))),
-                None if found.get("first") is None else int(found["first"]),
+                int(fields["zxid"]),
+                int(fields["time_ms"]),
+                EnsembleIdentity.from_fields(fields.get("ensemble", {})),
+                tuple(map(str, fields.get("follows", ()))),
+                tuple(map(str, fields.get("peers", ()))),
+                tuple(map(str, fields.get("rivals", ()))),
+                None if fields.get("first") is None else int(fields["first"]),
             )
         except BAD_JSON as error:
             raise Damaged("this file is incomplete or damaged", where) from error
 
 
-def require_format(found: object, where: str) -> None:
+def require_format(version: object, where: str) -> None:
     """Raises OperatorError unless this version of zkd reads files of that format."""
-    if found != FORMAT:
+    if version != FORMAT:
         what = (
-            f"this file uses archive format {found!r}, but this version of zkd reads format "
+            f"this file uses archive format {version!r}, but this version of zkd reads format "
             f"{FORMAT}"
         )
         raise OperatorError(what, where, "use the version of zkd that wrote it")

@@ -33,7 +33,7 @@ def time_in(text: str, now_ms: float) -> Moment | None:
     if match := _AGO.fullmatch(text):
         return Moment(time_ms=max(0.0, now_ms - MS.read(match[1]).value))
     if text and (match := _DAY_AND_HOUR.fullmatch(text.lower())):
-        day, (hour, minute, second) = match[1], (int(one or 0) for one in match.groups()[1:])
+        day, (hour, minute, second) = match[1], (int(digits or 0) for digits in match.groups()[1:])
         at_ms = now_ms // _DAY_MS * _DAY_MS + ((hour * 60 + minute) * 60 + second) * 1000
         earlier = day == "yesterday" or (day is None and at_ms > now_ms)
         return Moment(time_ms=round(at_ms) - _DAY_MS * earlier)

@@ -22,15 +22,15 @@ def without_values(segment: Segment, omission: Omission) -> Segment:
     return Segment(segment.after, content, lengths, segment.callers, is_filtered=True)
 
 
-def is_same_transaction(one: bytes | None, other: bytes | None) -> bool:
+def is_same_transaction(body: bytes | None, other: bytes | None) -> bool:
     """Whether two timelines have the same transaction. Either may lack its digest. If one has a
     placeholder, only the headers are compared."""
-    if one is None or other is None or one[: txn.HEADER_BYTES] != other[: txn.HEADER_BYTES]:
+    if body is None or other is None or body[: txn.HEADER_BYTES] != other[: txn.HEADER_BYTES]:
         return False
-    if one == other or MARK in one or MARK in other:
+    if body == other or MARK in body or MARK in other:
         return True
     try:
-        return _transaction(one, Omission()) == _transaction(other, Omission())
+        return _transaction(body, Omission()) == _transaction(other, Omission())
     except Malformed:
         return False
 

@@ -23,7 +23,7 @@ from zkd.storage.database import leaving_no_trace
 from zkd.storage.files import tree_path
 
 PACKED_AT_BEST: Final = 10
-"""A tree's file is not expected to get smaller than by this factor."""
+"""The best compression ratio that is expected for a tree's file."""
 
 _LOCAL: Final = ("localhost", "::1", "0.0.0.0", "::")
 
@@ -42,13 +42,14 @@ class SnapshotTooLarge(OperatorError):
 
 
 def limits_of(store: FolderStore, time_ms: int, size: int) -> HistoryLimits:
-    """The limits of a history on its disk as that is now. Raises OperatorError, OSError."""
+    """Return the limits of a history, given the current free space. Raises OperatorError,
+    OSError."""
     free = disk_usage(store.path.parent).free
     return HistoryLimits.on_disk(time_ms, size, free, sum(store.sizes().values()))
 
 
 def recorded(timeline: ServerTimeline) -> int:
-    """The last transaction that is in a segment; 0 if there is none."""
+    """Return the last zxid that is in a segment, or 0."""
     return max((file.last for file in timeline.files), default=0)
 
 
@@ -67,13 +68,13 @@ def begin(timeline: ServerTimeline, origin: Origin, first: int | None = None) ->
 
 
 def _other_names(timeline: ServerTimeline) -> tuple[str, ...]:
-    found = {file.timeline for name in timeline.store.names() if (file := parse(name))}
-    return tuple(sorted(found - {timeline.name}))
+    names = {file.timeline for name in timeline.store.names() if (file := parse(name))}
+    return tuple(sorted(names - {timeline.name}))
 
 
 def record(timeline: ServerTimeline, origin: Origin, upto: int) -> Iterator[SegmentFile]:
-    """Write what the log has above the last segment, up to `upto`; each new file. Raises
-    OperatorError, OSError."""
+    """Write the log's transactions above the last segment, up to `upto`, and yield each new file.
+    Raises OperatorError, OSError."""
     after = recorded(timeline)
     while (segment := timeline.from_log(after, min(upto, timeline.committed))) is not None:
         begin(timeline, origin)
@@ -83,8 +84,8 @@ def record(timeline: ServerTimeline, origin: Origin, upto: int) -> Iterator[Segm
 
 
 def seal(timeline: ServerTimeline, origin: Origin) -> None:
-    """Write all the rest of a stopped server's log, and that nothing has followed it until now.
-    Raises OperatorError, OSError."""
+    """Write the rest of a stopped server's log, and record that no transaction has followed until
+    now. Raises OperatorError, OSError."""
     manifest = begin(timeline, origin)
     for _ in record(timeline, origin, timeline.committed):
         pass
@@ -125,16 +126,16 @@ def add_snapshot(timeline: ServerTimeline, limits: HistoryLimits) -> SnapshotFil
 
 
 def trim(store: FolderStore, present: str, limits: HistoryLimits) -> None:
-    """Remove what is beyond the limits, and what killed processes have left. `present`: the name of
-    the server's timeline. Raises OperatorError."""
+    """Remove the files that exceed the limits, and the leftovers of killed processes. `present` is
+    the name of the server's timeline. Raises OperatorError."""
     store.remove_partial()
     for name in superfluous(store.sizes(), present, limits, now_ms()):
         store.remove(name)
 
 
 def origin_of(config: Config) -> Origin:
-    """The server of a configuration on this machine. A loopback address of a member is written with
-    the name of this machine: other machines have the same one. So is a wildcard address."""
+    """Describe the server of a configuration on this machine. A member's loopback or wildcard
+    address is prefixed with the host name, because it is the same on every machine."""
     here = socket.gethostname()
     members = []
     for line in config.membership.servers.values() if config.distributed else ():

@@ -131,7 +131,10 @@ def _damage_behind(error: BaseException, tree: Path) -> str | None:
 def _write_base(timeline: Timeline, zxid: int, path: Path) -> tuple[int, bool]:
     """Write the newest sound snapshot at or below `zxid`. Return its zxid, and whether it
     certainly belongs to the timeline."""
-    span = next((one for one in timeline.spans() if one.first <= zxid <= one.last), None)
+    span = next(
+        (candidate for candidate in timeline.spans() if candidate.first <= zxid <= candidate.last),
+        None,
+    )
     bases = {base for base, _ in timeline.bases() if span and span.first <= base <= zxid}
     refusal: OperatorError = Damaged(
         f"there is no snapshot from which 0x{zxid:x} can be reached", timeline.store.where

@@ -22,7 +22,7 @@ REPLAY_TXNS_A_NODE: Final = 20
 
 @dataclass(frozen=True, slots=True)
 class HistoryLimits:
-    """How far back a history reaches at least, unless it would need more than its room."""
+    """The time for which a history is kept, and the space that it may take, which has priority."""
 
     time_ms: int
     room: int
@@ -52,10 +52,10 @@ def snapshot_is_due(
         return False
     own = sizes.get(base.name, 0)
     share = min(1.0, max(own / max(1, limits.snapshot_bytes), 1 / PERIODS))
-    txns = sum(count_between(one.after, one.last) for one in above)
+    txns = sum(count_between(segment.after, segment.last) for segment in above)
     return (
         now_ms - base.time_ms >= limits.time_ms * share
-        or sum(sizes.get(one.name, 0) for one in above) >= max(limits.room // PERIODS, own)
+        or sum(sizes.get(segment.name, 0) for segment in above) >= max(limits.room // PERIODS, own)
         or txns >= max(REPLAY_TXNS, REPLAY_TXNS_A_NODE * nodes)
     )
 
@@ -65,9 +65,9 @@ def superfluous(
 ) -> list[str]:
     """The names of the files to remove, the oldest first. `sizes`: of all files by their names.
     The last segment of the timeline `present` always stays: it shows where to continue."""
-    found = [file for name in sizes if (file := parse(name)) is not None]
-    timelines: dict[str, list[SnapshotFile | SegmentFile]] = {one.timeline: [] for one in found}
-    for file in found:
+    parsed = [file for name in sizes if (file := parse(name)) is not None]
+    timelines: dict[str, list[SnapshotFile | SegmentFile]] = {file.timeline: [] for file in parsed}
+    for file in parsed:
         if not isinstance(file, ManifestFile):
             timelines[file.timeline].append(file)
     gone: list[SnapshotFile | SegmentFile] = []
@@ -82,22 +82,23 @@ def superfluous(
         if used > limits.room:
             used -= sizes[file.name]
             gone.append(file)
-    segments = [one for one in timelines.get(present, ()) if isinstance(one, SegmentFile)]
+    segments = [file for file in timelines.get(present, ()) if isinstance(file, SegmentFile)]
     names = [file.name for file in gone if file != max(segments, key=_place, default=None)]
     removed = set(names)
     return names + [
         file.name
-        for file in found
+        for file in parsed
         if isinstance(file, ManifestFile)
         and file.timeline != present
-        and all(one.name in removed for one in timelines[file.timeline])
+        and all(other.name in removed for other in timelines[file.timeline])
     ]
 
 
 def _expired(
     files: Sequence[SnapshotFile | SegmentFile], is_present: bool, age: int, now: int
 ) -> int:
-    """How many of a timeline's first files no moment needs that is at most `age` old."""
+    """Return how many of a timeline's first files are not needed to restore any moment of the last
+    `age`."""
     if not is_present and _ended_ms(files) < now - age:
         return len(files)
     snapshots = [at for at, file in enumerate(files) if isinstance(file, SnapshotFile)]

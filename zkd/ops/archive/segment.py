@@ -85,10 +85,10 @@ class Segment(Sequence[bytes]):
     @classmethod
     def joined(cls, segments: Sequence[Segment]) -> Segment:
         """One segment of several, each of which begins where the one before ends."""
-        content = b"".join(one.content for one in segments)
-        lengths = [length for one in segments for length in one.lengths]
-        callers = list(dict.fromkeys(caller for one in segments for caller in one.callers))
-        is_filtered = any(one.is_filtered for one in segments)
+        content = b"".join(segment.content for segment in segments)
+        lengths = [length for segment in segments for length in segment.lengths]
+        callers = list(dict.fromkeys(caller for segment in segments for caller in segment.callers))
+        is_filtered = any(segment.is_filtered for segment in segments)
         return cls(segments[0].after, content, lengths, callers, is_filtered=is_filtered)
 
     @property
@@ -140,16 +140,16 @@ class Segment(Sequence[bytes]):
 
     def containing(self, needles: Iterable[bytes]) -> Iterator[bytes]:
         """The transactions in which one of the needles begins, in their order."""
-        found: set[int] = set()
+        indexes: set[int] = set()
         for needle in needles:
             if not needle:
                 return iter(self)
             at = self.content.find(needle)
             while at >= 0:
                 index = bisect_right(self._offsets, at) - 1
-                found.add(index)
+                indexes.add(index)
                 at = self.content.find(needle, self._offsets[index + 1])
-        return map(self.__getitem__, sorted(found))
+        return map(self.__getitem__, sorted(indexes))
 
     # -- as a file -----------------------------------------------------------------------------
 
@@ -172,7 +172,8 @@ class Segment(Sequence[bytes]):
 
     @classmethod
     def decode(cls, data: bytes, where: str) -> Segment:
-        """What `encode` was given. Raises OperatorError, Damaged if the data is no segment."""
+        """Parse the output of `encode`. Raises Damaged if the data is not a segment, and
+        OperatorError for an unknown format."""
         try:
             begin = data.index(b"\n") + 1
             head = json.loads(data[:begin])

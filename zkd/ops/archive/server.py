@@ -42,8 +42,8 @@ from zkd.storage.txnlog.log import MAX_ZXID, LogMeta, LogReader
 
 CACHE_BYTES: Final = 1 << 20
 FEW_CALLERS: Final = 32
-"""With at most one caller per this number of transactions it is cheaper to put all into a
-segment than to look which have written."""
+"""With at most one caller for this many transactions, a segment gets all callers, which is cheaper
+than finding those that have written."""
 
 
 class SnapshotUnavailable(OperatorError):
@@ -51,7 +51,7 @@ class SnapshotUnavailable(OperatorError):
 
 
 class ServerTimeline(Timeline):
-    """What a server has committed up to `committed`. Close it after use."""
+    """A server's committed transactions, from its history and its log. The caller must close it."""
 
     store: FolderStore
     is_present = True
@@ -109,11 +109,11 @@ class ServerTimeline(Timeline):
 
     def _agrees_with_log(self) -> bool:
         """Whether the log continues the files. It does not if an older copy has replaced it."""
-        if max((one.zxid for one in self.snapshots), default=0) > self.log.last():
+        if max((snapshot.zxid for snapshot in self.snapshots), default=0) > self.log.last():
             return False
         if not self.files:
             return True
-        last = max(self.files, key=lambda one: one.last)
+        last = max(self.files, key=lambda file: file.last)
         body = self.log.body(last.last)
         if body is None:
             return last.last <= self.log.meta().purged_to
@@ -143,19 +143,21 @@ class ServerTimeline(Timeline):
             logged = Span(self.committed, self.committed, self.opened_ms, self.opened_ms)
         else:
             logged = Span(after, self.committed, time_of(ends[0]), time_of(ends[1]))
-        if self.files and after > max(one.last for one in self.files):
+        if self.files and after > max(file.last for file in self.files):
             self.list_again(self.store.names())  # the server may have moved rows into a segment
         return [*super().pieces(), logged]
 
     def runs(self) -> list[Span]:
         if self._runs is None or self._runs[0] != self.files:
-            found, after = [], 0
+            runs, after = [], 0
             for run in [*super().runs(), Span(self.committed, self.committed, 0, 0)]:
                 logged = self._logged(after, min(run.first, self.committed))
-                found += [Span(one.after, one.last, one.first_ms, one.last_ms) for one in logged]
-                found.append(run)
+                runs += [
+                    Span(file.after, file.last, file.first_ms, file.last_ms) for file in logged
+                ]
+                runs.append(run)
                 after = max(after, run.last)
-            self._runs = list(self.files), found[:-1]
+            self._runs = list(self.files), runs[:-1]
         return self._runs[1]
 
     def quiet_until(self) -> tuple[int, int]:
@@ -180,7 +182,8 @@ class ServerTimeline(Timeline):
             yield logged
 
     def _logged(self, after: int, upto: int) -> Iterator[Segment]:
-        """What the log has above `after` up to `upto`. It may reach back further than the files."""
+        """Yield the log's segments in (after, upto]. The log may reach back further than the
+        files."""
         while after < upto and (segment := self.from_log(after, upto)) is not None:
             after = segment.last
             yield segment
@@ -205,20 +208,20 @@ class ServerTimeline(Timeline):
     def bases(self) -> list[tuple[int, int]]:
         """Return the history's snapshots, and older ones in dataDir/snapshots, because a large
         snapshot does not fit into the history. Without any, the server's own tree is the base."""
-        oldest = min((one.zxid for one in self.snapshots), default=MAX_ZXID)
+        oldest = min((snapshot.zxid for snapshot in self.snapshots), default=MAX_ZXID)
         older = [
-            (one.zxid, int(one.taken_s * 1000))
-            for one in list_snapshots(self.data_dir / SNAPSHOTS_NAME)
-            if one.zxid < oldest and not one.packed and self.uses_snapshots
+            (snapshot.zxid, int(snapshot.taken_s * 1000))
+            for snapshot in list_snapshots(self.data_dir / SNAPSHOTS_NAME)
+            if snapshot.zxid < oldest and not snapshot.packed and self.uses_snapshots
         ]
-        found = sorted(older) + super().bases()
+        bases = sorted(older) + super().bases()
         begins = self.spans()[-1].first
-        if begins > 0 and all(zxid < begins for zxid, _ in found):
-            found.append((self._tree_zxid, self.opened_ms))
-        return found
+        if begins > 0 and all(zxid < begins for zxid, _ in bases):
+            bases.append((self._tree_zxid, self.opened_ms))
+        return bases
 
     def unpack_snapshot(self, zxid: int, path: Path) -> bool:
-        if any(one.zxid == zxid for one in self.snapshots):
+        if any(snapshot.zxid == zxid for snapshot in self.snapshots):
             return super().unpack_snapshot(zxid, path)
         snapshot = self.data_dir / SNAPSHOTS_NAME / f"snapshot.{zxid:x}.zkd"
         if self.uses_snapshots and snapshot.exists():

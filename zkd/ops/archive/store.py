@@ -48,7 +48,7 @@ class Store(ABC):
         """Remove a file, if it exists."""
 
     def place(self, name: str) -> str:
-        """Names a file in messages."""
+        """Return the location of a file, for messages."""
         return f"{self.where}/{name}"
 
 
@@ -69,12 +69,12 @@ class FolderStore(Store):
 
     def sizes(self) -> dict[str, int]:
         """The bytes that each file takes on the disk, by its name."""
-        found = {}
+        sizes = {}
         for name in self.names():
             with suppress(FileNotFoundError):
                 status = (self.path / name).stat()
-                found[name] = max(status.st_size, status.st_blocks * 512)
-        return found
+                sizes[name] = max(status.st_size, status.st_blocks * 512)
+        return sizes
 
     @contextmanager
     def open(self, name: str) -> Iterator[BinaryIO]:

@@ -38,10 +38,10 @@ class Timeline:
     """The files of one timeline, as they were listed. All methods raise OperatorError."""
 
     is_present = False
-    """Whether it is the timeline that a server continues."""
+    """Whether a server is currently continuing this timeline."""
 
     def __init__(self, store: Store, name: str, names: Iterable[str]) -> None:
-        """`names`: of the files in the store; those of other timelines are left out."""
+        """`names` are the files in the store. The files of other timelines are ignored."""
         self.store = store
         self.name = name
         self.snapshots: list[SnapshotFile] = []
@@ -51,15 +51,15 @@ class Timeline:
         self.list_again(names)
 
     def list_again(self, names: Iterable[str]) -> None:
-        """Take the present names of the files in the store."""
-        found = [parse(name) for name in sorted(names) if name.startswith(self.name)]  # by zxids
-        self.snapshots = [one for one in found if isinstance(one, SnapshotFile)]
-        self.files = [one for one in found if isinstance(one, SegmentFile)]
-        self.has_manifest = any(isinstance(one, ManifestFile) for one in found)
+        """Replace the list of files by `names`, the store's current listing."""
+        parsed = [parse(name) for name in sorted(names) if name.startswith(self.name)]  # by zxids
+        self.snapshots = [file for file in parsed if isinstance(file, SnapshotFile)]
+        self.files = [file for file in parsed if isinstance(file, SegmentFile)]
+        self.has_manifest = any(isinstance(file, ManifestFile) for file in parsed)
 
     @cached_property
     def manifest(self) -> Manifest | None:
-        """Its description; None if the store has none."""
+        """The timeline's manifest; None if the store has none."""
         if not self.has_manifest:
             return None
         name = ManifestFile(self.name).name
@@ -69,7 +69,7 @@ class Timeline:
 
     @cached_property
     def described(self) -> Manifest | None:
-        """Its manifest; None if that is missing or damaged."""
+        """The timeline's manifest; None if it is missing or damaged."""
         try:
             return self.manifest
         except (Damaged, Missing):
@@ -77,19 +77,21 @@ class Timeline:
 
     @property
     def ensemble(self) -> EnsembleIdentity:
-        """Whose data these are; the empty identity if that is not known."""
+        """The identity of the timeline's data; empty if it is unknown."""
         return EnsembleIdentity() if self.described is None else self.described.ensemble
 
     # -- what it covers ------------------------------------------------------------------------
 
     def pieces(self) -> list[Span]:
         """Return the span that each file covers."""
-        snapshots = [Span(one.zxid, one.zxid, one.time_ms, one.time_ms) for one in self.snapshots]
+        snapshots = [
+            Span(file.zxid, file.zxid, file.time_ms, file.time_ms) for file in self.snapshots
+        ]
         return Timeline.runs(self) + snapshots
 
     def runs(self) -> list[Span]:
         """The ranges of transactions within which the times do not go back, by their beginnings."""
-        return [Span(one.after, one.last, one.first_ms, one.last_ms) for one in self.files]
+        return [Span(file.after, file.last, file.first_ms, file.last_ms) for file in self.files]
 
     def quiet_until(self) -> tuple[int, int]:
         """A zxid, and the time in ms until which no transaction followed it; zeros if unknown."""
@@ -97,7 +99,8 @@ class Timeline:
         return (0, 0) if manifest is None else (manifest.zxid, manifest.time_ms)
 
     def end(self) -> int:
-        """The highest zxid that it is known to have reached, also if files are missing."""
+        """Return the highest zxid that the timeline is known to have reached, even if files are
+        missing."""
         return max(self.quiet_until()[0], *(piece.last for piece in self.pieces()), 0)
 
     def last_ms(self) -> int:
@@ -107,41 +110,41 @@ class Timeline:
     def spans(self) -> list[Span]:
         """The ranges in which all transactions are known, the oldest first. A snapshot's time does
         not extend a range: the server may have been stopped, or its tree behind its log."""
-        found: list[Span] = []
-        for piece in sorted(self.pieces(), key=lambda one: (one.first, one.first_ms)):
-            if not found or piece.first > found[-1].last:
-                found.append(piece)
-            elif piece.last > found[-1].last:
-                found[-1] = replace(found[-1], last=piece.last, last_ms=piece.last_ms)
+        spans: list[Span] = []
+        for piece in sorted(self.pieces(), key=lambda span: (span.first, span.first_ms)):
+            if not spans or piece.first > spans[-1].last:
+                spans.append(piece)
+            elif piece.last > spans[-1].last:
+                spans[-1] = replace(spans[-1], last=piece.last, last_ms=piece.last_ms)
         zxid, time_ms = self.quiet_until()
         return [
             replace(span, last_ms=max(span.last_ms, time_ms)) if span.last == zxid else span
-            for span in found
+            for span in spans
         ]
 
     def bases(self) -> list[tuple[int, int]]:
         """The zxid and the time of each snapshot that a replay can begin with, the oldest first."""
-        return [(one.zxid, one.time_ms) for one in self.snapshots]
+        return [(snapshot.zxid, snapshot.time_ms) for snapshot in self.snapshots]
 
     def restorable(self) -> list[Span]:
         """The ranges in which the tree of every zxid can be made, the oldest first."""
-        found = []
+        spans = []
         bases = self.bases()
         for span in self.spans():
             if span.first == 0:
-                found.append(span)
+                spans.append(span)
             elif within := [base for base in bases if span.first <= base[0] <= span.last]:
                 zxid, time_ms = within[0]
                 first_ms = span.first_ms if zxid == span.first else min(time_ms, span.last_ms)
-                found.append(Span(zxid, span.last, first_ms, span.last_ms))
-        return found
+                spans.append(Span(zxid, span.last, first_ms, span.last_ms))
+        return spans
 
     # -- reading -------------------------------------------------------------------------------
 
     def segments(self, after: int = 0, upto: int = MAX_ZXID) -> Iterator[Segment]:
         """The known transactions above `after` up to `upto`, each once. There is a gap where a
         segment's `after` is above the last zxid of the one before."""
-        for file in sorted(self.files, key=lambda one: (one.after, -one.last)):
+        for file in sorted(self.files, key=lambda file: (file.after, -file.last)):
             if file.after >= upto or after >= upto:
                 return
             try:
@@ -187,7 +190,7 @@ class Timeline:
     def unpack_snapshot(self, zxid: int, path: Path) -> bool:
         """Write the snapshot of one of `bases` to a new file. False if it is not certain that it
         belongs to this timeline. Raises OSError, too."""
-        name = next(one.name for one in reversed(self.snapshots) if one.zxid == zxid)
+        name = next(snapshot.name for snapshot in reversed(self.snapshots) if snapshot.zxid == zxid)
         with self.store.open(name) as stream, path.open("xb") as file:
             file.writelines(unpacked(stream, self.store.place(name)))
         return True
@@ -198,8 +201,8 @@ def timelines(store: Store) -> list[Timeline]:
     in their names. lineage.py says which one is the last."""
     names = store.names()
     known = {file.timeline for name in names if (file := parse(name)) is not None}
-    found = [Timeline(store, name, names) for name in sorted(known)]
-    return sorted(found, key=lambda one: one.last_ms())
+    listed = [Timeline(store, name, names) for name in sorted(known)]
+    return sorted(listed, key=lambda timeline: timeline.last_ms())
 
 
 def put_segment(store: Store, timeline: str, segment: Segment) -> SegmentFile:
@@ -222,9 +225,9 @@ def first_restorable(timeline: Timeline) -> int | None:
 
 
 def shortfall_ms(timelines: Iterable[Timeline], horizon_ms: float) -> float:
-    """By how much the time up to which moments were lost lies behind the horizon; 0 if all moments
-    since the horizon are kept. What was never recorded does not count: a young archive is not
-    short. Raises OperatorError."""
+    """Return the length of the time after `horizon_ms` that can no longer be restored; 0 if all of
+    it is kept. Time that was never recorded does not count, so a young archive has no shortfall.
+    Raises OperatorError."""
     lost_until = horizon_ms
     for timeline in timelines:
         manifest = timeline.described

@@ -33,9 +33,9 @@ class TimeMark:
 
 @dataclass(frozen=True, slots=True)
 class TimedState:
-    """By its own timeline the tree of `zxid` lasted from `since_ms` until `until_ms`, which is the
-    time of the next transaction if that is known. `place` is `zxid`, or the floor of restored data
-    that have no transaction of their own yet."""
+    """The tree at `zxid`, which by its own timeline lasted from `since_ms` until `until_ms`, the
+    time of the next transaction if known. `place` is `zxid`, or the floor of restored data that
+    have no transaction of their own yet."""
 
     timeline: Timeline
     zxid: int
@@ -76,7 +76,8 @@ def _state_in(
         return TimedState(timeline, zxid, zxid, since_ms, until_ms)
     # A restore or a recovery has come between. Before it, the ensemble may have been ahead.
     restored_ms = min(
-        (one.time_ms for one in timeline.snapshots if one.zxid == zxid), default=math.inf
+        (snapshot.time_ms for snapshot in timeline.snapshots if snapshot.zxid == zxid),
+        default=math.inf,
     )
     if zxid == span.first:
         restored_ms = span.first_ms
@@ -86,7 +87,8 @@ def _state_in(
 
 
 def objection(state: TimedState, time_ms: float, timelines: Sequence[Timeline]) -> TimeMark | None:
-    """Something in the timelines by which a time may mean another state. Raises OperatorError."""
+    """Return evidence in the timelines that `time_ms` may denote another state than `state`, or
+    None. Raises OperatorError."""
     earliest = min(time_ms, state.since_ms + SKEW_MS)
     latest = max(time_ms + 1, state.until_ms - SKEW_MS)
     for timeline in timelines:
@@ -133,7 +135,7 @@ def _marks(timeline: Timeline, state: TimedState) -> Iterator[tuple[int, TimeMar
 
 
 def _has_never_served(timeline: Timeline) -> bool:
-    """Whether these are restored data that no client has seen."""
+    """Whether a timeline consists of restored data that no client has seen."""
     return not timeline.ensemble.id and timeline.end() < floor_of(timeline)
 
 

@@ -23,22 +23,22 @@ SameData = Callable[[Timeline], bool]
 
 
 class Relation(Enum):
-    """What another timeline at the destination is to the server."""
+    """The relation of another timeline at the destination to the server."""
 
     REPLACED = auto()
     """An earlier timeline of this server."""
     KIN = auto()
-    """By its identity, another member's or a predecessor's."""
+    """The timeline of another member or of a predecessor, judging by its identity."""
     PEER = auto()
-    """The same by its data."""
+    """The timeline of another member or of a predecessor, judging by its data."""
     UNDECIDED = auto()
     """It has the server's data, but is ahead, so the transactions cannot be compared yet."""
     SUCCESSOR = auto()
-    """That of a server that was restored from this data."""
+    """The timeline of a server that was restored from this data."""
     RIVAL = auto()
-    """That of a copy of this data that has gone another way."""
+    """The timeline of a copy of this data that has diverged."""
     STRANGER = auto()
-    """Another ensemble's."""
+    """The timeline of another ensemble."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,8 +57,9 @@ class Place:
 def admit(
     server: ServerTimeline, catalog: Catalog, origin: Origin, same_data: SameData, take_over: bool
 ) -> Place:
-    """The place of a server. Without `take_over`, it gets no new timeline beside another
-    ensemble's, and none at all after another server has taken the destination over."""
+    """Return the server's place at the destination. Without `take_over`, a server is refused a new
+    timeline beside another ensemble's, and any timeline after another server has taken the
+    destination over."""
     stored = {name: catalog.described(name) for name in sorted(catalog.timeline_names())}
     left, name = _names(server, catalog, list(stored.values()), take_over)
     old = catalog.manifests.get(name, Manifest(origin))
@@ -70,26 +71,36 @@ def admit(
         return Place(name, replace(manifest, follows=tuple(sorted(earlier))))
     is_new = name not in stored or not stored[name].pieces()
     ends = lineage.open_ends(list(stored.values()))
-    found: dict[Relation, list[Timeline]] = {relation: [] for relation in Relation}
+    by_relation: dict[Relation, list[Timeline]] = {relation: [] for relation in Relation}
     for other in ends:
         if other.name != name:
             is_suspect = other.name in (*left, *old.rivals)
             kind = _relation(server, other, catalog, old, same_data, is_new, is_suspect)
-            found[kind].append(other)
-    contenders = [*found[Relation.STRANGER], *found[Relation.RIVAL], *found[Relation.SUCCESSOR]]
-    rivals = {one.name for one in contenders if take_over or one not in found[Relation.SUCCESSOR]}
+            by_relation[kind].append(other)
+    contenders = [
+        *by_relation[Relation.STRANGER],
+        *by_relation[Relation.RIVAL],
+        *by_relation[Relation.SUCCESSOR],
+    ]
+    rivals = {
+        timeline.name
+        for timeline in contenders
+        if take_over or timeline not in by_relation[Relation.SUCCESSOR]
+    }
     if take_over:
-        found[Relation.REPLACED] += contenders
-        contenders = found[Relation.SUCCESSOR] = []
-    elif is_new and found[Relation.STRANGER]:
-        raise _another_ensemble(server, found[Relation.STRANGER][0], catalog)
-    ahead = (one for one in ends if lineage.height(one) > lineage.height(server))
-    catalog.protected = {one.name for one in (*contenders, *ahead)}
+        by_relation[Relation.REPLACED] += contenders
+        contenders = by_relation[Relation.SUCCESSOR] = []
+    elif is_new and by_relation[Relation.STRANGER]:
+        raise _another_ensemble(server, by_relation[Relation.STRANGER][0], catalog)
+    ahead = (timeline for timeline in ends if lineage.height(timeline) > lineage.height(server))
+    catalog.protected = {timeline.name for timeline in (*contenders, *ahead)}
     # What others have replaced is repeated here, because their manifests may be removed first.
-    replaced = stored.keys() - {one.name for one in ends if one not in found[Relation.REPLACED]}
+    replaced = stored.keys() - {
+        timeline.name for timeline in ends if timeline not in by_relation[Relation.REPLACED]
+    }
     replaced = {other for other in replaced if lineage.is_begun(stored[other])} - {name}
-    peers = {one.name for one in found[Relation.PEER]}
-    successors = tuple(one.name for one in found[Relation.SUCCESSOR])
+    peers = {timeline.name for timeline in by_relation[Relation.PEER]}
+    successors = tuple(timeline.name for timeline in by_relation[Relation.SUCCESSOR])
     manifest = replace(
         manifest,
         follows=tuple(sorted(replaced)),
@@ -116,7 +127,7 @@ def _relation(
         return Relation.STRANGER
     is_ahead = lineage.height(other) > lineage.height(server)
     is_restored = lineage.floor_of(server) > lineage.height(other)[0]
-    last = max(other.files, key=lambda one: one.last, default=None)
+    last = max(other.files, key=lambda file: file.last, default=None)
     agrees = None if last is None else lineage.has_transaction(server, last.last, last.last_ms)
     if its.known in own.former[-1:]:  # it may live on, even if this directory has written it
         return Relation.KIN
@@ -164,9 +175,11 @@ def _names(
         unused = hashlib.sha256(f"{server.name} {len(used)}".encode()).hexdigest()[:8]
     if not used:
         return (), unused
-    name = ([one for one in used if one in catalog.own] or used)[-1]
+    name = ([used_name for used_name in used if used_name in catalog.own] or used)[-1]
     timeline = catalog.described(name)
-    later = [one for one in stored if lineage.is_begun(one) and lineage.follows(one, timeline)]
+    later = [
+        other for other in stored if lineage.is_begun(other) and lineage.follows(other, timeline)
+    ]
     taker = None if take_over else _taker(server, timeline, later, catalog)
     if taker is not None:
         raise OperatorError(
@@ -177,7 +190,7 @@ def _names(
         )
     if later or not continues(server, timeline, catalog):
         return tuple(used), unused
-    return tuple(one for one in used if one != name), name
+    return tuple(used_name for used_name in used if used_name != name), name
 
 
 def _taker(
@@ -188,13 +201,20 @@ def _taker(
     A take-over rejects a timeline, and a copy may have written that timeline under the name of a
     member. So a server is let in if it has the history of the present writers, unless it has the
     rejected transactions too. A take-over that was taken over in turn rejects nothing."""
-    takers = [one for one in later if lineage.has_taken_over(one, timeline)]
+    takers = [other for other in later if lineage.has_taken_over(other, timeline)]
     if not takers:
         return None
-    standing = [one for one in takers if not any(lineage.has_taken_over(by, one) for by in later)]
+    standing = [
+        timeline
+        for timeline in takers
+        if not any(lineage.has_taken_over(by, timeline) for by in later)
+    ]
     if standing and continues(server, timeline, catalog):
         return standing[0]
-    return next((one for one in lineage.open_ends(later) if not _is_fellow(server, one)), None)
+    return next(
+        (timeline for timeline in lineage.open_ends(later) if not _is_fellow(server, timeline)),
+        None,
+    )
 
 
 def _is_fellow(server: ServerTimeline, other: Timeline) -> bool:
@@ -204,7 +224,8 @@ def _is_fellow(server: ServerTimeline, other: Timeline) -> bool:
 
 
 def continues(server: ServerTimeline, stored: Timeline, catalog: Catalog) -> bool:
-    """Whether all that a timeline at the destination has can come from this server."""
+    """Whether everything in `stored`, a timeline at the destination, can have come from this
+    server."""
     ids = server.ensemble.known, stored.ensemble.known
     if all(ids) and ids[0] != ids[1]:
         return False
@@ -223,7 +244,7 @@ def contradicts(source: Timeline, stored: Timeline) -> bool:
     """Whether `source` has another transaction at the zxid at which `stored` ends."""
     if not stored.files:
         return False
-    file = max(stored.files, key=lambda one: one.last)
+    file = max(stored.files, key=lambda segment: segment.last)
     body = source.log.body(file.last) if isinstance(source, ServerTimeline) else None
     if body is not None:
         return time_of(body) != file.last_ms

@@ -30,9 +30,13 @@ def is_continuation(server: Timeline, name: str, catalog: Catalog) -> bool:
     the data from which the server was restored, unless another member continues that backup."""
     if catalog.own - {name}:
         return True
-    others = [catalog.described(one).ensemble for one in catalog.timeline_names() - {name}]
-    is_restored = any(lineage.succeeds(server.ensemble, one) for one in others)
-    return is_restored and not any(lineage.is_same(server.ensemble, one) for one in others)
+    others = [
+        catalog.described(other_name).ensemble for other_name in catalog.timeline_names() - {name}
+    ]
+    is_restored = any(lineage.succeeds(server.ensemble, ensemble) for ensemble in others)
+    return is_restored and not any(
+        lineage.is_same(server.ensemble, ensemble) for ensemble in others
+    )
 
 
 def was_skipped(source: Timeline, server: Timeline, catalog: Catalog) -> bool:
@@ -52,12 +56,12 @@ def first_base(source: Timeline, horizon_ms: float) -> SnapshotFile | None:
     """The snapshot from which a history restores the most moments after the horizon, up to its end.
     It may be the empty tree, which has no file."""
     span = source.spans()[-1]
-    found = [one for one in source.snapshots if one.zxid >= span.first]
-    if (old := base_of(source, horizon_ms)) in found:
+    snapshots = [snapshot for snapshot in source.snapshots if snapshot.zxid >= span.first]
+    if (old := base_of(source, horizon_ms)) in snapshots:
         return old
     if span.first == 0:
         return SnapshotFile(source.name, 0, span.first_ms)
-    return next(iter(found), None)
+    return next(iter(snapshots), None)
 
 
 def begins_late(source: Timeline, first: SnapshotFile, catalog: Catalog) -> bool:
@@ -65,16 +69,24 @@ def begins_late(source: Timeline, first: SnapshotFile, catalog: Catalog) -> bool
     `first` snapshot of a source. Those that a snapshot from the leader has skipped count, unless
     another member has sent them. Nothing precedes restored data, which begins below its floor."""
     others = [catalog.described(name) for name in catalog.timeline_names() - {first.timeline}]
-    ends = [piece.last for one in others if one.name in catalog.own for piece in one.pieces()]
+    ends = [
+        piece.last
+        for timeline in others
+        if timeline.name in catalog.own
+        for piece in timeline.pieces()
+    ]
     begin = source.spans()[0].first
     reached = max([begin if begin < lineage.floor_of(source) else 0, *ends])
     members = (
-        one
-        for one in others
-        if related(source.ensemble, one.ensemble) is not False
-        and one.ensemble.floor <= source.ensemble.floor  # a later restore spans what it discards
+        timeline
+        for timeline in others
+        if related(source.ensemble, timeline.ensemble) is not False
+        and timeline.ensemble.floor
+        <= source.ensemble.floor  # a later restore spans what it discards
     )
-    for span in sorted((span for one in members for span in one.spans()), key=attrgetter("first")):
+    for span in sorted(
+        (span for timeline in members for span in timeline.spans()), key=attrgetter("first")
+    ):
         if span.first <= reached:
             reached = max(reached, span.last)
     return reached < first.zxid

@@ -1,4 +1,5 @@
-"""A running backup's view of a destination: its files, and this server's timelines."""
+"""A running backup's view of a destination, and the purge of the files that retention.py
+rejects."""
 
 from __future__ import annotations
 
@@ -18,13 +19,14 @@ from zkd.ops.backup.destination import Destination
 from zkd.ops.backup.retention import Rule, covered, expired
 
 MERGED_STAY_MS: Final = 5 * MINUTE
-"""The time for which merged segments stay, for a restore that has listed them before."""
+"""The time for which merged segments are kept, for a restore that has already listed them."""
 SILENT_MS: Final = 2 * DAY
 """Another member's timeline is left to that member until it has not grown for this time."""
 
 
 class Catalog(Store):
-    """A store that was listed once, and follows its own changes. All raises OperatorError."""
+    """A store that is listed once, and then tracks its own changes. All methods raise
+    OperatorError."""
 
     def __init__(self, destination: Destination) -> None:
         """List the destination, and finish what an interrupted backup has left there.
@@ -67,7 +69,7 @@ class Catalog(Store):
     def others(self) -> dict[str, Manifest]:
         """The manifests of the other servers' timelines that this server may purge, by name."""
         kept = self.own | self.protected
-        return {name: one for name, one in self.manifests.items() if name not in kept}
+        return {name: manifest for name, manifest in self.manifests.items() if name not in kept}
 
     def put_manifest(self, timeline: str, manifest: Manifest) -> None:
         """Write the manifest of a timeline."""
@@ -86,7 +88,9 @@ class Catalog(Store):
 
     def timeline(self, name: str) -> Timeline:
         """A timeline without its manifest, so that its spans need no file to be read."""
-        return Timeline(self, name, (one for one in self._names if not one.endswith(".json")))
+        return Timeline(
+            self, name, (file_name for file_name in self._names if not file_name.endswith(".json"))
+        )
 
     def described(self, name: str) -> Timeline:
         """A timeline with its manifest as it was read or written last."""
@@ -129,17 +133,19 @@ def purge(catalog: Catalog, present: str, origin: Origin, rule: Rule, now_ms: in
     """Remove files one by one, and yield the name of each; the caller may stop at any of them.
 
     `present`: the name of the timeline that the server is in. Raises OperatorError."""
-    found = [catalog.timeline(name) for name in sorted(catalog.timeline_names())]
-    own = (one.snapshots for one in found if one.name in catalog.own)
-    beginnings = [min((one.time_ms for one in snapshots), default=0) for snapshots in own]
+    listed = [catalog.timeline(name) for name in sorted(catalog.timeline_names())]
+    own = (timeline.snapshots for timeline in listed if timeline.name in catalog.own)
+    beginnings = [min((snapshot.time_ms for snapshot in snapshots), default=0) for snapshots in own]
     living: list[Timeline] = []
     ended: list[Timeline] = []
-    for timeline in found:
+    for timeline in listed:
         name = timeline.name
         last_ms = timeline.last_ms()
         if name in catalog.own:
             # Its last state may have lasted until the next timeline began.
-            ended_ms = min((one for one in beginnings if one > last_ms), default=last_ms)
+            ended_ms = min(
+                (begin_ms for begin_ms in beginnings if begin_ms > last_ms), default=last_ms
+            )
             is_over = name != present and ended_ms < rule.horizon_ms
             (ended if is_over else living).append(timeline)
         elif name in catalog.others:
@@ -147,13 +153,13 @@ def purge(catalog: Catalog, present: str, origin: Origin, rule: Rule, now_ms: in
             if heard_ms < min(rule.horizon_ms, now_ms - SILENT_MS):
                 ended.append(timeline)
     files: list[SegmentFile | SnapshotFile] = [
-        file for one in living for file in covered(one.files, now_ms - MERGED_STAY_MS)
+        file for timeline in living for file in covered(timeline.files, now_ms - MERGED_STAY_MS)
     ]
     files += expired(living, ended, rule)
-    ended_names = {one.name for one in ended}
-    promising = {one.name for one in ended if one.files}
+    ended_names = {timeline.name for timeline in ended}
+    promising = {timeline.name for timeline in ended if timeline.files}
     # Those of living timelines come first: their removal needs no room for a new manifest.
-    for file in sorted(dict.fromkeys(files), key=lambda one: one.timeline in ended_names):
+    for file in sorted(dict.fromkeys(files), key=lambda file: file.timeline in ended_names):
         if file.timeline in promising:  # its manifest must no longer name its transactions
             promising.remove(file.timeline)
             manifest = catalog.manifests.get(file.timeline, Manifest(origin))

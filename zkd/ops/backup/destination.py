@@ -1,4 +1,4 @@
-"""The configured backup destination: a directory, or shell commands."""
+"""The configured backup destination: a directory, or shell commands for S3, restic or ssh."""
 
 from __future__ import annotations
 
@@ -64,7 +64,8 @@ def is_configured(config: Config) -> bool:
 
 
 def state_of(config: Config) -> BackupState:
-    """What the server remembers of the destination of the keys backup.*, which are not checked."""
+    """Return the server's record of the destination in the keys backup.*, without checking those
+    keys."""
     if config.backup_to is not None:
         return BackupState(config.data_dir, name_for(os.path.normpath(config.backup_to)))
     return BackupState(config.data_dir, config.backup_name or name_for(config.backup_put))
@@ -177,7 +178,7 @@ class CommandStore(Store):
         return f"{name} at {self.where}"
 
     def resend(self) -> list[str]:
-        """Send the files again whose command failed or was interrupted; their names."""
+        """Resend the files whose command failed or was interrupted, and return their names."""
         paths = self._state.unsent()
         for path in paths:
             self._send(path)

@@ -38,13 +38,13 @@ class BackupJob:
     def timelines(self) -> list[Timeline]:
         """The timelines at the destination. OperatorError if none has a snapshot or a segment."""
         store = self.destination.store
-        found = timelines(store)
-        if not any(one.pieces() for one in found):
+        listed = timelines(store)
+        if not any(timeline.pieces() for timeline in listed):
             mend = "mount its volume, or run `zkd backup`"
             if isinstance(store, CommandStore) and store.commands.list is None:
                 mend = "run `zkd backup`; if this is not the server's machine, set backup.list"
             raise OperatorError("no backup found", store.where, mend)
-        return found
+        return listed
 
     def prepare_writing(self, *, create: bool) -> None:
         """Require backup.put of a destination of commands. With `create`, make a directory for the

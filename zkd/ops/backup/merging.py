@@ -24,12 +24,12 @@ class Merger:
         if last is not None and (last.last != segment.after or last.last_ms > segment.first_ms):
             stack.clear()  # within a file there is no gap, and the times do not go back
         stack.append((0, segment))
-        if sum(len(one.content) for _, one in stack) >= SEGMENT_BYTES:
-            parts = [one for _, one in stack]
+        if sum(len(part.content) for _, part in stack) >= SEGMENT_BYTES:
+            parts = [part for _, part in stack]
             stack.clear()
             return Segment.joined(parts) if len(parts) > 1 else None
         merged = None
         while len(stack) >= FAN_IN and (level := stack[-1][0]) == stack[-FAN_IN][0]:
-            merged = Segment.joined([one for _, one in stack[-FAN_IN:]])
+            merged = Segment.joined([part for _, part in stack[-FAN_IN:]])
             stack[-FAN_IN:] = [(level + 1, merged)]
         return merged

@@ -50,7 +50,7 @@ def _rows(timeline: Timeline, sizes: Mapping[str, int]) -> Iterator[dict[str, An
         if before is not None:
             yield row("nothing", Span(before.last, span.first, before.last_ms, span.first_ms), [])
         files: list[SnapshotFile | SegmentFile] = [
-            *(one for one in timeline.snapshots if span.first <= one.zxid <= span.last),
+            *(file for file in timeline.snapshots if span.first <= file.zxid <= span.last),
             *(file for file in timeline.files if span.first < file.last <= span.last),
         ]
         yield row("one moment" if span.first == span.last else "every moment", span, files)

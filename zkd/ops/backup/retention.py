@@ -25,7 +25,10 @@ class Rule:
 
 def base_of(timeline: Timeline, horizon_ms: float) -> SnapshotFile | None:
     """The snapshot that restores the moment `horizon_ms`: the last one that is not younger."""
-    return next((one for one in reversed(timeline.snapshots) if one.time_ms <= horizon_ms), None)
+    return next(
+        (snapshot for snapshot in reversed(timeline.snapshots) if snapshot.time_ms <= horizon_ms),
+        None,
+    )
 
 
 def expired(
@@ -47,28 +50,28 @@ def expired(
         segments += timeline.files
         old += timeline.snapshots
     periodic = _periodic([*old, *needed], rule)
-    return [*sorted(segments, reverse=True), *(one for one in old if one not in periodic)]
+    return [*sorted(segments, reverse=True), *(file for file in old if file not in periodic)]
 
 
 def _periodic(snapshots: Sequence[SnapshotFile], rule: Rule) -> set[SnapshotFile]:
     """The newest snapshot, and the last one of each period. They are ordered by time, because the
     zxids of different timelines cannot be compared."""
     ordered = sorted(snapshots, key=lambda snapshot: (snapshot.time_ms, snapshot))
-    found = [
+    candidates = [
         retention.KeptSnapshot(Path(snapshot.name), number, snapshot.time_ms / 1000, 0)
         for number, snapshot in enumerate(ordered)
     ]
     counts = retention.RetentionRule(1, rule.hourly, rule.daily, rule.weekly, 0, math.inf)
-    return set(ordered) - {ordered[one.zxid] for one in retention.superfluous(found, counts)}
+    return set(ordered) - {ordered[kept.zxid] for kept in retention.superfluous(candidates, counts)}
 
 
 def covered(files: Iterable[SegmentFile], before_ms: float = math.inf) -> list[SegmentFile]:
     """The segments of one timeline that lie within a larger one which ends before `before_ms`."""
-    found = []
+    redundant = []
     reach = -1
-    for file in sorted(files, key=lambda one: (one.after, -one.last)):
+    for file in sorted(files, key=lambda file: (file.after, -file.last)):
         if file.last <= reach:
-            found.append(file)
+            redundant.append(file)
         elif file.last_ms < before_ms:
             reach = file.last
-    return found
+    return redundant

@@ -90,7 +90,8 @@ def _explained(error: OSError | apsw.Error, data_dir: Path) -> OperatorError:
 
 
 def _with_remedy_for_units(error: OperatorError, file: Path | None) -> OperatorError:
-    """The units of systemd see a directory as read-only unless a drop-in names it."""
+    """Add a remedy to the error for a read-only directory: a systemd unit needs a drop-in that
+    names it."""
     if getattr(error.__cause__, "errno", None) != errno.EROFS:
         return error
     return OperatorError(
@@ -166,22 +167,22 @@ class Follower:
 
 def warnings_of(done: Round) -> list[str]:
     """The texts that say what a round has found wrong with the destination."""
-    found = [
-        f"timeline {one} comes from another copy of this data or from another ensemble, so a "
+    texts = [
+        f"timeline {contender} comes from another copy of this data or from another ensemble, so a "
         "restore would not use this server's latest state; if this server is the right one, run "
         "zkd backup once with --take-over"
-        for one in done.contenders
+        for contender in done.contenders
     ]
     if done.shortfall_ms:
-        found.append(
+        texts.append(
             "the backup has a gap within backup.keep.transactions; `zkd backup list` shows it"
         )
     if done.omitted:
-        found.append(
+        texts.append(
             "some transactions cannot be backed up, because they have left the log and the history "
             "omits their values (history.omit); back up more often or raise log.retain"
         )
-    return found
+    return texts
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,8 +217,8 @@ class EditedCommands:
             self.destination.state.record_command(name_for(self.config.backup_put))
 
     def warnings(self) -> list[str]:
-        """Before the first file of a command: a text for each earlier command whose files would be
-        forgotten if both reach the same place."""
+        """Before a command's first file, return a warning for each earlier command whose files
+        would be forgotten if both write to the same place."""
         state = self.destination.state
         if not self.destination.spools or state.sent():
             return []

@@ -244,12 +244,12 @@ class Sender:
     # -- transactions --------------------------------------------------------------------------
 
     def _send_missing(self, source: Timeline, stored: Timeline, done: Round) -> Iterator[Segment]:
-        """Continue each span of `stored` as far as `source` can, and yield what was sent. That also
-        replaces files that were lost. Gaps that purging has made stay."""
+        """Continue each span of `stored` as far as `source` can, and yield each sent segment. This
+        also replaces lost files, but not purged ones."""
         base = base_of(stored, self._rule().horizon_ms)
         end = max((piece.last for piece in source.pieces()), default=0)
         spans = stored.spans()
-        gaps = [(one.last, other.first) for one, other in pairwise(spans)]
+        gaps = [(span.last, other.first) for span, other in pairwise(spans)]
         for after, upto in [*gaps, *((span.last, MAX_ZXID) for span in spans[-1:])]:
             if base is not None and after < base.zxid:
                 continue
@@ -390,7 +390,7 @@ class Sender:
         if last or time.monotonic() - written >= every_s:
             old = catalog.manifests.get(place.name, place.manifest)
             pieces = catalog.timeline(place.name).pieces()
-            sent = min(one.first for one in pieces)
+            sent = min(span.first for span in pieces)
             first = min(sent, sent if first is None else first) if old.first is None else old.first
             manifest = replace(old, zxid=done.zxid, time_ms=complete_ms or 0, first=first)
             if done.zxid == old.zxid and (complete_ms is None or place.successors):

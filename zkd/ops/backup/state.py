@@ -105,13 +105,14 @@ class BackupState:
         shutil.rmtree(other.folder)
 
     def command(self) -> str | None:
-        """The `name_for` the command backup.put of the last good round; None if it is unknown."""
+        """Return the `name_for` of the backup.put command in the last good round; None if it is
+        unknown."""
         with contextlib.suppress(FileNotFoundError):
             return (self.folder / "command").read_text(errors="replace")
         return None
 
     def record_command(self, name: str) -> None:
-        """Record the `name_for` the command backup.put after a good round."""
+        """Record the `name_for` of the backup.put command after a good round."""
         self._write(self.folder / "command", [name.encode()])
 
     def sent(self) -> dict[str, int]:

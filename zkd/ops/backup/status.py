@@ -53,9 +53,9 @@ def read(data_dir: Path, name: str) -> BackupStatus | None:
         good_s, seconds = (
             None if fields[key] is None else _finite(fields[key]) for key in ("good_s", "seconds")
         )
-        found = _finite(fields.get("shortfall_s", 0)), bool(fields.get("ambiguous"))
+        metrics = _finite(fields.get("shortfall_s", 0)), bool(fields.get("ambiguous"))
         return BackupStatus(
-            _finite(fields["first_s"]), good_s, seconds, str(fields["error"]), *found
+            _finite(fields["first_s"]), good_s, seconds, str(fields["error"]), *metrics
         )
     except (OSError, *BAD_JSON):
         return None
@@ -88,7 +88,7 @@ def record_failure(data_dir: Path, name: str, error: str) -> None:
 
 
 def configured_name(data_dir: Path) -> str | None:
-    """The `State.name` of the server's own destination; None if none is recorded."""
+    """The `BackupState.name` of the server's own destination; None if none is recorded."""
     try:
         return (data_dir / FOLDER / CONFIGURED).read_text(errors="replace").strip() or None
     except OSError:
@@ -96,7 +96,8 @@ def configured_name(data_dir: Path) -> str | None:
 
 
 def record_configured(data_dir: Path, name: str | None) -> None:
-    """Record the `State.name` of the server's own destination, or that the server has none."""
+    """Record the `BackupState.name` of the server's own destination, or that the server has
+    none."""
     if name is None:
         with contextlib.suppress(OSError):
             (data_dir / FOLDER / CONFIGURED).unlink()
@@ -136,12 +137,12 @@ def gauges(data_dir: Path, *, configured: bool) -> dict[str, Callable[[], float 
 
     return {
         "zkd_backup_age_seconds": lambda: age(BACKUP),
-        "zkd_backup_failed": of(BACKUP, lambda one: int(bool(one.error))),
+        "zkd_backup_failed": of(BACKUP, lambda status: int(bool(status.error))),
         "zkd_backup_verify_age_seconds": lambda: age(VERIFY),
-        "zkd_backup_verify_failed": of(VERIFY, lambda one: int(bool(one.error))),
-        "zkd_backup_restore_seconds": of(VERIFY, lambda one: one.seconds),
-        "zkd_backup_shortfall_seconds": of(BACKUP, lambda one: round(one.shortfall_s, 1)),
-        "zkd_backup_ambiguous": of(BACKUP, lambda one: int(one.ambiguous)),
+        "zkd_backup_verify_failed": of(VERIFY, lambda status: int(bool(status.error))),
+        "zkd_backup_restore_seconds": of(VERIFY, lambda status: status.seconds),
+        "zkd_backup_shortfall_seconds": of(BACKUP, lambda status: round(status.shortfall_s, 1)),
+        "zkd_backup_ambiguous": of(BACKUP, lambda status: int(status.ambiguous)),
     }
 
 
@@ -158,16 +159,16 @@ def summary(config: Config) -> dict[str, Any]:
     }
 
 
-def _attempts(found: BackupStatus | None, *, is_backup: bool) -> dict[str, Any] | None:
-    if found is None:
+def _attempts(status: BackupStatus | None, *, is_backup: bool) -> dict[str, Any] | None:
+    if status is None:
         return None
     fields: dict[str, Any] = {
-        "good_ms": None if found.good_s is None else int(found.good_s * 1000),
-        "failed": bool(found.error),
-        "error": found.error or None,
+        "good_ms": None if status.good_s is None else int(status.good_s * 1000),
+        "failed": bool(status.error),
+        "error": status.error or None,
     }
     if is_backup:
-        fields |= {"shortfall_seconds": round(found.shortfall_s), "ambiguous": found.ambiguous}
+        fields |= {"shortfall_seconds": round(status.shortfall_s), "ambiguous": status.ambiguous}
     return fields
 
 
@@ -176,10 +177,10 @@ def _snapshots(paths: Iterable[Path]) -> dict[str, Any]:
     for path in paths:
         with suppress(FileNotFoundError):  # it has just been purged
             files.append(path.stat())
-    times = [int(one.st_mtime * 1000) for one in files]
+    times = [int(file.st_mtime * 1000) for file in files]
     return {
         "count": len(files),
-        "bytes": sum(one.st_size for one in files),
+        "bytes": sum(file.st_size for file in files),
         "oldest_ms": min(times, default=None),
         "newest_ms": max(times, default=None),
     }

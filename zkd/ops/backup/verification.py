@@ -124,7 +124,9 @@ def _restore(job: BackupJob, scratch: Path, progress: Progress) -> tuple[Trial, 
         except OperatorError:
             attempts -= 1
             segments = set(timeline.files).difference(covered(timeline.files))
-            used = {file.name for file in segments} | {one.name for one in timeline.snapshots}
+            used = {file.name for file in segments} | {
+                snapshot.name for snapshot in timeline.snapshots
+            }
             if not attempts or used <= set(timeline.store.names()):
                 raise
 
@@ -132,19 +134,19 @@ def _restore(job: BackupJob, scratch: Path, progress: Progress) -> tuple[Trial, 
 def _newest(job: BackupJob) -> Timeline:
     """The last timeline, of this server if it has one there. Of several that cannot be ordered it
     is the one that was written last: the backup itself warns of those."""
-    found = [one for one in job.timelines() if one.pieces()]
+    written = [timeline for timeline in job.timelines() if timeline.pieces()]
     own = job.destination.state.timelines()
-    last, doubtful = last_of([one for one in found if one.name in own] or found)
-    return max([*last, *doubtful], key=lambda one: one.spans()[-1].last_ms)
+    last, doubtful = last_of([timeline for timeline in written if timeline.name in own] or written)
+    return max([*last, *doubtful], key=lambda timeline: timeline.spans()[-1].last_ms)
 
 
-def _read_all(found: list[Timeline], progress: Progress) -> tuple[int, list[OperatorError]]:
+def _read_all(timelines: list[Timeline], progress: Progress) -> tuple[int, list[OperatorError]]:
     """Return the number of good files in these timelines, and the damaged and missing ones.
     Segments that were merged into a larger one are left out, as a restore leaves them out."""
     good = 0
     faults: list[OperatorError] = []
     files: list[tuple[Timeline, SegmentFile | SnapshotFile]] = []
-    for timeline in found:
+    for timeline in timelines:
         faults += _missing(timeline)
         good += timeline.has_manifest
         segments = sorted(set(timeline.files).difference(covered(timeline.files)), reverse=True)
@@ -178,9 +180,11 @@ def _missing(timeline: Timeline) -> Iterator[OperatorError]:
     place, name = timeline.store.place, timeline.name
     before = None
     for span in timeline.spans():
-        first = max((one.last for one in timeline.files if one.after == span.first), default=None)
+        first = max(
+            (file.last for file in timeline.files if file.after == span.first), default=None
+        )
         if first is not None and not any(
-            span.first <= one.zxid <= first for one in timeline.snapshots
+            span.first <= snapshot.zxid <= first for snapshot in timeline.snapshots
         ):
             if before is None:
                 what = f"the base snapshot for the transactions after 0x{span.first:x} is missing"

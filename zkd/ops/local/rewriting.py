@@ -74,7 +74,8 @@ def put_back(
             # only change what is there need not be quiet for this to end.
             take(config, DEFAULT_FORMAT, live, committed=session.zxid)
     raise OperatorError(
-        f"clients kept writing: the last pass had to revert {plural(difference.differing, 'znode')}",
+        "clients kept writing: the last pass had to revert "
+        f"{plural(difference.differing, 'znode')}",
         "the ensemble",
         "stop the clients that keep creating znodes, then " + AGAIN,
     )

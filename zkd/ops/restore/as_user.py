@@ -129,12 +129,13 @@ class Reducer:
         """The number of created children of each znode that is created or gets a child."""
 
     def leaves(self, present: Row | None, past: Row | None) -> bool:
-        """Leaves alone what the user may not read, with all below it."""
+        """Whether to leave a znode unchanged, because the user may not read it or one of its
+        ancestors."""
         row = present or past
         assert row is not None
         path = join(row[0], row[1])
         parent = parent_and_name(path)[0]
-        now, then = (None if one is None else one[2:] for one in (present, past))
+        now, then = (None if row is None else row[2:] for row in (present, past))
         if parent in self._listed and self._user.may_read(path, now, then):
             self._listed.add(path)
             if now is not None and then is not None and self._has_other_type(now, then):

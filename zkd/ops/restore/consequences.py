@@ -100,15 +100,16 @@ class Change(NamedTuple):
 
 @lru_cache(maxsize=1024)
 def gains(old: bytes | None, new: bytes | None, perms: int = Perm.ALL) -> tuple[Gain, ...]:
-    """Who has one of `perms` under the new ACL, and not under the old one."""
-    found = acls.encode(gained(acls.parse(old), acls.parse(new)))
-    entries = (one for one in acls.parse(acls.redact(found)) if one[0] & perms)
+    """Return the identities that have one of `perms` under the new ACL, but not under the old
+    one."""
+    added = acls.encode(gained(acls.parse(old), acls.parse(new)))
+    entries = (entry for entry in acls.parse(acls.redact(added)) if entry[0] & perms)
     return tuple(Gain(scheme, id_, letters(own & perms)) for own, scheme, id_ in entries)
 
 
 @dataclass(slots=True)
 class _Growth:
-    """Znodes and bytes that are added: at the end, and at most on the way."""
+    """The znodes and bytes that a restore adds: in total, and at the peak."""
 
     total: tuple[int, int] = (0, 0)
     peak: tuple[int, int] = (0, 0)
@@ -132,7 +133,7 @@ def exceeded_limits(
     begin with a text, in their order. `at_peak`: a limit also counts on the way to the end.
     Raises RowDamaged, also for znodes that do not change."""
     stored = {join(*row[:2]): row[2] for row in subtree(present, QUOTA)}
-    restored = {one.path: one.after and one.after[0] for one in changes(QUOTA)}
+    restored = {change.path: change.after and change.after[0] for change in changes(QUOTA)}
     old, new = _quotas(stored), _quotas(stored | restored)
     owners = {path: tenant for tenant in tenants for path in tenant.paths}
     by_quota: dict[str, _Growth] = defaultdict(_Growth)
@@ -143,7 +144,7 @@ def exceeded_limits(
             by_quota[prefix].add(change)
         if tenant := next((owners[path] for path in above if path in owners), None):
             by_tenant[tenant].add(change)
-    found = []
+    exceeded = []
     for prefix, limits in new.items():
         added = by_quota[prefix].peak if at_peak else by_quota[prefix].total
         is_new = limits != old.get(prefix)
@@ -157,12 +158,12 @@ def exceeded_limits(
             ):
                 kind, limit = (HARD_QUOTA, hard) if hard > -1 else (SOFT_QUOTA, soft)
                 if (is_new or more > 0) and -1 < limit < now + more:
-                    found.append(ExceededLimit(kind, prefix, unit, limit, now + more))
+                    exceeded.append(ExceededLimit(kind, prefix, unit, limit, now + more))
     for tenant, growth in by_tenant.items():
-        found += _of_tenant(present, tenant, growth.peak if at_peak else growth.total)
+        exceeded += _of_tenant(present, tenant, growth.peak if at_peak else growth.total)
         if 0 < (limit := tenant.metadata_bytes) < growth.metadata:
-            found.append(ExceededLimit(TENANT, tenant.name, METADATA, limit, growth.metadata))
-    return found
+            exceeded.append(ExceededLimit(TENANT, tenant.name, METADATA, limit, growth.metadata))
+    return exceeded
 
 
 def _of_tenant(

@@ -122,7 +122,8 @@ class Preview:
 
 @contextmanager
 def present_tree(server: Config, committed: int | None) -> Iterator[CurrentTree]:
-    """A server's tree. `committed`: up to where the log of a member is. Raises OperatorError."""
+    """Open a server's current tree. `committed` is a member's last committed zxid. Raises
+    OperatorError."""
     upto = MAX_ZXID if committed is None else committed
     with leaving_no_trace(), explained(server.data_dir, "see `zkd check`"):
         tree = open_current(server.data_dir, server.data_log_dir, tree_settings(server), upto=upto)
@@ -256,8 +257,8 @@ def _with_consequences(plan: Plan, present: CurrentTree, past: RowSource, server
     for verb, path in plan.steps():
         if verb == CHANGE or (verb == CREATE and plan.replaced):
             now, then = present.node(path), past.node(path)
-            if now and then and (found := gains(now[2], then[2])):
-                widened.append(WidenedAcl(path, found))
+            if now and then and (gained := gains(now[2], then[2])):
+                widened.append(WidenedAcl(path, gained))
     try:
         exceeded = exceeded_limits(changes, present, server.tenants)
     except RowDamaged as error:  # in znodes that the restore does not need
@@ -325,7 +326,8 @@ def _other_than(path: str, present: Row | None, wanted: Row | None) -> bool:
 
 
 def _not_left_over(first: Plan, began: int) -> Leaves:
-    """What the second pass leaves alone, after a first one that began at this zxid."""
+    """Return the `Leaves` function of the second pass, after a first pass that began at the zxid
+    `began`."""
 
     def leaves(present: Row | None, wanted: Row | None) -> bool:
         if wanted is None or present is None:

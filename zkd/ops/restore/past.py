@@ -63,11 +63,11 @@ class PastTree:
         return ", ".join(parts)
 
     def remarks(self) -> list[str]:
-        """The lines that say what else there was to choose from."""
-        return [f"skipped timeline {printable(one)}" for one in self.passed_over.values()]
+        """Return the lines that name the skipped timelines."""
+        return [f"skipped timeline {printable(text)}" for text in self.passed_over.values()]
 
     def chosen(self) -> dict[str, Any]:
-        """What was chosen, for JSON."""
+        """Return the JSON fields that describe the chosen source."""
         return {
             "time": None if self.time_ms is None else time_text(self.time_ms),
             "timeline": self.timeline,
@@ -78,8 +78,8 @@ class PastTree:
 
 @dataclass(frozen=True, slots=True)
 class RestoreSource:
-    """What is restored. `path` is the argument SOURCE. Without it the source is the history of the
-    server that is restored, or with `from_backup` its backup."""
+    """The source of a restore. `path` is the argument SOURCE. Without it, the source is the
+    server's own history, or its backup if `from_backup` is set."""
 
     path: Path | None
     from_backup: bool
@@ -95,7 +95,7 @@ class RestoreSource:
             return None
         if not path.is_dir():
             return None if is_configuration(path) else path
-        is_history = self.moment is not None or any(parse(one.name) for one in path.iterdir())
+        is_history = self.moment is not None or any(parse(file.name) for file in path.iterdir())
         return None if is_history else path
 
     @contextmanager
@@ -138,9 +138,11 @@ def _described(
     elif is_related is None:
         recorded = history_store(server).path
         own = (
-            one for one in history.timelines if (recorded / ManifestFile(one.name).name).exists()
+            timeline
+            for timeline in history.timelines
+            if (recorded / ManifestFile(timeline.name).name).exists()
         )
-        is_own = is_own or any(comparable(one, point.timeline) for one in own)
+        is_own = is_own or any(comparable(timeline, point.timeline) for timeline in own)
     return PastTree(
         reader,
         history.where,
@@ -149,7 +151,7 @@ def _described(
         history.identity_at(point),
         history.highest_zxid(),
         tuple(history.given_up(point)),
-        {one.name: timeline_text(one) for one in history.passed_over(point)},
+        {timeline.name: timeline_text(timeline) for timeline in history.passed_over(point)},
         is_own,
     )
 

@@ -1,7 +1,7 @@
 """Replaces a stopped server's files with a past tree, or with files that a restore moved aside.
 
-What was there is moved into a directory `replaced-...`, never removed
-(zkd/storage/snapshots/restore.py).
+The old files are moved into a directory `replaced-...`, never removed
+(zkd/storage/snapshots/restore.py). `accept_log_end` lets a server start whose log has lost its end.
 """
 
 from __future__ import annotations
@@ -98,8 +98,8 @@ class StoppedServer:
     def previewed(
         self, source: RestoreSource, existing: ExistingData, *, other_ensemble: bool
     ) -> Iterator[Preview]:
-        """What `restore` would do, as the writes of a live restore with the same result. Raises
-        what `restore` would raise, except that a running server is only named as a refusal."""
+        """Yield the plan of `restore`, as the writes of a live restore with the same result. Raises
+        the errors of `restore`, except that a running server is only reported as a refusal."""
         server = self.server
         refusal = f"the server is running; {WHILE_RUNNING}" if is_running(server) else None
         request = Request(
@@ -265,8 +265,8 @@ def require_log(server: Config) -> None:
 def accept_log_end(server: Config) -> GivenUp:
     """Let the log of a stopped server end where it does. After an OperatorError nothing is given
     up. A tree that cannot be read is reported first, because it must be repaired first."""
-    for found in check_tree_readable(server.data_dir, server.data_log_dir):
-        raise OperatorError(found.what, found.where, found.mend)
+    for finding in check_tree_readable(server.data_dir, server.data_log_dir):
+        raise OperatorError(finding.what, finding.where, finding.mend)
     folders = Folders(server.data_dir, server.data_log_dir)
     standalone = not server.distributed and not _was_member(server)
     reached = highest_zxid(folders)
@@ -277,7 +277,7 @@ def accept_log_end(server: Config) -> GivenUp:
         return standalone and promised > end  # a member gets the rest from its leader
 
     def prepare(end: int, promised: int) -> None:
-        """All that must be durable before a server can start with the shorter log."""
+        """Write everything that must be durable before a server can start with the shorter log."""
         with writing(folders.data):
             if renews(end, promised):
                 order_end_of_sessions(folders.data / END_SESSIONS_NAME)

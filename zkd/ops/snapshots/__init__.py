@@ -1,1 +1,1 @@
-"""A server's current tree, and snapshots in the formats that plugins provide."""
+"""Takes and reads snapshots in the formats that plugins provide."""

@@ -58,7 +58,7 @@ def native_file(path: Path, raw: Mapping[str, str], settings: TreeSettings) -> I
 def _candidates(path: Path, raw: Mapping[str, str]) -> list[SnapshotFormat]:
     """The formats whose suffix the file has. Without one, all formats for a file of no native
     format."""
-    forms = [one.item for one in loader.load(raw, "snapshot").snapshots]
+    forms = [plugin.item for plugin in loader.load(raw, "snapshot").snapshots]
     forms = [form for form in forms if form.name not in NATIVE]
     named = [form for form in forms if _has_suffix(path, form)]
     return named or ([] if _is_native(path) else forms)
@@ -105,7 +105,8 @@ def _is_native(path: Path) -> bool:
 
 
 def _written(source: SnapshotSource, folder: Path, settings: TreeSettings) -> Path:
-    """Raises ValueError if the znodes do not have the source's digest."""
+    """Write a plugin's snapshot to a tree file. Raises ValueError if the znodes do not match the
+    source's digest."""
     writer = GenerationWriter(folder, 0, os.urandom(16), settings)
     with closing(writer.db):
         writer.nodes((node.path, node.data, node.stat, node.acl) for node in source.nodes())

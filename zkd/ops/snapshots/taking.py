@@ -51,8 +51,8 @@ _UNFINISHED: Final = re.compile(r"snapshot\..*-\d+" + re.escape(TEMPORARY))
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """What was done. `fresh`: false if the snapshot of this zxid was there already, and is sound.
-    `removed`: older ones. Sizes in bytes, times in seconds."""
+    """The result of `take`. `fresh` is false if an intact snapshot of this zxid already existed.
+    `removed` are the purged older snapshots. Sizes are in bytes, times in seconds."""
 
     path: Path
     format: str
@@ -133,10 +133,12 @@ def _check_output(output: Path) -> None:
 def _format(config: Config, name: str) -> SnapshotFormat:
     """The format of this name, from the plugins that are installed."""
     plugins = loader.load(config.raw, "snapshot")
-    formats = {one.item.name: one.item for one in reversed(plugins.snapshots)}
+    formats = {plugin.item.name: plugin.item for plugin in reversed(plugins.snapshots)}
     if name in formats:
         return formats[name]
-    refusals = "; ".join(f"{one.source} was rejected: {one.reason}" for one in plugins.refused)
+    refusals = "; ".join(
+        f"{plugin.source} was rejected: {plugin.reason}" for plugin in plugins.refused
+    )
     raise OperatorError(
         f"no plugin provides the snapshot format {name!r}" + (f" ({refusals})" if refusals else ""),
         "--format, or snapshot.format",
@@ -147,7 +149,7 @@ def _format(config: Config, name: str) -> SnapshotFormat:
 def _write(
     config: Config, form: SnapshotFormat, tree: CurrentTree, output: Path | None
 ) -> tuple[Path, bool]:
-    """Write, check, publish; the file, and whether it is new."""
+    """Write, verify and publish a snapshot. Returns its path, and whether it is new."""
     path = output or config.data_dir / FOLDER / f"snapshot.{tree.zxid:x}{form.suffix}"
     temporary = path.with_name(f"{path.name}-{os.getpid()}{TEMPORARY}")
     claim = contextlib.ExitStack()
@@ -205,27 +207,27 @@ def _publish(temporary: Path, path: Path) -> None:
 
 
 def _parts(path: Path) -> Iterator[Path]:
-    """A temporary file, and what its format has beside it."""
-    found = path.parent.glob(glob.escape(path.name) + "*")
-    return (one for one in found if one.name != path.name + LOCK_SUFFIX)
+    """Yield a temporary file and the companion files of its format."""
+    paths = path.parent.glob(glob.escape(path.name) + "*")
+    return (part for part in paths if part.name != path.name + LOCK_SUFFIX)
 
 
 def _verify(form: SnapshotFormat, path: Path, zxid: int) -> None:
     try:
-        found = form.verify(path)
+        stored = form.verify(path)
     except ValueError as error:
         raise OperatorError(
             f"the snapshot is damaged: {error}", str(path), "check the tree with `zkd check`"
         ) from error
-    if found != zxid:
-        raise OperatorError(f"the snapshot's zxid is 0x{found:x}, not 0x{zxid:x}", str(path), "")
+    if stored != zxid:
+        raise OperatorError(f"the snapshot's zxid is 0x{stored:x}, not 0x{zxid:x}", str(path), "")
 
 
 # -- old ones --------------------------------------------------------------------------------------
 
 
 def whole_snapshots(data_dir: Path) -> list[Path]:
-    """All snapshots in dataDir/snapshots, without what is being written or was interrupted."""
+    """Return all snapshots in dataDir/snapshots, except unfinished ones."""
     return [path for path in (data_dir / FOLDER).glob("snapshot.*") if TEMPORARY not in path.name]
 
 
@@ -269,7 +271,7 @@ def _old_snapshots(
         return []
     if forms is None:
         plugins = loader.load(config.raw, "snapshot")
-        forms = {one.item.name: one.item for one in plugins.snapshots}.values()
+        forms = {plugin.item.name: plugin.item for plugin in plugins.snapshots}.values()
     there = {form.name: _whole(folder, form) for form in forms}
     free = os.statvfs(folder)
     own = sum(path.stat().st_size for path in folder.iterdir() if path.is_file())
@@ -284,34 +286,36 @@ def _old_snapshots(
     )
     if count is not None:
         rule = RetentionRule(count, hourly=0, daily=0, weekly=0, by_hand_s=0, room=rule.room)
-    return [one.path for found in there.values() for one in superfluous(found, rule)]
+    return [
+        snapshot.path for snapshots in there.values() for snapshot in superfluous(snapshots, rule)
+    ]
 
 
 def _whole(folder: Path, form: SnapshotFormat) -> list[KeptSnapshot]:
     """The snapshots of a format, compressed or not. Empty files and other names are left out."""
     plain = re.escape(re.sub(r"\.(gz|snappy)$", "", form.suffix))
     pattern = re.compile(rf"snapshot\.([0-9a-f]{{1,16}}){plain}(\.gz|\.snappy)?")
-    found = []
+    snapshots = []
     for path in folder.iterdir():
         match = pattern.fullmatch(path.name)
         with contextlib.suppress(FileNotFoundError):  # another process has removed it
             if match is not None and (at := path.stat()).st_size:
                 by_hand = by_hand_mark(path).exists()
-                found.append(
+                snapshots.append(
                     KeptSnapshot(path, int(match[1], 16), at.st_mtime, at.st_size, by_hand)
                 )
-    return found
+    return snapshots
 
 
 def remove_interrupted(folder: Path) -> None:
-    """Remove what a snapshot that was killed has left."""
+    """Remove the temporary files of snapshots whose process was killed."""
     remove_abandoned(folder, _UNFINISHED)
 
 
 @contextlib.contextmanager
 def _smoothly(path: Path) -> Iterator[None]:
-    """Bring what is written to the disk all the time: one large fsync at the end would make the
-    server's own wait."""
+    """Sync the file at intervals within the block, because one large fsync at the end would delay
+    the server's syncs."""
     over = threading.Event()
 
     def sync() -> None:
