@@ -6,6 +6,7 @@ own, so that storage is not tested with the code that it works for.
 
 from __future__ import annotations
 
+import random
 import struct
 import zlib
 from collections.abc import Callable, Sequence
@@ -16,6 +17,7 @@ from typing import Any
 from tests.harness.wire import RAW_STAT
 from zkd.storage.engine import Engine
 from zkd.storage.settings import StorageSettings
+from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.reader import Node, TreeReader, open_tree
 from zkd.storage.treefile.schema import EMPTY_DIGEST, FRESH_NODES
 from zkd.tree.effects import CHANGED, CLOSED, CREATED, DELETED, SESSION, STAT, Effect
@@ -224,3 +226,47 @@ def feed(engine: Engine, txns: Sequence[tuple[Any, ...]], size: int = 1) -> None
     """Append in batches of `size`."""
     for i in range(0, len(txns), size):
         engine.append(list(txns[i : i + size]))
+
+
+EAGER = StorageSettings(flush_interval_s=0.0, log_wal_bytes=64 * 1024, reserve_bytes=4096)
+
+
+def random_txns(model: Model, rng: random.Random, count: int) -> list[tuple[Any, ...]]:
+    """Creates, sets, deletes, ephemerals, sessions and errors, all valid."""
+    txns = [model.session(7), model.session(8)]
+    live: list[str] = []
+    for i in range(count):
+        roll = rng.random()
+        if roll < 0.35 or not live:
+            top = rng.choice([p for p in live if not model.owners.get(p)] or [""])
+            path = f"{'' if rng.random() < 0.5 else top}/n{i}"
+            owner = rng.choice([0, 0, 7, 8])
+            txns.append(model.create(path, rng.choice([None, b"", b"x" * (i % 50)]), owner))
+            live.append(path)
+        elif roll < 0.75:
+            txns.append(model.set(rng.choice(live), bytes([i % 256]) * rng.randrange(200)))
+        elif roll < 0.85:
+            txns.append(model.error())
+        else:
+            leaves = [p for p in live if not any(q.startswith(p + "/") for q in live)]
+            path = rng.choice(leaves)
+            live.remove(path)
+            txns.append(model.delete(path))
+    return txns
+
+
+def other_tree(seed: int = 3) -> Model:
+    model = Model()
+    random_txns(model, random.Random(seed), 300)
+    return model
+
+
+def write_tree(writer: GenerationWriter, model: Model, rng: random.Random) -> None:
+    """The model's tree, in any order and with stats as a snapshot has them."""
+    nodes = [
+        (path, node[0], node[1][:52] + bytes(8) + node[1][60:], node[2])
+        for path, node in expected(model).items()
+    ]
+    rng.shuffle(nodes)
+    assert writer.nodes(nodes) == len(nodes)
+    writer.sessions(model.sessions.items())

@@ -15,6 +15,7 @@ import apsw
 import pytest
 from storage_model import (
     CLOSE,
+    EAGER,
     SMALL,
     Model,
     dump,
@@ -23,6 +24,7 @@ from storage_model import (
     feed,
     make_body,
     open_engine,
+    random_txns,
     work_until,
 )
 
@@ -38,32 +40,6 @@ from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.schema import EMPTY_BYTES, EMPTY_DIGEST, EMPTY_NODES
 from zkd.storage.txnlog.keeper import STEP_BYTES, TAIL_BYTES
 from zkd.storage.txnlog.log import LogReader
-
-EAGER = StorageSettings(flush_interval_s=0.0, log_wal_bytes=64 * 1024, reserve_bytes=4096)
-
-
-def random_txns(model: Model, rng: random.Random, count: int) -> list[tuple[Any, ...]]:
-    """Creates, sets, deletes, ephemerals, sessions and errors, all valid."""
-    txns = [model.session(7), model.session(8)]
-    live: list[str] = []
-    for i in range(count):
-        roll = rng.random()
-        if roll < 0.35 or not live:
-            top = rng.choice([p for p in live if not model.owners.get(p)] or [""])
-            path = f"{'' if rng.random() < 0.5 else top}/n{i}"
-            owner = rng.choice([0, 0, 7, 8])
-            txns.append(model.create(path, rng.choice([None, b"", b"x" * (i % 50)]), owner))
-            live.append(path)
-        elif roll < 0.75:
-            txns.append(model.set(rng.choice(live), bytes([i % 256]) * rng.randrange(200)))
-        elif roll < 0.85:
-            txns.append(model.error())
-        else:
-            leaves = [p for p in live if not any(q.startswith(p + "/") for q in live)]
-            path = rng.choice(leaves)
-            live.remove(path)
-            txns.append(model.delete(path))
-    return txns
 
 
 def test_a_fresh_tree_is_apache_zookeepers(tmp_path: Path) -> None:

@@ -14,8 +14,17 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from storage_model import SMALL, Model, dump, expected, open_engine, work_until
-from test_engine import random_txns
+from storage_model import (
+    SMALL,
+    Model,
+    dump,
+    expected,
+    open_engine,
+    other_tree,
+    random_txns,
+    work_until,
+    write_tree,
+)
 
 from tests.harness.data_files import new_generation
 from zkd.base.errors import OperatorError
@@ -24,7 +33,6 @@ from zkd.storage.engine import Engine
 from zkd.storage.errors import TreeDamaged
 from zkd.storage.files import tree_path
 from zkd.storage.repair.check import check
-from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.schema import FRESH_NODES
 from zkd.storage.txnlog.log import LogReader
@@ -34,23 +42,6 @@ CONFIG = "/zookeeper/config"
 ZXID = 5 << 32 | 17
 
 
-def other_tree(seed: int = 3) -> Model:
-    model = Model()
-    random_txns(model, random.Random(seed), 300)
-    return model
-
-
-def write(writer: GenerationWriter, model: Model, rng: random.Random) -> None:
-    """The model's tree, in any order and with stats as a snapshot has them."""
-    nodes = [
-        (path, node[0], node[1][:52] + bytes(8) + node[1][60:], node[2])
-        for path, node in expected(model).items()
-    ]
-    rng.shuffle(nodes)
-    assert writer.nodes(nodes) == len(nodes)
-    writer.sessions(model.sessions.items())
-
-
 def test_the_new_tree_replaces_tree_log_and_epochs(tmp_path: Path) -> None:
     old, new = Model(), other_tree()
     engine = open_engine(tmp_path, SMALL)
@@ -58,7 +49,7 @@ def test_the_new_tree_replaces_tree_log_and_epochs(tmp_path: Path) -> None:
     engine.append(random_txns(old, random.Random(1), 50))
     reader = open_tree(tmp_path / "data", tmp_path / "log", cache_bytes=1 << 20)
     writer = new_generation(engine)
-    write(writer, new, random.Random(2))
+    write_tree(writer, new, random.Random(2))
     assert writer.finish(ZXID) == new.digest
     engine.switch_generation(ZXID, (5, 4))
     assert (engine.generation, engine.durable, engine.tree_zxid) == (2, ZXID, ZXID)
@@ -125,7 +116,7 @@ def test_the_rows_behind_a_snapshot_are_pending(tmp_path: Path) -> None:
     engine.open_incarnation()
     engine.append(random_txns(Model(), random.Random(1), 50))
     writer = new_generation(engine)
-    write(writer, new, random.Random(2))
+    write_tree(writer, new, random.Random(2))
     writer.finish(ZXID)
     new.zxid = ZXID
     rows = [new.create("/r0"), new.create("/r1"), new.set("/r0", b"x"), new.create("/r3")]
@@ -149,7 +140,7 @@ def test_a_tree_that_holds_later_changes_is_not_flushed_before_all_of_them(tmp_p
     engine, new = open_engine(tmp_path, settings), other_tree()
     engine.open_incarnation()
     writer = new_generation(engine)
-    write(writer, new, random.Random(2))
+    write_tree(writer, new, random.Random(2))
     writer.finish(ZXID)
     new.zxid = ZXID
     rows = [(txn[0], txn[5]) for txn in [new.create("/r0"), new.create("/r1"), new.create("/r2")]]
@@ -193,11 +184,11 @@ def test_a_member_shows_its_own_configuration(tmp_path: Path) -> None:
 def test_an_abandoned_or_unfinished_tree_is_removed(tmp_path: Path) -> None:
     engine = open_engine(tmp_path, SMALL)
     writer = new_generation(engine)
-    write(writer, other_tree(), random.Random(2))
+    write_tree(writer, other_tree(), random.Random(2))
     writer.abandon()
     assert not writer.path.exists()
     writer = new_generation(engine)
-    write(writer, other_tree(), random.Random(2))
+    write_tree(writer, other_tree(), random.Random(2))
     writer.finish(7)
     with pytest.raises(TreeDamaged, match="not the expected tree"):
         engine.switch_generation(8)
@@ -215,7 +206,7 @@ def test_an_abandoned_or_unfinished_tree_is_removed(tmp_path: Path) -> None:
 def test_a_source_that_makes_no_sense_is_refused(tmp_path: Path, path: str, why: str) -> None:
     engine = open_engine(tmp_path, SMALL)
     writer = new_generation(engine)
-    write(writer, Model(), random.Random(2))
+    write_tree(writer, Model(), random.Random(2))
 
     def rest() -> None:
         writer.nodes([(path, b"", bytes(68), None)])
@@ -227,16 +218,16 @@ def test_a_source_that_makes_no_sense_is_refused(tmp_path: Path, path: str, why:
     engine.close()
 
 
-CHILD = """
+CHILD = f"""
 import random, sys
 from pathlib import Path
-from storage_model import SMALL, open_engine
-from test_generation import ZXID, new_generation, other_tree, write
+from storage_model import SMALL, open_engine, other_tree, write_tree
+from tests.harness.data_files import new_generation
 engine = open_engine(Path(sys.argv[1]), SMALL)
 writer = new_generation(engine)
-write(writer, other_tree(), random.Random(2))
-writer.finish(ZXID)
-engine.switch_generation(ZXID, (5, 5))
+write_tree(writer, other_tree(), random.Random(2))
+writer.finish({ZXID})
+engine.switch_generation({ZXID}, (5, 5))
 engine.close()
 """
 

@@ -7,11 +7,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.cli.test_log import create
+from zkd.base.jute import records as rec
+from zkd.base.jute import txn
+from zkd.base.jute.protocol import Op
 from zkd.storage.txnlog.log import ALL_ZXIDS, MAX_ZXID, LogWriter
 from zkd.storage.txnlog.scan import Fault, ZkdLog
 
 LATER = 2 << 32
+
+
+def create(zxid: int, path: str) -> bytes:
+    header = txn.TxnHeader(0x100, 0, zxid, 0, Op.CREATE)
+    return txn.encode(header, rec.CreateTxn(path, b"data", (), False, 1))
 
 
 @pytest.fixture

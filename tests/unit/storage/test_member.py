@@ -7,8 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from storage_model import SMALL, Model, dump, expected, feed, open_engine, work_until
-from test_engine import random_txns
+from storage_model import SMALL, Model, dump, expected, feed, open_engine, random_txns, work_until
 
 from zkd.storage.txnlog.log import LogReader
 from zkd.storage.txnlog.mark import read_mark

@@ -16,8 +16,7 @@ from typing import Any
 
 import apsw
 import pytest
-from storage_model import SMALL, Model, dump, expected, feed, open_engine
-from test_engine import random_txns
+from storage_model import SMALL, Model, dump, expected, feed, open_engine, random_txns
 
 from tests.harness.data_files import compress, verify
 from zkd.base import failpoints

@@ -11,8 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from storage_model import SMALL, Model, dump, expected, open_engine, work_until
-from test_engine import EAGER, random_txns
+from storage_model import EAGER, SMALL, Model, dump, expected, open_engine, random_txns, work_until
 
 from tests.harness.data_files import new_generation, take, verify
 from zkd import config as configuration

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from machines import EMPTY, Clock, Machine, Version, history_of, named, restored
 
+from zkd import cli
 from zkd.base.errors import OperatorError
 from zkd.ops.archive import recording
 from zkd.ops.archive.manifest import Origin
@@ -212,3 +213,21 @@ def test_a_later_restore_does_not_fill_the_gap_of_a_snapshot(machine, clock, tmp
     begin_history(machine.install(later, machine.ensemble))
     write(machine, clock)
     assert machine.backup().gap
+
+
+def test_a_damaged_server_refuses_the_backup_of_another_ensemble(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    clock = Clock(monkeypatch)
+    own, other = (
+        Machine(tmp_path / f"data-{n}", tmp_path / f"backup-{n}").install(EMPTY, named(n))
+        for n in (1, 2)
+    )
+    for machine in (own, other):
+        machine.write(clock)
+        machine.backup()
+    (own.data / "tree-1.db").write_bytes(b"damaged" * 1000)
+    target = ["--data", str(own.data), "--replace"]
+    assert cli.main(["restore", str(other.to), *target]) == 2
+    assert "--other-ensemble" in capsys.readouterr().err
+    assert cli.main(["restore", str(own.to), *target]) == 0

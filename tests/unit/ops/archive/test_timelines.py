@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import closing
+from datetime import datetime
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from zkd.ops.archive.callers import JOURNAL, OPEN, Caller, Callers, journal_line
 from zkd.ops.archive.changes import ChangeFinder
 from zkd.ops.archive.history import ArchiveHistory, Moment
 from zkd.ops.archive.manifest import Manifest, Origin
+from zkd.ops.archive.moments import time_in
 from zkd.ops.archive.packing import Damaged
 from zkd.ops.archive.segment import Segment, zxid_of
 from zkd.ops.archive.timeline import put_manifest, put_segment, timelines
@@ -146,3 +148,32 @@ def test_a_file_that_is_removed_while_others_are_read_is_a_gap(tmp_path: Path) -
     (timeline,) = timelines(archive(tmp_path, (0, 3), (3, 5)))
     timeline.store.remove(timeline.files[0].name)
     assert [one.after for one in timeline.segments()] == [3]
+
+
+def ms(text: str) -> float:
+    return datetime.fromisoformat(f"{text}Z").timestamp() * 1000
+
+
+NOW = ms("2026-03-01T09:30:15.250")
+
+
+@pytest.mark.parametrize(
+    ("text", "meant"),
+    [
+        ("02:00", "2026-03-01T02:00"),
+        ("2:00:30Z", "2026-03-01T02:00:30"),
+        ("23:00", "2026-02-28T23:00"),
+        ("today", "2026-03-01T00:00"),
+        ("Yesterday", "2026-02-28T00:00"),
+        ("yesterday 02:00 UTC", "2026-02-28T02:00"),
+    ],
+)
+def test_a_time_of_day_and_the_names_of_days(text: str, meant: str) -> None:
+    moment = time_in(text, NOW)
+    assert moment is not None
+    assert moment.time_ms == ms(meant)
+
+
+@pytest.mark.parametrize("text", ["", "24:00", "2:0", "02:60", "tomorrow", "yesterday 2"])
+def test_other_texts_are_no_times(text: str) -> None:
+    assert time_in(text, NOW) is None

@@ -1,4 +1,4 @@
-"""A stopped server's files where nothing can be written: a read-only volume, or a full disk."""
+"""Files on a disk that cannot be written, or that fails to read a sound tree."""
 
 from __future__ import annotations
 
@@ -6,16 +6,22 @@ import os
 import shutil
 import tempfile
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+from faulty_vfs import faulty
 from storage_model import Model, feed, open_engine
 
 from tests.harness import disks
 from zkd.plugins.trees import open_current, reading_tree
-from zkd.storage.errors import DiskFull
+from zkd.server.frontend.reading.cache import Cache
+from zkd.server.frontend.reading.tree_view import TreeView
+from zkd.storage.database import keep_wal
+from zkd.storage.errors import DiskFull, RowDamaged
 from zkd.storage.files import LOG_NAME, MARK_NAME, OLD_LOG_NAME, OLD_MARK_NAME
 from zkd.storage.repair.check import check
+from zkd.storage.treefile.reader import TreeReader
 from zkd.tree.settings import TreeSettings
 
 NOBODY = 65534
@@ -96,3 +102,37 @@ def test_a_wal_in_a_read_only_directory_is_no_damage(folder: Path, name: str) ->
     assert said.startswith("OperatorError")
     assert "read-only" in said or "chown" in said
     assert "zkd restore" not in said
+
+
+def test_a_failed_read_points_to_the_disk_and_the_reader_continues(tmp_path: Path) -> None:
+    with closing(open_engine(tmp_path)) as engine:
+        engine.open_incarnation()
+        feed(engine, [Model().create("/a", b"sound")])
+    path = tmp_path / "data" / "tree-1.db"
+    with faulty() as faults, closing(TreeReader(path, vfs="faulty")) as reader:
+        keep_wal(reader.db)  # this VFS would report the failed checkpoint of a reader
+        faults.arm("read", "", "eio")
+        with pytest.raises(RowDamaged) as raised:
+            reader.node("/a")
+        assert reader.refresh() == 1
+        assert reader.node("/a")[0] == b"sound"
+    assert "dmesg" in raised.value.mend
+
+
+def test_a_front_end_takes_unreadable_ephemerals_for_locks(tmp_path: Path) -> None:
+    with closing(open_engine(tmp_path)) as engine:
+        engine.open_incarnation()
+        feed(engine, [Model().create("/a", b"sound")])
+    path = tmp_path / "data" / "tree-1.db"
+    with faulty() as faults, closing(TreeReader(path, vfs="faulty")) as reader:
+        keep_wal(reader.db)
+        view = TreeView(reader, lambda: reader, Cache(1 << 20), TreeSettings())
+        for read in (lambda: view.ephemerals(7), lambda: reader.count_below("/")):
+            faults.arm("read", "", "eio")
+            with pytest.raises(RowDamaged):
+                read()
+            reader.refresh()
+        faults.arm("read", "", "eio")
+        assert view.may_own_ephemerals(7)
+        reader.refresh()
+        assert not view.may_own_ephemerals(7)
