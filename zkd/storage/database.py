@@ -56,7 +56,7 @@ Otherwise None."""
 INDEX_HEADER_BYTES = 96
 """The size of the two copies of the WAL index header, at the start of a `-shm`."""
 _INDEX_FRAMES = Struct("=14xHI")
-"""`szPage` and `mxFrame` in that header, in the byte order of the machine."""
+"""The fields `szPage` and `mxFrame` of the WAL index header, in the machine's byte order."""
 REWRITE_BYTES = 1 << 20
 
 
@@ -259,7 +259,7 @@ def never_repeated(path: Path) -> Iterator[None]:
 
 
 def keep_wal(db: apsw.Connection) -> None:
-    """Do not checkpoint and remove the WAL when this connection is closed."""
+    """Prevent SQLite from checkpointing and removing the WAL when this connection is closed."""
     db.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
 
 
@@ -330,7 +330,8 @@ def revalidate_wal(path: Path) -> None:
 
 
 def _write_again(path: Path, size: int) -> None:
-    """Make the start of the WAL dirty in the page cache: readers may be using those frames."""
+    """Rewrite the first `size` bytes of the WAL, so that the next sync writes them. Readers may be
+    using those frames."""
     with open_descriptor(wal_path(path), os.O_RDWR | os.O_CLOEXEC) as fd:
         at = 0
         while piece := os.pread(fd, min(REWRITE_BYTES, size - at), at):

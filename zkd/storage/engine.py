@@ -274,8 +274,9 @@ class Engine:
         return number
 
     def _remove_next_tree(self) -> None:
-        """Free the space of a snapshot that was not installed. A refused commit that names it may
-        be complete in the WAL, and valid after a crash, until another commit overwrites it."""
+        """Remove the file of a snapshot that was not installed. A refused commit that names the
+        file may be complete in the WAL and valid after a crash, so another commit overwrites it
+        first."""
         self._guarded(self.log.open_incarnation)
         remove_tree(tree_path(self.data_dir, self.generation + 1))
         self.owns_next_tree = False

@@ -66,7 +66,7 @@ class LogBehind(OperatorError):
 
 
 class DiskFull(OperatorError):
-    """There is no room to open the files."""
+    """The disk is too full to open the files."""
 
     def __init__(self, where: str) -> None:
         super().__init__("the disk is full", where, "free disk space; no data was lost")

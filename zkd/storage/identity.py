@@ -59,7 +59,8 @@ def write(data_dir: Path, identity: EnsembleIdentity) -> None:
 
 
 def settle(data_dir: Path) -> EnsembleIdentity:
-    """Give the data of a standalone server an ID, unless they have one. Raises OperatorError."""
+    """Give a standalone server's data an ID if it has none, and return its identity. Raises
+    OperatorError."""
     identity = read(data_dir)
     if not identity.settled:
         identity = identity.named(new_id(), settled=True)

@@ -449,7 +449,7 @@ class StorageProcess:
             self.metrics.reset()
 
     def _statistics(self, asked: Statistics) -> Reply:
-        """Return the statistics of the storage process (see status/answers.py)."""
+        """Return the statistics of the storage process (zkd/telemetry/status/answers.py)."""
         engine = self.engine
         answer: dict[str, Any] = {
             "name": self.child.name,

@@ -57,8 +57,8 @@ def tree_fault(meta: LogMeta, tree_zxid: int, generation: int, claims: MarkClaim
 def was_copied_before_tree(
     meta: LogMeta, end: int, tree_zxid: int, claims: MarkClaims | None
 ) -> bool:
-    """Whether log and mark agree with each other, and the tree is later than both. A log that loses
-    its end leaves the mark ahead of it; a copy of a running server's files does not."""
+    """Whether the log and the mark agree, but the tree is ahead of both, as in a copy of a running
+    server's files. A log that has lost its end would be behind its mark."""
     agree = claims is not None and claims.cut == meta.cut and not missing(meta, end, 0, claims)[0]
     return agree and tree_zxid > end
 

@@ -364,8 +364,8 @@ def _check_log(opened: Opened, settings: StorageSettings, progress: Progress | N
 
 
 def _is_copy(opened: Opened, settings: StorageSettings) -> bool:
-    """Whether only a copy explains a tree that is ahead of its log. A dataLogDir of its own may be
-    an older volume, and with forceSync=no a power failure takes log and mark back together."""
+    """Whether a tree that is ahead of its log can only come from a copy of a running server. Other
+    causes are a separate dataLogDir on an older volume, and a power failure with forceSync=no."""
     log, tree = opened.log, opened.tree
     return (
         settings.force_sync

@@ -147,7 +147,7 @@ class Difference:
         """The wanted counter of `_parent`, the last parent looked up; None if that znode is missing
         or ephemeral in the snapshot."""
         self._filled = "?"
-        """The parent of the last created node."""
+        """The parent of the znode that was created last."""
         self._next_counters: Iterator[int] = iter(())
         """The values of the counter of `_filled` for its next created children."""
 

@@ -135,8 +135,8 @@ def _zxids_in(folder: Path) -> Iterator[int]:
 
 
 def identity_moves(data_dir: Path, new: EnsembleIdentity | None) -> tuple[list[Path], list[Move]]:
-    """Write the next identity beside the present one. Returns the file to put aside, if there is
-    one, and the move that makes the next identity valid. None leaves the data without one."""
+    """Write the identity `new` to NEW_IDENTITY. Returns the old identity file to move aside, if
+    any, and the move that installs the new one. If `new` is None, the data gets no identity."""
     present, fresh = data_dir / IDENTITY_NAME, data_dir / NEW_IDENTITY
     aside = [present] if present.exists() else []
     if new is None:

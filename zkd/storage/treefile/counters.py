@@ -86,7 +86,7 @@ class TopCounters:
 
     @property
     def scanning(self) -> bool:
-        """Whether `scan` has something to do."""
+        """Whether a scan of the tree is unfinished."""
         return self._place is not None
 
     def scan(self, db: apsw.Connection) -> None:

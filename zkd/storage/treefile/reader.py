@@ -56,7 +56,7 @@ SLICE: Final = 256
 
 
 class TreeReader:
-    """A consistent snapshot of the tree on disk (`zkd.tree`'s Base)."""
+    """A consistent view of the tree on disk at one zxid. It implements `Base` of zkd/tree."""
 
     zxid: int
     digest: int
@@ -179,7 +179,7 @@ class TreeReader:
             raise self._reported(f"the tree has {count} znodes instead of {self.node_count - 1}")
 
     def verify(self) -> None:
-        """Raises RowDamaged unless all znodes and sessions match their checksums."""
+        """Raise RowDamaged unless all znodes and sessions match their checksums."""
         self.sessions()
         for _ in self.nodes():
             pass

@@ -69,7 +69,7 @@ RETRY_S = 1.0
 CYCLE_S = 2.0
 """The length of the cycle in which each member of an ensemble has one slot."""
 OVERDUE_WALS = 3
-"""A WAL of this many times its size is checkpointed without waiting for the member's slot."""
+"""The multiple of `tree_wal_bytes` at which a checkpoint no longer waits for the member's slot."""
 
 PUT_OWNER = "INSERT OR REPLACE INTO ephemeral VALUES(?, ?)"
 DELETE_OWNER = "DELETE FROM ephemeral WHERE owner = ? AND path = ?"

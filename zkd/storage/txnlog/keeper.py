@@ -37,8 +37,8 @@ PURGE_ROWS = 256
 """The number of rows that one purge removes. This rewrites 90 KB of pages for small rows, and the
 next append's fsync has to wait for them."""
 PURGE_SLACK = 64
-"""In quiet moments the log is purged when it is longer than allowed by 1/PURGE_SLACK. Otherwise it
-may get twice as long."""
+"""While no write is waiting, the purge starts when the log exceeds its limit by 1/PURGE_SLACK.
+Under load it starts at twice the limit."""
 HOLD_BYTES_MAX = 2 << 30
 HOLD_SHARE = 10
 """The purge waits for the history while the log is below HOLD_BYTES_MAX, and below 1/HOLD_SHARE of
@@ -58,7 +58,8 @@ WAL_STEP_BYTES = 1 << 20
 RETRY_S = 1.0
 """The pause between a full disk and the next checkpoint."""
 SLOT_S = 0.15
-"""A member's slot for a step. It is short because a busy WAL is full within a few seconds."""
+"""The length of a member's slot for a checkpoint step. It is short because a busy WAL fills within
+seconds."""
 
 
 class LogKeeper:

@@ -53,7 +53,7 @@ JOINED = (
 """Joins the bodies of a range of rows. SQLite does not guarantee their order, so the caller must
 verify the chain of checksums."""
 JOINED_ROW_BYTES = 4096
-"""Rows of this size or more are not joined by SQLite."""
+"""The mean row size from which `LogReader.joined` concatenates rows in Python instead of SQLite."""
 JOINED_ROWS_FIRST = 64
 JOINED_BYTES = 96 << 10
 JOINED_BYTES_MAX = 4 << 20
