@@ -12,14 +12,14 @@ from rich.console import Console
 from rich.table import Table
 
 from zkd.cli import options
-from zkd.ops.client.load import WORKLOADS, Plan, Result, plan_for, run
+from zkd.ops.client.load import WORKLOADS, BenchPlan, Result, plan_for, run
 from zkd.ops.client.target import Target
 
 LIMITED_FROM = 0.85
 """Share of a core from which the generator counts as the limit."""
 
 
-def summary(plan: Plan, result: Result) -> dict[str, Any]:
+def summary(plan: BenchPlan, result: Result) -> dict[str, Any]:
     """The result as a JSON object; times in microseconds."""
     p50, p90, p99, p999, top = result.quantiles_us(0.5, 0.9, 0.99, 0.999, 1.0)
     return {

@@ -25,7 +25,7 @@ from zkd.cli.serve import USAGE as SERVE_USAGE
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class Subcommand:
     """A subcommand: its module below zkd.cli, its name there, and the line that describes it."""
 
     module: str
@@ -34,58 +34,62 @@ class Entry:
 
 
 TABLE = {
-    "serve": Entry("commands", "serve", "Run a server in the foreground."),
-    "init": Entry("init", "init", "Create a server's directories and myid file."),
-    "install-service": Entry(
+    "serve": Subcommand("commands", "serve", "Run a server in the foreground."),
+    "init": Subcommand("init", "init", "Create a server's directories and myid file."),
+    "install-service": Subcommand(
         "install_service", "install_service", "Install a systemd service for a server."
     ),
-    "reload": Entry("reload", "reload", "Reload a server (used by systemctl reload)."),
-    "container": Entry(
+    "reload": Subcommand("reload", "reload", "Reload a server (used by systemctl reload)."),
+    "container": Subcommand(
         "container", "container", "Run a server configured by environment variables."
     ),
-    "config": Entry("config", "config", "Check and explain a configuration file."),
-    "status": Entry("status", "status", "Show the state of running servers."),
-    "top": Entry("top", "top", "Show a live view of a server."),
-    "timeline": Entry("timeline", "timeline", "Show elections, crashes, expirations and stalls."),
-    "locks": Entry("locks", "locks", "Show the holders and waiters of a lock."),
-    "shell": Entry("shell", "shell", "Read and change znodes, like zkCli."),
-    "subtree": Entry("subtree", "subtree", "Export a subtree to a file, or import one."),
-    "cp": Entry("subtree", "cp", "Copy znodes within an ensemble."),
-    "du": Entry("subtree", "du", "Show znode counts and data sizes by subtree."),
-    "sessions": Entry("sessions", "sessions", "List sessions and their ephemeral znodes."),
-    "tenants": Entry("tenants", "tenants", "Show each tenant's usage and limits."),
-    "requests": Entry("requests", "requests", "Show a server's recent requests."),
-    "log": Entry("log", "log", "Inspect a transaction log."),
-    "history": Entry("history", "history", "List who changed a znode, and when."),
-    "history callers": Entry(
+    "config": Subcommand("config", "config", "Check and explain a configuration file."),
+    "status": Subcommand("status", "status", "Show the state of running servers."),
+    "top": Subcommand("top", "top", "Show a live view of a server."),
+    "timeline": Subcommand(
+        "timeline", "timeline", "Show elections, crashes, expirations and stalls."
+    ),
+    "locks": Subcommand("locks", "locks", "Show the holders and waiters of a lock."),
+    "shell": Subcommand("shell", "shell", "Read and change znodes, like zkCli."),
+    "subtree": Subcommand("subtree", "subtree", "Export a subtree to a file, or import one."),
+    "cp": Subcommand("subtree", "cp", "Copy znodes within an ensemble."),
+    "du": Subcommand("subtree", "du", "Show znode counts and data sizes by subtree."),
+    "sessions": Subcommand("sessions", "sessions", "List sessions and their ephemeral znodes."),
+    "tenants": Subcommand("tenants", "tenants", "Show each tenant's usage and limits."),
+    "requests": Subcommand("requests", "requests", "Show a server's recent requests."),
+    "log": Subcommand("log", "log", "Inspect a transaction log."),
+    "history": Subcommand("history", "history", "List who changed a znode, and when."),
+    "history callers": Subcommand(
         "history", "callers", "Answer a `zkd history` query from another member."
     ),
-    "show": Entry("past_trees", "show", "Show a znode as it was at a point in time."),
-    "diff": Entry("past_trees", "diff", "Compare the tree at two points in time."),
-    "sql": Entry("sql", "sql", "Query znodes, sessions and history with SQL."),
-    "shed": Entry("sessions", "shed", "Move some of a server's clients to other servers."),
-    "ensemble": Entry(
+    "show": Subcommand("past_trees", "show", "Show a znode as it was at a point in time."),
+    "diff": Subcommand("past_trees", "diff", "Compare the tree at two points in time."),
+    "sql": Subcommand("sql", "sql", "Query znodes, sessions and history with SQL."),
+    "shed": Subcommand("sessions", "shed", "Move some of a server's clients to other servers."),
+    "ensemble": Subcommand(
         "ensemble.command", "ensemble", "Create, inspect, restart or change an ensemble."
     ),
-    "leader": Entry("leader", "leader", "Transfer leadership to another member."),
-    "snapshot": Entry("snapshot", "snapshot", "Take a snapshot of a server's tree."),
-    "snapshot dump": Entry("snapshot_contents", "dump", "Print the znodes of a snapshot."),
-    "snapshot compare": Entry("snapshot_contents", "compare", "Compare two snapshots."),
-    "backup": Entry("backup", "backup", "Back up a server, once or continuously."),
-    "backup list": Entry("backup", "listing", "Show what a backup can restore."),
-    "backup verify": Entry("backup", "verify", "Verify a backup by restoring it."),
-    "restore": Entry("restore", "restore", "Restore the tree or a subtree to a point in time."),
-    "import": Entry("apache_import", "import_", "Import Apache ZooKeeper data directories."),
-    "export": Entry("apache_export", "export", "Export data in Apache ZooKeeper's format."),
-    "purge": Entry("snapshot", "purge", "Remove old snapshots."),
-    "check": Entry("check", "check", "Check a server's files for damage."),
-    "doctor": Entry("doctor", "doctor", "Diagnose problems of running servers."),
-    "tls": Entry("tls", "tls", "Create, check and renew certificates."),
-    "users": Entry("users", "users", "Manage SASL users and their passwords."),
-    "plugins": Entry("plugins", "plugins", "List the installed plugins."),
-    "bench": Entry("bench", "bench", "Benchmark a server."),
-    "version": Entry("version", "version", "Show the version of zkd."),
-    "help": Entry("commands", "help_", "Show help for zkd or for a command."),
+    "leader": Subcommand("leader", "leader", "Transfer leadership to another member."),
+    "snapshot": Subcommand("snapshot", "snapshot", "Take a snapshot of a server's tree."),
+    "snapshot dump": Subcommand("snapshot_contents", "dump", "Print the znodes of a snapshot."),
+    "snapshot compare": Subcommand("snapshot_contents", "compare", "Compare two snapshots."),
+    "backup": Subcommand("backup", "backup", "Back up a server, once or continuously."),
+    "backup list": Subcommand("backup", "listing", "Show what a backup can restore."),
+    "backup verify": Subcommand("backup", "verify", "Verify a backup by restoring it."),
+    "restore": Subcommand(
+        "restore", "restore", "Restore the tree or a subtree to a point in time."
+    ),
+    "import": Subcommand("apache_import", "import_", "Import Apache ZooKeeper data directories."),
+    "export": Subcommand("apache_export", "export", "Export data in Apache ZooKeeper's format."),
+    "purge": Subcommand("snapshot", "purge", "Remove old snapshots."),
+    "check": Subcommand("check", "check", "Check a server's files for damage."),
+    "doctor": Subcommand("doctor", "doctor", "Diagnose problems of running servers."),
+    "tls": Subcommand("tls", "tls", "Create, check and renew certificates."),
+    "users": Subcommand("users", "users", "Manage SASL users and their passwords."),
+    "plugins": Subcommand("plugins", "plugins", "List the installed plugins."),
+    "bench": Subcommand("bench", "bench", "Benchmark a server."),
+    "version": Subcommand("version", "version", "Show the version of zkd."),
+    "help": Subcommand("commands", "help_", "Show help for zkd or for a command."),
 }
 
 GROUPS = {

@@ -30,7 +30,7 @@ _TABLE_COLUMNS: Final = 120
 """A narrower terminal gets each transaction in several lines."""
 
 
-class Faults:
+class FaultPrinter:
     """Prints each fault on standard error, and counts the ones that are damage."""
 
     def __init__(self) -> None:
@@ -81,7 +81,7 @@ def dump(target: Target, last: int | None, with_data: bool, as_json: bool, **whi
     Checksum errors, missing transactions and a torn end of file are reported on standard error, and
     the other transactions are printed. Exit status: 1 if the log is damaged.
     """
-    faults = Faults()
+    faults = FaultPrinter()
     wanted = Selection(**which)
     with opened_log(target) as source:
         if last is None:
@@ -172,7 +172,7 @@ def stats(target: Target, as_json: bool, **which: Any) -> None:
 
     Exit status: 1 if the log is damaged.
     """
-    faults = Faults()
+    faults = FaultPrinter()
     wanted, statistics = Selection(**which), LogStatistics()
     with opened_log(target) as source:
         for transaction in wanted.transactions(source, faults.tell):

@@ -23,7 +23,7 @@ from zkd.ops.archive.history import Moment, Point
 from zkd.ops.archive.replay import no_such_znode
 from zkd.ops.client.target import Target
 from zkd.ops.client.trees import past_tree, subtree_nodes
-from zkd.ops.diagnosis.znodes import Counts, differences
+from zkd.ops.diagnosis.znodes import DiffCounts, differences
 from zkd.storage.treefile.reader import TreeReader
 
 LINES_COMPARED: Final = 5000
@@ -110,7 +110,7 @@ def diff(
 
     Exit status: 0 if the znodes are equal, 1 if they differ, 2 on error.
     """
-    counts = Counts()
+    counts = DiffCounts()
     with target.history(from_backup=from_backup) as source:
         points = [source.find(moment, timeline) for moment in (a, b)]
         with (

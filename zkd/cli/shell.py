@@ -25,7 +25,7 @@ from zkd.cli.shell_text import Arguments, ShellError
 from zkd.cli.streams import as_printed
 from zkd.ops.client.addresses import config_in
 from zkd.ops.client.requests import REQUEST_MAX
-from zkd.ops.client.session import Client, Event
+from zkd.ops.client.session import Client, WatchedEvent
 from zkd.ops.client.target import Target
 
 _SERVER_OPTIONS = ("-s", "-server", "--server")
@@ -101,7 +101,7 @@ def shell(
                 f"jute.maxbuffer is {limit}{'' if known else ', the default'}"
             )
 
-    def connect(hosts: str, listener: Callable[[Event], None]) -> Client:
+    def connect(hosts: str, listener: Callable[[WatchedEvent], None]) -> Client:
         hosts = target.with_ports(hosts)
         return target.client(
             hosts, timeout, read_only=read_only, listener=listener, on_large=warn_of_size

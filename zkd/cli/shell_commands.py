@@ -23,7 +23,7 @@ from zkd.base.jute.codec import wrap_int
 from zkd.base.jute.protocol import CreateMode, Err, WatcherType
 from zkd.base.jute.records import ACL, WORLD_ALL, Stat
 from zkd.cli import streams
-from zkd.cli.shell_follow import Follower, states
+from zkd.cli.shell_follow import FollowingShell, states
 from zkd.cli.shell_text import Arguments, ShellError, hex_dump, java_list, stat_lines
 from zkd.ops.client import quotas, requests
 from zkd.ops.client.session import ZkError
@@ -72,7 +72,7 @@ class Typist:
         return str(click.prompt(question.rstrip(": "), hide_input=True, err=True))
 
 
-class Surroundings(Follower, Protocol):
+class Surroundings(FollowingShell, Protocol):
     """The shell, as a command sees it."""
 
     announce: bool
@@ -95,7 +95,7 @@ Run = Callable[[Surroundings, Arguments], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Command:
+class CommandSpec:
     """A command: how it is written, its options (name -> takes a value), what it does.
 
     `arguments`, `most`: the least and the greatest number of words beside options. `reads`: it can
@@ -116,7 +116,7 @@ class Command:
         return f"{self.name} {self.usage}"
 
 
-COMMANDS: dict[str, Command] = {}
+COMMANDS: dict[str, CommandSpec] = {}
 
 
 def command(
@@ -126,7 +126,7 @@ def command(
     options = dict.fromkeys(flags, False) | dict.fromkeys(valued, True)
 
     def add(run: Run) -> Run:
-        COMMANDS[name] = Command(name, usage, run, options, **more)
+        COMMANDS[name] = CommandSpec(name, usage, run, options, **more)
         return run
 
     return add
@@ -406,7 +406,7 @@ def _acl(shell: Surroundings, text: str) -> list[ACL]:
     return acl
 
 
-def _file(shell: Surroundings, a: Arguments, empty: requests.Request) -> bytes:
+def _file(shell: Surroundings, a: Arguments, empty: requests.WireRequest) -> bytes:
     """Read the data of --file for a request that is still `empty`. An endless input is read only
     up to the limit."""
     file, data = a.options[FILE], bytearray()

@@ -25,7 +25,7 @@ _TEMPORARY: Final = (Err.CONNECTION_LOSS, Err.SESSION_EXPIRED, Err.SESSION_MOVED
 _MISSING: Final = (-1, -1)
 
 
-class Follower(Protocol):
+class FollowingShell(Protocol):
     """The parts of the shell that --follow uses."""
 
     as_json: bool
@@ -41,7 +41,7 @@ class Follower(Protocol):
 
 
 def states(
-    shell: Follower,
+    shell: FollowingShell,
     path: str,
     read: Callable[[str, bool], tuple[Value, Stat]],
     changed_at: Callable[[Stat], int],
@@ -78,7 +78,7 @@ def states(
 
 
 def _watched(
-    shell: Follower, path: str, read: Callable[[str, bool], tuple[Value, Stat]]
+    shell: FollowingShell, path: str, read: Callable[[str, bool], tuple[Value, Stat]]
 ) -> tuple[Value, Stat] | None:
     """Read a znode and watch it. If it is missing, watch for its creation and return None."""
     while True:

@@ -20,7 +20,7 @@ from zkd.base.escape import printable
 from zkd.cli.shell_commands import COMMANDS, Typist
 from zkd.cli.shell_session import Quit, Shell, names
 from zkd.ops.client.session import ZkError
-from zkd.ops.client.text import Refused
+from zkd.ops.client.text import NotSent
 
 SECRETIVE = ("addauth",)
 """Commands that carry passwords: their lines are not written to the history file."""
@@ -69,7 +69,7 @@ class ShellCompleter(Completer):
         parent, _, beginning = word.rpartition("/")
         try:
             children, _ = self._shell.client.children(parent or "/")
-        except (ZkError, Refused):
+        except (ZkError, NotSent):
             return
         yield from _matching(sorted(children), beginning)
 

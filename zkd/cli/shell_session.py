@@ -20,13 +20,13 @@ from typing import TYPE_CHECKING
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.jute.protocol import Err
-from zkd.cli.shell_commands import COMMANDS, FILE, Command, Typist
+from zkd.cli.shell_commands import COMMANDS, FILE, CommandSpec, Typist
 from zkd.cli.shell_text import Arguments, ShellError, harmless, split
 from zkd.ops.client.connection import CLOSED
 from zkd.ops.client.server_status import DIAGNOSIS_S, wait_for
 from zkd.ops.client.server_status import reason as reasons
-from zkd.ops.client.session import Client, Event, ZkError
-from zkd.ops.client.text import Refused, explain
+from zkd.ops.client.session import Client, WatchedEvent, ZkError
+from zkd.ops.client.text import NotSent, explain
 from zkd.ops.client.tls import Tls
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ class Shell:
     """
 
     hosts: str
-    new_client: Callable[[str, Callable[[Event], None]], Client]
+    new_client: Callable[[str, Callable[[WatchedEvent], None]], Client]
     _: KW_ONLY
     as_json: bool = False
     announce: bool = False
@@ -143,7 +143,7 @@ class Shell:
         state = self._client.state if self._client else "CLOSED"
         return f"[zk: {self.hosts}({state}) {len(self.history)}] "
 
-    def _on_event(self, event: Event) -> None:
+    def _on_event(self, event: WatchedEvent) -> None:
         if self._followed is not None and event.path in (None, self._followed):
             self._woken.set()
         elif self.print_watches and (self.announce or event.type != "None"):
@@ -171,7 +171,7 @@ class Shell:
             if error.code == Err.CONNECTION_LOSS and (reason := self._hindrance()):
                 self.err(f"{self.hosts}: {reason}")
             self.status = 1
-        except Refused as error:
+        except NotSent as error:
             self.err(str(error))
             self.status = error.status if isinstance(error, ShellError) else 1
         sys.stdout.flush()
@@ -210,7 +210,7 @@ class Shell:
                 interrupt.add_note(f"the requests that {name} has already sent may take effect")
             raise
 
-    def _too_many(self, command: Command, surplus: list[str]) -> None:
+    def _too_many(self, command: CommandSpec, surplus: list[str]) -> None:
         """Report surplus words. zkCli ignores them and programs rely on it; a person mistyped."""
         what = f"too many arguments, starting at '{printable(surplus[0])}': {command.usage_line}"
         if " data" in command.usage:

@@ -12,14 +12,14 @@ from collections.abc import Iterable, Mapping
 from zkd.base.escape import printable
 from zkd.base.jute.records import Stat
 from zkd.base.units import hexadecimal
-from zkd.ops.client.text import Refused
+from zkd.ops.client.text import NotSent
 
 _WORD = re.compile(r"""\s*([^"']\S*|"[^"]*"|'[^']*')\s*""")
 _RARE = re.compile(r"[^\n\t\\ -~]+")
 """Characters that may have to be escaped where lines, tabs and backslashes stay as they are."""
 
 
-class ShellError(Refused):
+class ShellError(NotSent):
     """A command that has failed, with the exit status of a one-shot use."""
 
     def __init__(self, message: str, status: int = 1) -> None:

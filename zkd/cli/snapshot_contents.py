@@ -14,7 +14,7 @@ from zkd.cli import options, terminal
 from zkd.cli.znodes import difference_line, print_differences_json, print_node
 from zkd.ops.client.target import Target
 from zkd.ops.client.trees import opened_tree
-from zkd.ops.diagnosis.znodes import Counts, differences
+from zkd.ops.diagnosis.znodes import DiffCounts, differences
 from zkd.plugins.api import SnapshotNode, SnapshotSource
 from zkd.tree.paths import is_below
 
@@ -77,7 +77,7 @@ def compare(a: Path, b: Path, path: str | None, as_json: bool) -> None:
 
     Exit status: 0 if the znodes are equal, 1 if they differ, 2 if a file cannot be read.
     """
-    counts = Counts()
+    counts = DiffCounts()
     with (
         opened_tree(Target(given=str(a)), terminal.tell) as first,
         opened_tree(Target(given=str(b)), terminal.tell) as second,

@@ -19,7 +19,7 @@ from zkd.ops.client.subtree import exporting, importing
 from zkd.ops.client.subtree.counters import STEPS_MAX
 from zkd.ops.client.subtree.exporting import names_files, stored_subtree, znode_of
 from zkd.ops.client.subtree.usage import Usages
-from zkd.ops.client.subtree.writing import Writer
+from zkd.ops.client.subtree.writing import SubtreeWriter
 from zkd.ops.client.target import Target
 from zkd.ops.client.text import explain, some_of
 
@@ -287,7 +287,7 @@ def _tell_refused(refused: list[str]) -> None:
         raise SystemExit(1)
 
 
-def _tell_counters_behind(writer: Writer, remedy: str) -> bool:
+def _tell_counters_behind(writer: SubtreeWriter, remedy: str) -> bool:
     """Name the sequence counters that were not advanced. Return whether there are any."""
     if errors := writer.counters_behind:
         terminal.tell(
@@ -298,7 +298,7 @@ def _tell_counters_behind(writer: Writer, remedy: str) -> bool:
     return bool(errors)
 
 
-def _tell_counts(writer: Writer, *, as_json: bool) -> None:
+def _tell_counts(writer: SubtreeWriter, *, as_json: bool) -> None:
     """Print what a writer has done, or would do."""
     counts = writer.counts
     if as_json:

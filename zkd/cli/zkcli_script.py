@@ -19,7 +19,7 @@ from zkd.base.jute.protocol import Err
 from zkd.cli.shell_session import Quit, Shell, run_lines
 from zkd.ops.client.access import Access
 from zkd.ops.client.java_client import JavaClient, read_properties
-from zkd.ops.client.session import Client, Event, ZkError
+from zkd.ops.client.session import Client, WatchedEvent, ZkError
 from zkd.ops.client.text import Tolerated
 from zkd.ops.container.variables import read_flags
 
@@ -86,7 +86,7 @@ def main(arguments: Sequence[str]) -> int:
     access = JavaClient(values).applied_to(Access(warn=_warn))
     timeout_s = int(options["-timeout"]) / 1000
 
-    def connect(hosts: str, listener: Callable[[Event], None]) -> Client:
+    def connect(hosts: str, listener: Callable[[WatchedEvent], None]) -> Client:
         return access.client(hosts, timeout_s, read_only="-r" in options, listener=listener)
 
     shell = _ZkCli(

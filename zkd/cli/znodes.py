@@ -10,7 +10,7 @@ from zkd.base.omitted import is_omitted
 from zkd.cli import options
 from zkd.ops.client.text import data_object, stat_object
 from zkd.ops.diagnosis.znodes import (
-    Counts,
+    DiffCounts,
     Difference,
     acl_entries,
     acl_text,
@@ -70,7 +70,7 @@ def difference_line(difference: Difference) -> str:
 
 
 def print_differences_json(
-    changes: Iterable[Difference], counts: Counts, trees: dict[str, tuple[Path, int]]
+    changes: Iterable[Difference], counts: DiffCounts, trees: dict[str, tuple[Path, int]]
 ) -> None:
     """Print one JSON object, piece by piece. `trees`: file and zxid under the keys "a" and "b"."""
     head = {name: {"file": str(path), "zxid": hex(zxid)} for name, (path, zxid) in trees.items()}

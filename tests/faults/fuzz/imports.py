@@ -135,7 +135,7 @@ def migrations() -> Iterator[bytes]:
 
 def subtree(data: bytes) -> None:
     """A file is read in each format of `zkd subtree import`. Its znodes must fit into requests."""
-    found: list[lines.Znode] = []
+    found: list[lines.SubtreeZnode] = []
     with suppress(OperatorError):
         lines.top_of(io.BytesIO(data), "")
     with suppress(OperatorError):
@@ -149,9 +149,9 @@ def subtree(data: bytes) -> None:
 
 def subtrees() -> Iterator[bytes]:
     znodes = (
-        lines.Znode("", b"text", rec.WORLD_ALL),
-        lines.Znode("a", b"\0\xff", samples.ANN, lines.TTL, 1000),
-        lines.Znode("a/b", None, rec.WORLD_ALL, lines.EPHEMERAL),
+        lines.SubtreeZnode("", b"text", rec.WORLD_ALL),
+        lines.SubtreeZnode("a", b"\0\xff", samples.ANN, lines.TTL, 1000),
+        lines.SubtreeZnode("a/b", None, rec.WORLD_ALL, lines.EPHEMERAL),
     )
     first = lines.first_line("/app", "2026-12-22T19:00:00Z", 31)
     text = "\n".join([first, *map(lines.line_of, znodes), lines.last_line(len(znodes), 1)])

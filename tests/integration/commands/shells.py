@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness.apache import apache_zookeeper as apache_zookeeper
 from zkd import cli
-from zkd.ops.client.session import Client, Event
+from zkd.ops.client.session import Client, WatchedEvent
 from zkd.testing import server as zkd_server
 
 WITHIN_S = 20.0
@@ -65,8 +65,8 @@ def root(run: Run, request: pytest.FixtureRequest) -> Iterator[str]:
 
 
 @contextmanager
-def connected(hosts: str, **options: object) -> Iterator[tuple[Client, list[Event]]]:
-    events: list[Event] = []
+def connected(hosts: str, **options: object) -> Iterator[tuple[Client, list[WatchedEvent]]]:
+    events: list[WatchedEvent] = []
     client = Client(hosts, listener=events.append, **options)  # type: ignore[arg-type]
     client.start()
     try:

@@ -15,8 +15,8 @@ from tests.harness.variants import slow
 from tests.integration.conftest import RunZkd
 from zkd.base.jute.protocol import Err
 from zkd.ops.client.session import Client, ZkError
-from zkd.ops.client.subtree.lines import Znode
-from zkd.ops.client.subtree.writing import Writer
+from zkd.ops.client.subtree.lines import SubtreeZnode
+from zkd.ops.client.subtree.writing import SubtreeWriter
 from zkd.testing import Server
 from zkd.testing import server as zkd_server
 
@@ -250,7 +250,7 @@ def test_answers_that_are_lost_and_clients_that_come_between(
     with client.transaction() as transaction:
         for i in range(1200):
             transaction.create(f"/app/{i:04d}", b"%d" % i)
-    receive, do = Client.receive, Writer._do
+    receive, do = Client.receive, SubtreeWriter._do
     answers = iter(range(1, 1_000_000))
     others = ["/new/0900"]
 
@@ -260,13 +260,13 @@ def test_answers_that_are_lost_and_clients_that_come_between(
             raise ZkError(Err.CONNECTION_LOSS, path)
         return answer
 
-    def late(self: Writer, znodes: dict[str, Znode], there: Any) -> None:
+    def late(self: SubtreeWriter, znodes: dict[str, SubtreeZnode], there: Any) -> None:
         if others and others[0] in znodes:
             client.create(others.pop(), b"of another client")
         do(self, znodes, there)
 
     monkeypatch.setattr(Client, "receive", lossy)
-    monkeypatch.setattr(Writer, "_do", late)
+    monkeypatch.setattr(SubtreeWriter, "_do", late)
     file = tmp_path / "app.jsonl"
     assert run_zkd("subtree", "export", "/app", server.hosts, "--output", file)[0] == 0
     assert len(file.read_text().splitlines()) == 1203

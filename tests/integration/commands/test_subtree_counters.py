@@ -121,14 +121,14 @@ def test_a_child_that_is_newer_than_its_parents_stat_is_counted(
 
 def test_skipped_ephemerals_count_and_an_empty_container_stays_unused() -> None:
     """A server removes a container that is empty and was used."""
-    tally = counters.Tally()
+    tally = counters.CounterTally()
     for path, kind, counter in (
         ("", lines.PERSISTENT, 2),
         ("empty", lines.CONTAINER, 5),
         ("locks", lines.PERSISTENT, 1),
         ("locks/lock", lines.EPHEMERAL, 0),
     ):
-        tally.note(lines.Znode(path, None, (), kind, counter=counter))
+        tally.note(lines.SubtreeZnode(path, None, (), kind, counter=counter))
     assert tally.needed() == {"locks": 1}
 
 
@@ -171,7 +171,7 @@ def test_a_huge_counter_is_refused_before_any_write(
 
     monkeypatch.setattr(counters, "advance", advance)
     client.create("/huge/locks", makepath=True)
-    with closing(rewriting.Session(Target(data=running.data_dir).sockets)) as session:
+    with closing(rewriting.RestoreSession(Target(data=running.data_dir).sockets)) as session:
         rewriting.write(session, [rewrite.set_counter("/huge/locks", 2_000_000_000)], 1 << 20)
     file = exported(run_zkd, running.hosts, "/huge", tmp_path / "huge")
     for top, command in (
@@ -188,7 +188,7 @@ def test_a_huge_counter_is_refused_before_any_write(
     assert api.send("POST", "/subtree/copy", {"to": "/huge-3"}, path="/huge").status == 201
     assert client.create("/huge-3/locks/", sequence=True) == "/huge-3/locks/2000000000"
 
-    with closing(rewriting.Session(Target(data=running.data_dir).sockets)) as session:
+    with closing(rewriting.RestoreSession(Target(data=running.data_dir).sockets)) as session:
         rewriting.write(session, [rewrite.set_counter("/huge/locks", -2_000_000_000)], 1 << 20)
     assert api.send("POST", "/subtree/copy", {"to": "/wrapped"}, path="/huge").status == 201
     assert client.create("/wrapped/locks/", sequence=True) == "/wrapped/locks/-2000000000"

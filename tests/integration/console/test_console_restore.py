@@ -223,7 +223,7 @@ def test_the_gains_are_those_of_the_default_acl(
     running: Server, client: KazooClient, alice: Api
 ) -> None:
     """The znode is older than its default, which will replace the restored open ACL."""
-    with closing(rewriting.Session(Target(data=running.data_dir).sockets)) as session:
+    with closing(rewriting.RestoreSession(Target(data=running.data_dir).sockets)) as session:
         rewriting.write(session, [rewrite.create("/defaulted", b"", None)], 1 << 20)
     zxid = now(client)
     client.set_acls("/defaulted", ALICE_ONLY)

@@ -102,8 +102,8 @@ def test_zkbench_without_a_server_is_no_result() -> None:
 
 def plan(
     port: int, workload: str, seconds: float = SECONDS[0], keep: bool = False
-) -> benchload.Plan:
-    return benchload.Plan(
+) -> benchload.BenchPlan:
+    return benchload.BenchPlan(
         "127.0.0.1", port, workload, conns=2, depth=4, keys=50, seconds=seconds, warmup=0.0,
         keep=keep,
     )  # fmt: skip

@@ -14,10 +14,10 @@ from zkd.cli.shell_session import Quit, Shell, names, run_lines, usage
 from zkd.cli.shell_text import ShellError
 from zkd.ops.client.access import PASSWORD, Access, credential_of
 from zkd.ops.client.quotas import format_track, parse_track
-from zkd.ops.client.session import Client, Event
+from zkd.ops.client.session import Client, WatchedEvent
 
 
-def no_connection(hosts: str, listener: Callable[[Event], None]) -> Client:
+def no_connection(hosts: str, listener: Callable[[WatchedEvent], None]) -> Client:
     raise AssertionError(f"connected to {hosts}")
 
 
@@ -225,10 +225,12 @@ def test_the_prompt_shows_host_state_and_number(shell: Shell) -> None:
 def test_events_are_printed_unless_watches_are_off(
     shell: Shell, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    shell._on_event(Event("SyncConnected", "NodeCreated", "/a", 7))
-    shell._on_event(Event("SyncConnected", "None", None, -1))  # only an interactive shell tells
+    shell._on_event(WatchedEvent("SyncConnected", "NodeCreated", "/a", 7))
+    shell._on_event(
+        WatchedEvent("SyncConnected", "None", None, -1)
+    )  # only an interactive shell tells
     shell.line("printwatches off")
-    shell._on_event(Event("SyncConnected", "NodeCreated", "/a", 8))
+    shell._on_event(WatchedEvent("SyncConnected", "NodeCreated", "/a", 8))
     assert capsys.readouterr().out == (
         "\nWATCHER::\n\nWatchedEvent state:SyncConnected type:NodeCreated path:/a zxid: 7\n"
     )

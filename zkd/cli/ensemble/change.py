@@ -14,12 +14,12 @@ from zkd.config.servers import OBSERVER, PARTICIPANT, Membership
 from zkd.config.tls.sets import sets_of
 from zkd.ops.client.target import Target
 from zkd.ops.ensemble import changes
-from zkd.ops.ensemble.changes import MembershipChange, Place
-from zkd.ops.ensemble.member import Member
+from zkd.ops.ensemble.changes import Grouping, MembershipChange
+from zkd.ops.ensemble.member import MemberInfo
 from zkd.ops.ensemble.reconfigure import (
     ALLOW_PLAIN,
+    ChangePlan,
     Make,
-    Plan,
     carry_out,
     plain_change,
     plan_of,
@@ -67,7 +67,7 @@ def add(lines: tuple[str, ...], file: Path | None, **given: Any) -> None:
     /zookeeper/config or a superuser. It is normal for a quorum port to be reported as closed: only
     the leader and members of a region listen on it.
     """
-    place = Place(given.pop("group"), given.pop("weight"))
+    place = Grouping(given.pop("group"), given.pop("weight"))
 
     def make(before: Membership, port: int | None) -> MembershipChange:
         return changes.add(before, [changes.read_line(line, port) for line in lines], place)
@@ -109,7 +109,7 @@ def replace(number: int, line: str, file: Path | None, **given: Any) -> None:
     A new server on another host can reuse ID N only if server N is lost. In that case --write
     removes server N and prints the command that adds the new server.
     """
-    place = Place(given.pop("group"), given.pop("weight"))
+    place = Grouping(given.pop("group"), given.pop("weight"))
 
     def make(before: Membership, port: int | None) -> MembershipChange:
         new = changes.read_line(line, port, number)
@@ -126,7 +126,7 @@ def replace(number: int, line: str, file: Path | None, **given: Any) -> None:
 @_changing
 def promote(number: int, **given: Any) -> None:
     """Promote an observer to a voter."""
-    place = Place(given.pop("group"), given.pop("weight"))
+    place = Grouping(given.pop("group"), given.pop("weight"))
     _run(lambda before, port: changes.give_role(before, number, PARTICIPANT, port, place), **given)
 
 
@@ -192,7 +192,7 @@ def _run(make: Make, target: Target, plan: bool, as_json: bool, allow_plain: boo
         raise SystemExit(1)
 
 
-def _show(plan: Plan) -> None:
+def _show(plan: ChangePlan) -> None:
     for joiner in plan.joiners:
         click.echo(printable(f"server {joiner.line.id}: {joiner.line}"))
         member = joiner.member
@@ -212,7 +212,7 @@ def _show(plan: Plan) -> None:
         click.echo(printable(f"refused: {text}"), err=True)
 
 
-def _state(member: Member) -> str:
+def _state(member: MemberInfo) -> str:
     return "open, but not serving" if member.waits else member.status.error or ""
 
 

@@ -13,7 +13,7 @@ from zkd.cli.ensemble.recover import fork, recover
 from zkd.cli.ensemble.restart import restart, upgrade
 from zkd.ops.client.addresses import DEFAULT_PORT
 from zkd.ops.client.target import Target
-from zkd.ops.ensemble.member import Ensemble, Member
+from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.strength import strength_of
 from zkd.ops.ensemble.survey import survey
 
@@ -82,7 +82,7 @@ TWO_LEADERS = (
 )
 
 
-def row(member: Member) -> list[str]:
+def row(member: MemberInfo) -> list[str]:
     """Return a member's cells; a cell is empty if the member does not report its value."""
     facts = member.status.facts
     latency = facts.get("latency_avg_ms")
@@ -100,7 +100,7 @@ def row(member: Member) -> list[str]:
     ]
 
 
-def feed_row(member: Member) -> list[str]:
+def feed_row(member: MemberInfo) -> list[str]:
     """Return a member's cells below `FEED_TITLES`."""
     facts = member.status.facts
     age_s = facts.get("data_age_seconds")
@@ -112,7 +112,7 @@ def _text(value: object) -> str:
     return "" if value is None else str(value)
 
 
-def _silence(member: Member) -> str:
+def _silence(member: MemberInfo) -> str:
     """Return the text that replaces the role of a member that does not serve."""
     if member.status.other_id is not None:
         return "not queried"
@@ -129,7 +129,7 @@ def short_size(count: int) -> str:
     return f"{value:.0f}{unit}" if value >= 10 or not unit else f"{value:.1f}{unit}"
 
 
-def remarks(ensemble: Ensemble) -> list[str]:
+def remarks(ensemble: Survey) -> list[str]:
     """Return the problems of single members, then the number of members that may be lost."""
     lines = [
         f"{member.name}: {text}"
@@ -149,7 +149,7 @@ def remarks(ensemble: Ensemble) -> list[str]:
     return lines
 
 
-def summary(ensemble: Ensemble) -> str:
+def summary(ensemble: Survey) -> str:
     """The voters that serve, and how many of them may be lost."""
     usable = ensemble.usable()
     voters = [line.id for line in ensemble.membership.voters()]
@@ -163,12 +163,12 @@ def summary(ensemble: Ensemble) -> str:
     return f"{serving} of {len(voters)} voters are serving: {strength.lost}"
 
 
-def _witness(ensemble: Ensemble) -> Member | None:
+def _witness(ensemble: Survey) -> MemberInfo | None:
     """A member that accepts writes, which it does only while its leader has a quorum."""
     return next((member for member in ensemble.members if member.status.usable), None)
 
 
-def as_object(ensemble: Ensemble) -> dict[str, Any]:
+def as_object(ensemble: Survey) -> dict[str, Any]:
     """Return the object of `zkd ensemble status --json`."""
     spare = strength_of(ensemble.membership, ensemble.usable()).spare
     return {
@@ -182,7 +182,7 @@ def as_object(ensemble: Ensemble) -> dict[str, Any]:
     }
 
 
-def print_table(ensemble: Ensemble) -> None:
+def print_table(ensemble: Survey) -> None:
     """Print the members and the remarks. Only a terminal gets long names folded."""
     from rich.console import Console
     from rich.table import Table

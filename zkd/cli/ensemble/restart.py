@@ -12,7 +12,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.cli import options
 from zkd.ops.client.target import Target
-from zkd.ops.ensemble.member import Ensemble, Member
+from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.rolling import BY_SSH, COMMAND_TIMEOUT_S, WAIT_S, NotBack, Rolling
 from zkd.ops.ensemble.strength import strength_of
 
@@ -133,8 +133,8 @@ def _roll(
 
 def _show_plan(
     rolling: Rolling,
-    ensemble: Ensemble,
-    left: Sequence[Member],
+    ensemble: Survey,
+    left: Sequence[MemberInfo],
     faults: Sequence[str],
     as_json: bool,
 ) -> None:

@@ -27,7 +27,7 @@ from zkd.base.jute.records import ConnectResponse, ReplyHeader, WatcherEvent
 from zkd.base.sasl.mechanism import SaslFailed
 from zkd.base.system import network
 from zkd.ops.client import login
-from zkd.ops.client.requests import Request
+from zkd.ops.client.requests import WireRequest
 from zkd.ops.client.tls import Tls
 from zkd.ops.client.words import ask
 
@@ -52,7 +52,7 @@ Answer = Future[tuple[int, Reader]]
 
 
 @dataclass(eq=False, repr=False)  # a repr would show passwords
-class Connection:
+class SessionLink:
     """A session's connection to one server at a time.
 
     The callbacks run in the connection's thread. `on_state` gets the states of Apache ZooKeeper's
@@ -67,7 +67,7 @@ class Connection:
     _tls: Tls | None
     _on_state: Callable[[str], None]
     _on_event: Callable[[WatcherEvent, int], None]
-    _first_requests: Callable[[], list[Request]]
+    _first_requests: Callable[[], list[WireRequest]]
 
     def __post_init__(self) -> None:
         self.state = CONNECTING
@@ -77,7 +77,7 @@ class Connection:
         """Set while there is a connection, and after a login has failed."""
         self._password = login.NO_PASSWORD
         self._xid = 0
-        self._queue: deque[tuple[Request, Answer]] = deque()
+        self._queue: deque[tuple[WireRequest, Answer]] = deque()
         self._sent: dict[int, Answer] = {}
         self._received = bytearray()
         self._lock = threading.Lock()
@@ -94,7 +94,7 @@ class Connection:
         self._wake.setblocking(False)
         self._thread.start()
 
-    def submit(self, request: Request, answer: Answer) -> None:
+    def submit(self, request: WireRequest, answer: Answer) -> None:
         """Queue a request. It is not sent if `answer` is cancelled in time."""
         with self._lock:
             if self._wake is None:
@@ -108,7 +108,7 @@ class Connection:
     def close(self) -> None:
         """End the session. An attempt to connect that is in progress ends in the background."""
         closed: Answer = Future()
-        self.submit(Request(Op.CLOSE_SESSION), closed)
+        self.submit(WireRequest(Op.CLOSE_SESSION), closed)
         closed.add_done_callback(lambda _: self._closing.set())
         if self.state == CONNECTING:
             self._closing.set()
@@ -248,7 +248,7 @@ class Connection:
                     self._accepts_writes(*server) for server in self._servers
                 ):
                     return
-                unsent += Request(Op.PING).frame(PING_XID)
+                unsent += WireRequest(Op.PING).frame(PING_XID)
             if unsent:
                 sent_at = time.monotonic()
                 with suppress(BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):

@@ -133,7 +133,7 @@ WITHIN_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
-class Port:
+class ClientPort:
     """A client port. `config` is None if the configuration has errors."""
 
     host: str
@@ -142,7 +142,7 @@ class Port:
     config: Config | None
 
 
-def client_port(examined: Examination) -> Port:
+def client_port(examined: Examination) -> ClientPort:
     """Return the plain client port, or else the secure one. Raises OperatorError.
 
     A configuration with errors still gives the ports in its keys: the file may have been edited
@@ -158,7 +158,7 @@ def client_port(examined: Examination) -> Port:
         else:
             host, number = config.listen_address, config.listen_port
         if 0 < number < 65536:
-            return Port(
+            return ClientPort(
                 "localhost" if host in ANY_HOST else host.strip("[]"), number, secure, config
             )
     if config is None:
@@ -166,7 +166,7 @@ def client_port(examined: Examination) -> Port:
     raise OperatorError("the server has no client port", str(config.source), "set clientPort")
 
 
-def mode(port: Port, client: JavaClient) -> str:
+def mode(port: ClientPort, client: JavaClient) -> str:
     """Return the mode that `srvr` reports. Raises OperatorError if the server does not serve."""
     address = joined(port.host, port.number)
     tls = _tls(port, client) if port.secure else None
@@ -179,7 +179,7 @@ def mode(port: Port, client: JavaClient) -> str:
     raise OperatorError(" ".join(answer.split())[:500] or "the connection was closed", address)
 
 
-def _tls(port: Port, client: JavaClient) -> Tls:
+def _tls(port: ClientPort, client: JavaClient) -> Tls:
     """TLS with the client's stores, or else with the server's own stores."""
     config = port.config
     tls = client.tls() if client.has_stores or config is None else Tls(config=config)

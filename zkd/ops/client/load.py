@@ -60,7 +60,7 @@ _OPEN_ACL = vector(entry.encode() for entry in WORLD_ALL)
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class BenchPlan:
     """What to do. Times in seconds, `size` in bytes, `reads` the share of reads in `mixed`."""
 
     host: str
@@ -81,7 +81,7 @@ class Plan:
     logins: tuple[tuple[str, str], ...] = field(default=(), repr=False)
 
 
-def plan_for(target: Target, root: str, **choices: Any) -> Plan:
+def plan_for(target: Target, root: str, **choices: Any) -> BenchPlan:
     """Return the plan for the first server of a target. `root` is relative to its chroot."""
     servers, chroot = split(target.hosts)
     server, logins = target.for_session(servers[0])
@@ -90,7 +90,9 @@ def plan_for(target: Target, root: str, **choices: Any) -> Plan:
         host = "127.0.0.1"
     timeout_ms = int(min(target.timeout_s * 1000, login.TIMEOUT_MAX_MS))
     root, tls = chroot.rstrip("/") + root, target.context()
-    return Plan(host, port, root=root, timeout_ms=timeout_ms, tls=tls, logins=logins, **choices)
+    return BenchPlan(
+        host, port, root=root, timeout_ms=timeout_ms, tls=tls, logins=logins, **choices
+    )
 
 
 @dataclass(slots=True)
@@ -132,7 +134,7 @@ Source = Callable[["_Session"], "_Request | None"]
 class Bench:
     """One run of a plan. All sessions share it."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: BenchPlan) -> None:
         self.plan = plan
         self.result = Result()
         self.random = random.Random(1)
@@ -417,7 +419,7 @@ class _Session(asyncio.Protocol):
         """End the session, and wait until the connection has ended."""
         assert self._transport is not None
         if self._greeted:
-            self._send(rq.Request(Op.CLOSE_SESSION).frame(self._xid + 1))
+            self._send(rq.WireRequest(Op.CLOSE_SESSION).frame(self._xid + 1))
         else:
             self._transport.abort()
         self._closing = True
@@ -490,7 +492,7 @@ class _Session(asyncio.Protocol):
             bench.result.latencies.append(now - request.sent)
 
 
-def run(plan: Plan, progress: Callable[[str], None] = lambda text: None) -> Result:
+def run(plan: BenchPlan, progress: Callable[[str], None] = lambda text: None) -> Result:
     """Run a plan in an event loop of its own. After Ctrl-C the znodes are deleted, unless a second
     Ctrl-C follows."""
     bench = Bench(plan)

@@ -13,7 +13,7 @@ from zkd.base.jute.records import AuthPacket, ConnectRequest, ReplyHeader, SASLT
 from zkd.base.sasl.digest import CLIENTS, DigestClient, keys
 from zkd.base.sasl.gss import GssClient, Login
 from zkd.base.sasl.mechanism import Mechanism, SaslFailed
-from zkd.ops.client.requests import Request
+from zkd.ops.client.requests import WireRequest
 
 SERVICE: Final = "zookeeper"
 AUTH_XID: Final = -4
@@ -38,10 +38,10 @@ def greeting(
     return buffer(request.encode())
 
 
-def auth(scheme: str, credential: str) -> Request:
+def auth(scheme: str, credential: str) -> WireRequest:
     """Build the request of a login without SASL. Its xid has to be AUTH_XID."""
     secret = credential.encode("utf-8", "surrogateescape")
-    return Request(Op.AUTH, AuthPacket(0, scheme, secret).encode())
+    return WireRequest(Op.AUTH, AuthPacket(0, scheme, secret).encode())
 
 
 def log_in(logins: Sequence[tuple[str, str]], host: str) -> Exchange:
@@ -71,7 +71,7 @@ def _by_sasl(login: Mechanism) -> Exchange:
     xids = count(1)
     token = login.step(b"")
     while token is not None:
-        reply = _accepted((yield Request(Op.SASL, SASLToken(token).encode()).frame(next(xids))))
+        reply = _accepted((yield WireRequest(Op.SASL, SASLToken(token).encode()).frame(next(xids))))
         if login.done:
             return
         challenge = SASLToken.decode(reply).token

@@ -15,7 +15,7 @@ from zkd.base.jute.protocol import CreateMode, Err
 from zkd.base.jute.records import WORLD_ALL
 from zkd.ops.client.session import Client, ZkError
 from zkd.ops.client.subtree.reading import leave_out, walk
-from zkd.ops.client.text import Refused, Tolerated
+from zkd.ops.client.text import NotSent, Tolerated
 
 ROOT = "/zookeeper/quota"
 LIMITS = "zookeeper_limits"
@@ -54,7 +54,7 @@ def _track(client: Client, path: str) -> Track:
     try:
         return parse_track((data or b"").decode())
     except ValueError:
-        raise Refused(f"the data of {path} is not a quota: {data!r}") from None
+        raise NotSent(f"the data of {path} is not a quota: {data!r}") from None
 
 
 def limits_path(path: str) -> str:
@@ -63,7 +63,7 @@ def limits_path(path: str) -> str:
 
 
 def limits_and_usage(client: Client, path: str) -> tuple[Track, Track]:
-    """Read the quota of a path. Raises Refused if it has none."""
+    """Read the quota of a path. Raises NotSent if it has none."""
     try:
         return _track(client, limits_path(path)), _track(client, f"{_below(path)}/{STATS}")
     except ZkError as error:
@@ -75,7 +75,7 @@ def limits_and_usage(client: Client, path: str) -> tuple[Track, Track]:
 def set_limits(client: Client, path: str, wanted: Track) -> Track:
     """Create or change the quota of a path. Return the usage of each kind that exceeds a limit."""
     if client.exists(path) is None:
-        raise Refused(f"{path} does not exist.")
+        raise NotSent(f"{path} does not exist.")
     _refuse_nested(client, path)
     stats_path = f"{_below(path)}/{STATS}"
     if client.exists(limits_path(path)) is None:
@@ -119,12 +119,12 @@ def _refuse_nested(client: Client, path: str) -> None:
     for node in below:
         if node != limits_path(path):
             other = node[len(ROOT) : -len(LIMITS) - 1]
-            raise Refused(f"{path} has a child {other} which has a quota")
+            raise NotSent(f"{path} has a child {other} which has a quota")
     names = path.split("/")[1:]
     for depth in range(len(names)):
         parent = "/" + "/".join(names[:depth])
         if parent != path and client.exists(limits_path(parent)) is not None:
-            raise Refused(f"{path} has a parent {parent} which has a quota")
+            raise NotSent(f"{path} has a parent {parent} which has a quota")
 
 
 def _make_parents(client: Client, path: str) -> None:

@@ -38,7 +38,7 @@ _RESPONSES: Final[dict[int, type[rec.Record]]] = {
 }
 
 
-class Request(NamedTuple):
+class WireRequest(NamedTuple):
     """An opcode and its encoded record."""
 
     type: int
@@ -70,42 +70,42 @@ def response(op: int, reader: Reader) -> Any:
 
 def create(
     path: str, data: bytes | None, acl: Sequence[rec.ACL], mode: int, ttl_ms: int
-) -> Request:
+) -> WireRequest:
     """Build a create. The opcode follows from the mode, as in Apache ZooKeeper's client."""
     if mode in _WITH_TTL:
         record = rec.CreateTTLRequest(path, data, tuple(acl), mode, ttl_ms)
-        return Request(Op.CREATE_TTL, record.encode())
+        return WireRequest(Op.CREATE_TTL, record.encode())
     op = Op.CREATE_CONTAINER if mode == CreateMode.CONTAINER else Op.CREATE
-    return Request(op, rec.CreateRequest(path, data, tuple(acl), mode).encode())
+    return WireRequest(op, rec.CreateRequest(path, data, tuple(acl), mode).encode())
 
 
-def delete(path: str, version: int) -> Request:
-    return Request(Op.DELETE, string(path) + int_(version))
+def delete(path: str, version: int) -> WireRequest:
+    return WireRequest(Op.DELETE, string(path) + int_(version))
 
 
-def read(op: int, path: str, watch: bool = False) -> Request:
+def read(op: int, path: str, watch: bool = False) -> WireRequest:
     """Build an exists, getData, getChildren or getChildren2."""
-    return Request(op, string(path) + boolean(watch))
+    return WireRequest(op, string(path) + boolean(watch))
 
 
-def set_data(path: str, data: bytes | None, version: int) -> Request:
-    return Request(Op.SET_DATA, string(path) + buffer(data) + int_(version))
+def set_data(path: str, data: bytes | None, version: int) -> WireRequest:
+    return WireRequest(Op.SET_DATA, string(path) + buffer(data) + int_(version))
 
 
-def about(op: int, path: str) -> Request:
+def about(op: int, path: str) -> WireRequest:
     """Build a request that consists of a path, such as getACL or sync."""
-    return Request(op, string(path))
+    return WireRequest(op, string(path))
 
 
-def set_acl(path: str, acl: Sequence[rec.ACL], version: int) -> Request:
-    return Request(Op.SET_ACL, rec.SetACLRequest(path, tuple(acl), version).encode())
+def set_acl(path: str, acl: Sequence[rec.ACL], version: int) -> WireRequest:
+    return WireRequest(Op.SET_ACL, rec.SetACLRequest(path, tuple(acl), version).encode())
 
 
-def multi(operations: Iterable[Request]) -> Request:
+def multi(operations: Iterable[WireRequest]) -> WireRequest:
     """Build a transaction: either all operations are done, or none."""
-    return Request(Op.MULTI, join_multi(operations))
+    return WireRequest(Op.MULTI, join_multi(operations))
 
 
-def multi_read(op: int, paths: Iterable[str]) -> Request:
+def multi_read(op: int, paths: Iterable[str]) -> WireRequest:
     """Build one request with a getData or a getChildren of each path."""
-    return Request(Op.MULTI_READ, join_multi(read(op, path) for path in paths))
+    return WireRequest(Op.MULTI_READ, join_multi(read(op, path) for path in paths))

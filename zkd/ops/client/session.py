@@ -22,8 +22,8 @@ from zkd.base.jute.protocol import Err, Op, WatcherType
 from zkd.ops.client import connection, login
 from zkd.ops.client import requests as rq
 from zkd.ops.client.addresses import address_of, split
-from zkd.ops.client.connection import Answer, Connection
-from zkd.ops.client.requests import REQUEST_MAX, Request
+from zkd.ops.client.connection import Answer, SessionLink
+from zkd.ops.client.requests import REQUEST_MAX, WireRequest
 from zkd.ops.client.tls import Tls
 
 Item = TypeVar("Item")
@@ -72,7 +72,7 @@ class NotLoggedIn(ZkError):
     """NOAUTH for whoAmI, which no ACL guards: the session's credentials have granted nothing."""
 
 
-class Event(NamedTuple):
+class WatchedEvent(NamedTuple):
     """A watch event or a change of the connection; printed as Apache's WatchedEvent."""
 
     state: str
@@ -103,7 +103,7 @@ class Client:
         read_only: bool = False,
         auth: Sequence[tuple[str, str]] = (),
         tls: Tls | None = None,
-        listener: Callable[[Event], None] = lambda event: None,
+        listener: Callable[[WatchedEvent], None] = lambda event: None,
         on_large: Callable[[int], None] = lambda size: None,
     ) -> None:
         """`on_large` gets the size of each request above REQUEST_MAX before it is sent.
@@ -121,7 +121,7 @@ class Client:
         self._lock = threading.Lock()
         self._closed = False
         callbacks = (self._on_state, self._on_watch, self._watches_again)
-        self._connection = Connection(servers, timeout_s, read_only, list(auth), tls, *callbacks)
+        self._connection = SessionLink(servers, timeout_s, read_only, list(auth), tls, *callbacks)
 
     # -- the connection ------------------------------------------------------------------------
 
@@ -141,7 +141,7 @@ class Client:
         was_alive, self._closed = self.alive, True
         self._connection.close()
         if was_alive and self.session_id:
-            self._events.submit(self._listener, Event("Closed", "None", None, -1))
+            self._events.submit(self._listener, WatchedEvent("Closed", "None", None, -1))
         self._events.shutdown()
 
     @property
@@ -182,7 +182,7 @@ class Client:
 
     # -- requests ------------------------------------------------------------------------------
 
-    def send(self, request: Request, then: Callable[[int], None] | None = None) -> Sent:
+    def send(self, request: WireRequest, then: Callable[[int], None] | None = None) -> Sent:
         """Queue a request. `then` gets the reply's error code before any later event is handled."""
         if request.size > REQUEST_MAX:
             self._on_large(request.size)
@@ -206,7 +206,7 @@ class Client:
         raise ZkError(Err.AUTH_FAILED if self.state == connection.AUTH_FAILED else code, path)
 
     def call(
-        self, request: Request, path: str | None, then: Callable[[int], None] | None = None
+        self, request: WireRequest, path: str | None, then: Callable[[int], None] | None = None
     ) -> Any:
         """Send a request and wait for its reply. Raises ZkError with `path`."""
         return self.receive(self.send(request, then), path)
@@ -283,7 +283,7 @@ class Client:
     def who_am_i(self) -> list[tuple[str, str]]:
         """Return the scheme and the user of each identity of this session."""
         try:
-            identities = self.call(Request(Op.WHO_AM_I), None).clientInfo or ()
+            identities = self.call(WireRequest(Op.WHO_AM_I), None).clientInfo or ()
         except ZkError as error:
             if error.code == Err.NO_AUTH:
                 raise NotLoggedIn(error.code, None) from None
@@ -304,7 +304,7 @@ class Client:
     ) -> tuple[bytes | None, rec.Stat]:
         """Change the members of the ensemble, and return the new configuration."""
         record = rec.ReconfigRequest(joining, leaving, members, version)
-        reply = self.call(Request(Op.RECONFIG, record.encode()), None)
+        reply = self.call(WireRequest(Op.RECONFIG, record.encode()), None)
         return reply.data, reply.stat
 
     # -- many znodes ---------------------------------------------------------------------------
@@ -345,7 +345,7 @@ class Client:
                 self._remember(RECURSIVE if recursive else PERSISTENT, path)
 
         record = rec.WatchesRequest(self.full(path), int(recursive))
-        self.call(Request(Op.ADD_WATCH, record.encode()), path, remember)
+        self.call(WireRequest(Op.ADD_WATCH, record.encode()), path, remember)
 
     def remove_watches(self, path: str, kind: int, local: bool) -> None:
         """Remove the watches of a `WatcherType`; with `local`, even if no server can be reached.
@@ -358,7 +358,7 @@ class Client:
             raise ZkError(Err.NO_WATCHER, path)
         record = rec.WatchesRequest(self.full(path), kind)
         try:
-            self.call(Request(Op.REMOVE_WATCHES, record.encode()), path)
+            self.call(WireRequest(Op.REMOVE_WATCHES, record.encode()), path)
         except ZkError as error:
             if not (local and error.code == Err.CONNECTION_LOSS):
                 raise
@@ -381,13 +381,13 @@ class Client:
 
     def _tell(self, state: str, kind: int, path: str | None, zxid: int, wait: bool = False) -> None:
         """Pass an event to the listener; with `wait`, return after the listener has."""
-        event = Event(state, _EVENT_NAMES.get(kind, str(kind)), path, zxid)
+        event = WatchedEvent(state, _EVENT_NAMES.get(kind, str(kind)), path, zxid)
         with suppress(RuntimeError):  # the client is closed
             delivery = self._events.submit(self._listener, event)
             if wait:
                 delivery.exception()
 
-    def _watches_again(self) -> list[Request]:
+    def _watches_again(self) -> list[WireRequest]:
         """Return the requests that set this session's watches on a new connection."""
         with self._lock:
             kinds = [tuple(map(self.full, sorted(paths))) for paths in self._watches]
@@ -396,7 +396,7 @@ class Client:
             record = rec.SetWatches2(
                 self.last_zxid, *(paths[i : i + WATCHES_BATCH] for paths in kinds)
             )
-            requests.append(Request(Op.SET_WATCHES2, record.encode()))
+            requests.append(WireRequest(Op.SET_WATCHES2, record.encode()))
         return requests
 
 

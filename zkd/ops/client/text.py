@@ -52,11 +52,11 @@ _PHRASES = {
 }
 
 
-class Refused(Exception):
+class NotSent(Exception):
     """A request that the client does not send. The message has zkCli's words."""
 
 
-class Tolerated(Refused):
+class Tolerated(NotSent):
     """A failure after which zkCli exits with 0."""
 
 
@@ -88,23 +88,23 @@ def code_name(code: int) -> str:
 
 
 def check_path(path: str) -> str:
-    """Return the path if it is valid. Raises Refused in the words of PathUtils.validatePath."""
+    """Return the path if it is valid. Raises NotSent in the words of PathUtils.validatePath."""
     if not path:
-        raise Refused("Path length must be > 0")
+        raise NotSent("Path length must be > 0")
     if path[0] != "/":
-        raise Refused("Path must start with / character")
+        raise NotSent("Path must start with / character")
     if is_valid(path):
         return path
     if path[-1] == "/":
-        raise Refused("Path must not end with / character")
-    raise Refused(f'Invalid path string "{path}" caused by {_fault(path)}')
+        raise NotSent("Path must not end with / character")
+    raise NotSent(f'Invalid path string "{path}" caused by {_fault(path)}')
 
 
 def checked(path: str) -> str:
     """Return a path that an operator has given. Raises OperatorError if it is not valid."""
     try:
         return check_path(path)
-    except Refused as error:
+    except NotSent as error:
         raise OperatorError(str(error), path, "specify a path such as /app") from None
 
 

@@ -27,7 +27,7 @@ from zkd.ops.client.explanation import (
     operation_named,
 )
 from zkd.ops.client.session import Client, ZkError
-from zkd.ops.client.text import Refused
+from zkd.ops.client.text import NotSent
 from zkd.plugins import loader
 from zkd.plugins.api import ENTRY_POINT_GROUP, Origin
 from zkd.plugins.auth import AuthRegistry
@@ -38,22 +38,22 @@ if TYPE_CHECKING:
 
 
 def identity_of(text: str) -> Identity:
-    """The identity in `scheme:id`. Raises Refused, which does not quote it."""
+    """The identity in `scheme:id`. Raises NotSent, which does not quote it."""
     scheme, colon, id_ = text.partition(":")
     if not scheme or not colon or not (id_ or scheme == SUPER):
-        raise Refused("--as needs SCHEME:ID, such as sasl:ann or ip:10.0.0.7")
+        raise NotSent("--as needs SCHEME:ID, such as sasl:ann or ip:10.0.0.7")
     if scheme == "digest" and ":" in id_ and not DIGEST_ID.fullmatch(id_):
-        raise Refused("--as takes digest:USER or digest:USER:HASH, not a password")
+        raise NotSent("--as takes digest:USER or digest:USER:HASH, not a password")
     return scheme, id_
 
 
 def explain(
     client: Client, operation: str, path: str, others: Sequence[Identity], config: Config | None
 ) -> Explanation:
-    """Explain a request of `others`, or else of the session. Raises Refused and ZkError."""
+    """Explain a request of `others`, or else of the session. Raises NotSent and ZkError."""
     name, path = operation_named(operation), client.full(path)
     if name is None:
-        raise Refused(f"why knows these operations: {', '.join(OPERATIONS)}")
+        raise NotSent(f"why knows these operations: {', '.join(OPERATIONS)}")
     points = entry_points(group=ENTRY_POINT_GROUP)
     usable = [point for point in points if config or loader.source_of(point).shipped]
     raw = config.raw if config else {}

@@ -64,7 +64,7 @@ It does contain znode paths, session IDs, and the addresses and user names of cl
 """
 
 
-class Contents:
+class Bundle:
     """The texts of a bundle by file name, without secrets, and the parts that are missing."""
 
     def __init__(self) -> None:
@@ -93,12 +93,12 @@ class Contents:
         self.files[name] = json.dumps(self.redactor.value(value), indent=1) + "\n"
 
 
-def collect(target: Target, logs: Sequence[Path], wait_s: float) -> Contents:
+def collect(target: Target, logs: Sequence[Path], wait_s: float) -> Bundle:
     """Collect all that can be read of a server, whether it runs or not. `logs` are more log files.
 
     Raises OperatorError only if the server is not found, or its CONFIG cannot be read at all.
     """
-    contents = Contents()
+    contents = Bundle()
     config = _add_configuration(contents, *target.source)
     with contents.part("environment.json"):
         contents.add_json("environment.json", _environment())
@@ -123,7 +123,7 @@ def collect(target: Target, logs: Sequence[Path], wait_s: float) -> Contents:
 
 
 def _add_configuration(
-    contents: Contents, file: Path | None, directories: Mapping[str, str]
+    contents: Bundle, file: Path | None, directories: Mapping[str, str]
 ) -> Config | None:
     """Add the configuration and learn its secrets. With errors, the result has only its
     directories."""
@@ -182,7 +182,7 @@ def _environment() -> dict[str, Any]:
     return facts
 
 
-def _ask(contents: Contents, config: Config, wait_s: float) -> dict[str, dict[str, Any]]:
+def _ask(contents: Bundle, config: Config, wait_s: float) -> dict[str, dict[str, Any]]:
     parts = set[Part](["requests"]).union(*map(four_letter_words.parts, WORDS))
     answers, silent = answers_at(folder_of_server(config), Statistics(parts), wait_s)
     for name in silent:
@@ -190,7 +190,7 @@ def _ask(contents: Contents, config: Config, wait_s: float) -> dict[str, dict[st
     return answers
 
 
-def _add_answers(contents: Contents, config: Config, answers: dict[str, dict[str, Any]]) -> None:
+def _add_answers(contents: Bundle, config: Config, answers: dict[str, dict[str, Any]]) -> None:
     if not answers:
         return
     dumps = [answer["metrics"] for answer in answers.values() if "metrics" in answer]
@@ -207,7 +207,7 @@ def _add_answers(contents: Contents, config: Config, answers: dict[str, dict[str
             contents.add(f"words/{word}.txt", answer.decode())
 
 
-def _add_timeline(contents: Contents, path: Path) -> None:
+def _add_timeline(contents: Bundle, path: Path) -> None:
     lines = []
     for line in path.read_bytes().splitlines():
         with suppress(ValueError, KeyError, TypeError):
@@ -222,7 +222,7 @@ def _add_timeline(contents: Contents, path: Path) -> None:
     )
 
 
-def _add_logs(contents: Contents, config: Config, pid: int | None, more: Sequence[Path]) -> None:
+def _add_logs(contents: Bundle, config: Config, pid: int | None, more: Sequence[Path]) -> None:
     paths = [*log_files(config, pid), *more]
     _add_log_files(contents, paths)
     if unit := unit_of(config, pid):
@@ -234,7 +234,7 @@ def _add_logs(contents: Contents, config: Config, pid: int | None, more: Sequenc
         )
 
 
-def _add_log_files(contents: Contents, paths: Sequence[Path]) -> None:
+def _add_log_files(contents: Bundle, paths: Sequence[Path]) -> None:
     for number, path in enumerate(dict.fromkeys(path.resolve() for path in paths), 1):
         with contents.part(f"logs/{number}-{path.name}"):
             contents.add(f"logs/{number}-{path.name}", end_of_file(path))

@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final
 
 from zkd.ops.diagnosis.readings import Reading
-from zkd.ops.ensemble.member import Member
+from zkd.ops.ensemble.member import MemberInfo
 from zkd.ops.local.views import Load
 from zkd.telemetry.metrics.render import percentile_ms
 from zkd.telemetry.status.events import Event
@@ -75,7 +75,7 @@ class Figures:
 
 
 def figures_of(
-    server: str, before: Reading, now: Reading, members: Sequence[Member], time_ms: int
+    server: str, before: Reading, now: Reading, members: Sequence[MemberInfo], time_ms: int
 ) -> Figures:
     """Compute the rates and percentiles between two readings; all else is from the later one."""
     if before.processes != now.processes:
@@ -143,13 +143,13 @@ def with_load(figures: Figures, load: Load) -> Figures:
     )
 
 
-def _role(member: Member) -> str:
+def _role(member: MemberInfo) -> str:
     """Return a member's role, which is empty if it does not serve. The role is unknown if the
     server lines name no client ports, and another member answers at the guessed address."""
     return member.mode if member.status.other_id is None else UNKNOWN
 
 
-def _state(member: Member, is_own: bool) -> dict[str, Any]:
+def _state(member: MemberInfo, is_own: bool) -> dict[str, Any]:
     """Return the fields of a member that `Symptoms.members` needs."""
     role = _role(member) or ("looking" if member.waits else "down")
     return {

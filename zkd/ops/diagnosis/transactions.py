@@ -216,7 +216,7 @@ HELD: Final = 10_000
 """The number of paths or sessions that are counted in memory before they go into a file."""
 
 
-class Tally:
+class NameCounter:
     """Counts any number of names exactly: what does not fit into memory is in a temporary file."""
 
     def __init__(self) -> None:
@@ -255,8 +255,8 @@ class LogStatistics:
     bytes: int = 0
     operations: Counter[str] = field(default_factory=Counter)
     errors: Counter[str] = field(default_factory=Counter)
-    paths: Tally = field(default_factory=Tally)
-    sessions: Tally = field(default_factory=Tally)
+    paths: NameCounter = field(default_factory=NameCounter)
+    sessions: NameCounter = field(default_factory=NameCounter)
 
     def add(self, transaction: Transaction, below: str | None) -> None:
         """Count a transaction. Of its paths, only those at or below `below` are counted."""

@@ -84,7 +84,7 @@ def newest_common(reported: list[Digests]) -> int | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Check:
+class LeaderCheck:
     """One server's own comparison with its leader. `leader`: the ensemble ID and the leader's
     number; None for a standalone server."""
 
@@ -103,7 +103,7 @@ class Comparison:
     equal: bool | None
     zxid: int | None
     digests: Sequence[Digests] = ()
-    checks: Sequence[Check] = ()
+    checks: Sequence[LeaderCheck] = ()
 
     def as_object(self) -> dict[str, object]:
         """Return the object of `zkd doctor digest --json`."""
@@ -157,7 +157,7 @@ def compare_trees(access: Access, servers: Sequence[str], *, advance: bool = Fal
     return Comparison(True if zxid is not None and answered == reported else None, zxid, reported)
 
 
-def verdict(checks: Sequence[Check]) -> bool | None:
+def verdict(checks: Sequence[LeaderCheck]) -> bool | None:
     """Whether the trees are equal; None if that is unknown."""
     if any(check.mismatches for check in checks):
         return False
@@ -167,24 +167,24 @@ def verdict(checks: Sequence[Check]) -> bool | None:
     return True if len(checks) == 1 or (len(leaders) == 1 and None not in leaders) else None
 
 
-def _check(server: str, timeout_s: float, tls: Tls | None) -> Check:
+def _check(server: str, timeout_s: float, tls: Tls | None) -> LeaderCheck:
     try:
         srvr = ask(*address_of(server), "srvr", timeout_s, tls)
         info = ask(*address_of(server), "info", timeout_s, tls) if knows_info(srvr) else ""
     except OSError as error:
-        return Check(server, str(error.strerror or error))
+        return LeaderCheck(server, str(error.strerror or error))
     if NOT_SERVING in srvr + info:
-        return Check(server, "it is not serving clients")
+        return LeaderCheck(server, "it is not serving clients")
     values = values_in(info)
     if "zk_zkd_zxid" not in values:
-        return Check(
+        return LeaderCheck(
             server,
             "4lw.commands.whitelist must allow `hash` on all servers, or `info` on all servers",
         )
     if "zk_zkd_tree_mismatches" not in values:
-        return Check(server, "it keeps no digest (digest.enabled)")
+        return LeaderCheck(server, "it keeps no digest (digest.enabled)")
     leader = values.get("zk_zkd_ensemble_id", ""), values.get("zk_zkd_leader_id", "")
-    return Check(
+    return LeaderCheck(
         server,
         None,
         int(values["zk_zkd_zxid"], 16),

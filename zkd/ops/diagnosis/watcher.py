@@ -14,7 +14,7 @@ from zkd.ops.client.access import Access
 from zkd.ops.client.target import Target
 from zkd.ops.diagnosis.figures import Figures, figures_of, with_load
 from zkd.ops.diagnosis.readings import Reading, ServerReader
-from zkd.ops.ensemble.member import Ensemble, Member
+from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.survey import asked_again, survey
 from zkd.ops.local import views
 
@@ -52,17 +52,17 @@ class Polled(ABC):
         """Ask the members, and keep the result. The thread runs this method."""
 
 
-class Members(Polled):
+class PolledMembers(Polled):
     """The last known state of each member."""
 
     def __init__(self, access: Access) -> None:
         super().__init__(ASK_EVERY_S)
         self._access = access
-        self._ensemble: Ensemble | None = None
+        self._ensemble: Survey | None = None
         self._list_at = 0.0
 
     @property
-    def known(self) -> list[Member]:
+    def known(self) -> list[MemberInfo]:
         """The members; empty until they have been asked, and for a server without an ensemble."""
         members = self._ensemble.members if self._ensemble is not None else []
         return [member for member in members if member.line is not None]
@@ -102,7 +102,7 @@ class Watcher:
         """With `of_all`, the top lists and the events are those of all members."""
         self._source = ServerReader(target, target.addresses[0])
         self._readings: deque[Reading] = deque()
-        self._members = Members(target)
+        self._members = PolledMembers(target)
         self._loads = Loads(self._source) if of_all else None
         self.figures: Figures | None = None
         """The figures that were computed last."""

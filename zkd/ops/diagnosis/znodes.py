@@ -63,7 +63,7 @@ def field_text(name: str, value: int) -> str:
 
 
 @dataclass(slots=True)
-class Counts:
+class DiffCounts:
     """The numbers of znodes that a comparison has found."""
 
     only_in_a: int = 0
@@ -82,7 +82,7 @@ Difference = tuple[str, str | None, dict[str, tuple[str, str]]]
 
 
 def differences(
-    first: Iterator[SnapshotNode], second: Iterator[SnapshotNode], counts: Counts
+    first: Iterator[SnapshotNode], second: Iterator[SnapshotNode], counts: DiffCounts
 ) -> Iterator[Difference]:
     """Yield the differences of two trees that are sorted by parent and name; add to `counts`."""
     node, other = next(first, None), next(second, None)

@@ -24,7 +24,7 @@ _PORT_AS_ROLE = re.compile(r":\d+:\d+(:)\d+$")
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class Grouping:
     """The group and the weight of a new voter, for an ensemble that has groups."""
 
     group: int | None = None
@@ -40,7 +40,7 @@ class MembershipChange:
     after: Membership
     joining: tuple[ServerLine, ...] = ()
     leaving: tuple[int, ...] = ()
-    successor: tuple[ServerLine, Place] | None = None
+    successor: tuple[ServerLine, Grouping] | None = None
 
     def request(self) -> tuple[str | None, str | None, str | None]:
         """The arguments of `reconfig`: the servers that join, the servers that leave, or all
@@ -102,7 +102,7 @@ def with_client_port(line: ServerLine, port: int | None) -> ServerLine:
     return replace(line, client=Endpoint("0.0.0.0", port))
 
 
-def add(before: Membership, lines: Sequence[ServerLine], place: Place) -> MembershipChange:
+def add(before: Membership, lines: Sequence[ServerLine], place: Grouping) -> MembershipChange:
     """Return the change by which new members join."""
     _once([line.id for line in lines])
     for line in lines:
@@ -119,10 +119,10 @@ def remove(before: Membership, sids: Sequence[int]) -> MembershipChange:
     _once(sids)
     for sid in sids:
         _known(before, sid)
-    return _change(before, (), sids, Place())
+    return _change(before, (), sids, Grouping())
 
 
-def substitute(before: Membership, sid: int, line: ServerLine, place: Place) -> MembershipChange:
+def substitute(before: Membership, sid: int, line: ServerLine, place: Grouping) -> MembershipChange:
     """Another server in the place of a member or, with the number of this one, its new ports."""
     old = _known(before, sid)
     if moves(before, sid, line):
@@ -145,7 +145,7 @@ def moves(before: Membership, sid: int, line: ServerLine) -> bool:
     return line.id == sid and _hosts(line) != _hosts(_known(before, sid))
 
 
-def vacate(before: Membership, sid: int, line: ServerLine, place: Place) -> MembershipChange:
+def vacate(before: Membership, sid: int, line: ServerLine, place: Grouping) -> MembershipChange:
     """A member that is lost leaves, so that a server on another host can get its number.
 
     Before that the new one could not start: it would take over the old line from the others. And
@@ -157,12 +157,12 @@ def vacate(before: Membership, sid: int, line: ServerLine, place: Place) -> Memb
     return replace(left, successor=(line, place))
 
 
-def _place_of(before: Membership, sid: int, place: Place) -> Place:
+def _place_of(before: Membership, sid: int, place: Grouping) -> Grouping:
     """Return the position of a member for its replacement, unless another position is given."""
     if place.group is not None:
         return place
     group = next((gid for gid, ids in before.groups.items() if sid in ids), None)
-    return Place(group, before.weights.get(sid) if place.weight is None else place.weight)
+    return Grouping(group, before.weights.get(sid) if place.weight is None else place.weight)
 
 
 def _hosts(line: ServerLine) -> set[str]:
@@ -170,7 +170,7 @@ def _hosts(line: ServerLine) -> set[str]:
 
 
 def give_role(
-    before: Membership, sid: int, role: str, client_port: int | None, place: Place = Place()
+    before: Membership, sid: int, role: str, client_port: int | None, place: Grouping = Grouping()
 ) -> MembershipChange:
     """Return the change by which a member gets or loses its vote."""
     line = _known(before, sid)
@@ -195,7 +195,7 @@ def _known(before: Membership, sid: int) -> ServerLine:
 
 
 def _change(
-    before: Membership, joining: Sequence[ServerLine], leaving: Sequence[int], place: Place
+    before: Membership, joining: Sequence[ServerLine], leaving: Sequence[int], place: Grouping
 ) -> MembershipChange:
     for line in joining:
         _check_ports(line)
@@ -203,7 +203,7 @@ def _change(
     lines = names = None
     if before.groups or before.weights:
         lines = _lines(_with_groups(before, listed, leaving, place))
-    elif place != Place():
+    elif place != Grouping():
         raise ValueError("this ensemble has no groups: omit --group and --weight")
     elif _needs_all_lines(before, joining):
         servers = {sid: line for sid, line in before.servers.items() if sid not in leaving}
@@ -227,7 +227,7 @@ def _check_ports(line: ServerLine) -> None:
 
 
 def _with_groups(
-    before: Membership, joining: Iterable[ServerLine], leaving: Collection[int], place: Place
+    before: Membership, joining: Iterable[ServerLine], leaving: Collection[int], place: Grouping
 ) -> Membership:
     """The lines with groups in which all voters are, and nobody else."""
     servers = {sid: line for sid, line in before.servers.items() if sid not in leaving}

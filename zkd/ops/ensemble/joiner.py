@@ -14,7 +14,7 @@ from zkd.base.system import network
 from zkd.base.units import plural
 from zkd.config.servers import PeerAddress, ServerLine
 from zkd.ops.client.access import Access
-from zkd.ops.ensemble.member import Ensemble, Member
+from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.survey import asked_alone
 
 OPEN, CLOSED, SILENT = "open", "closed", "no answer"
@@ -38,7 +38,7 @@ class Joiner:
     """A joining server: its future line, its answer on the client port, and its other ports."""
 
     line: ServerLine
-    member: Member
+    member: MemberInfo
     reached: list[Reached] = field(default_factory=list)
 
     @property
@@ -158,7 +158,7 @@ def _no_election_port(number: int, reached: Reached) -> str:
     )
 
 
-def look_at(line: ServerLine, ensemble: Ensemble, access: Access) -> Joiner:
+def look_at(line: ServerLine, ensemble: Survey, access: Access) -> Joiner:
     """Ask a server, and try its ports from this machine."""
     reached = [reach(address, access.timeout_s) for address in line.addresses]
     return Joiner(line, asked_alone(line, ensemble, access), reached)

@@ -15,7 +15,7 @@ _RELEASE = re.compile(r"[\d.]*\d")
 
 
 @dataclass(slots=True)
-class Member:
+class MemberInfo:
     """`line` is None for a server that belongs to no ensemble.
 
     `epoch` is that of the leader that it follows, `lag` the number of transactions that the leader
@@ -102,22 +102,22 @@ def short_version(text: str) -> str:
 
 
 @dataclass(slots=True)
-class Ensemble:
+class Survey:
     """The members, ordered by ID, and the configuration that names them. `current`: whether a
     running server reported the configuration; a file's may be old. `given`: the addresses through
     which the members were found."""
 
     membership: Membership
-    members: list[Member]
+    members: list[MemberInfo]
     current: bool = True
     given: tuple[str, ...] = ()
 
     @property
-    def leader(self) -> Member | None:
+    def leader(self) -> MemberInfo | None:
         return next(iter(self.leaders), None)
 
     @property
-    def leaders(self) -> list[Member]:
+    def leaders(self) -> list[MemberInfo]:
         """The members that lead: several only if their lists of servers differ."""
         return [member for member in self.members if member.mode == "leader"]
 
@@ -131,11 +131,11 @@ class Ensemble:
             ids(member for member in self.members if member.status.other_id is not None)
         )
 
-    def member(self, sid: int) -> Member | None:
+    def member(self, sid: int) -> MemberInfo | None:
         return next(
             (member for member in self.members if member.line and member.line.id == sid), None
         )
 
 
-def ids(members: Iterable[Member]) -> Iterable[int]:
+def ids(members: Iterable[MemberInfo]) -> Iterable[int]:
     return (member.line.id for member in members if member.line is not None)

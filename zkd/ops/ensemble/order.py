@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from zkd.base.units import plural
-from zkd.ops.ensemble.member import Ensemble, Member
+from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.strength import needed
 
 
-def order(ensemble: Ensemble, done: Collection[int] = ()) -> list[Member]:
+def order(ensemble: Survey, done: Collection[int] = ()) -> list[MemberInfo]:
     """The members that are still to restart, the next one first."""
     rest = [
         member
@@ -27,7 +27,7 @@ def order(ensemble: Ensemble, done: Collection[int] = ()) -> list[Member]:
     )
 
 
-def hindrances(ensemble: Ensemble) -> Iterator[str]:
+def hindrances(ensemble: Survey) -> Iterator[str]:
     """Why no member may be stopped now, each reason a sentence that names the server."""
     if len(ensemble.leaders) > 1:
         names = " and ".join(leader.name for leader in ensemble.leaders)
@@ -43,7 +43,7 @@ def hindrances(ensemble: Ensemble) -> Iterator[str]:
             yield f"{member.name} is {plural(member.lag, 'transaction')} behind the leader"
 
 
-def irreplaceable(ensemble: Ensemble, members: Collection[Member]) -> list[Member]:
+def irreplaceable(ensemble: Survey, members: Collection[MemberInfo]) -> list[MemberInfo]:
     """Return the members without each of which the serving voters are not a quorum."""
     alone = needed(ensemble.membership, ensemble.usable())
     return [member for member in members if member.line is not None and member.line.id in alone]

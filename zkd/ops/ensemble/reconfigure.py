@@ -21,7 +21,7 @@ from zkd.ops.client.server_status import inquire
 from zkd.ops.ensemble import changes
 from zkd.ops.ensemble.changes import MembershipChange, for_new_server
 from zkd.ops.ensemble.joiner import Joiner, faults, look_at, still_there, taken
-from zkd.ops.ensemble.member import Ensemble, Member
+from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.ensemble.order import hindrances
 from zkd.ops.ensemble.strength import strength_of
 from zkd.ops.ensemble.survey import CONFIG_NODE, membership_at, survey
@@ -58,10 +58,10 @@ ALLOW_PLAIN = "--allow-plain-port"
 
 
 @dataclass(slots=True)
-class Plan:
+class ChangePlan:
     """A change, what was found out about it, and why it must not be made (`refused`)."""
 
-    ensemble: Ensemble
+    ensemble: Survey
     change: MembershipChange
     joiners: list[Joiner] = field(default_factory=list)
     refused: list[str] = field(default_factory=list)
@@ -80,7 +80,7 @@ class Plan:
 
 
 def plain_change(
-    make: Make, ensemble: Ensemble, access: Access, *, allow_plain: bool
+    make: Make, ensemble: Survey, access: Access, *, allow_plain: bool
 ) -> MembershipChange:
     """Return the change, or raise OperatorError if it is invalid in itself. `allow_plain`: a new
     line may have a port without TLS although no member has one."""
@@ -105,11 +105,11 @@ def _opens(sid: int, port: int) -> str:
     )
 
 
-def plan_of(make: Make, ensemble: Ensemble, access: Access, *, allow_plain: bool) -> Plan:
+def plan_of(make: Make, ensemble: Survey, access: Access, *, allow_plain: bool) -> ChangePlan:
     """Return the steps of a change and the reasons against it. Raises OperatorError as
     `plain_change` does."""
     change = plain_change(make, ensemble, access, allow_plain=allow_plain)
-    plan = Plan(ensemble, change)
+    plan = ChangePlan(ensemble, change)
     for line in change.joining:
         old = ensemble.membership.servers.get(line.id)
         if old is None:
@@ -129,7 +129,7 @@ def plan_of(make: Make, ensemble: Ensemble, access: Access, *, allow_plain: bool
     return plan
 
 
-def carry_out(plan: Plan, access: Access) -> int:
+def carry_out(plan: ChangePlan, access: Access) -> int:
     """Change the members; the version of the new configuration. Raises OperatorError."""
     from zkd.base.jute.protocol import Err
     from zkd.ops.client.session import ZkError
@@ -157,7 +157,7 @@ def carry_out(plan: Plan, access: Access) -> int:
     return int(text.rpartition("version=")[2] or "0", 16)
 
 
-def _version_now(plan: Plan, access: Access) -> int | None:
+def _version_now(plan: ChangePlan, access: Access) -> int | None:
     """The version if the change was made although its answer was lost: a leader that leaves its
     place closes its connections."""
     end = time.monotonic() + access.timeout_s
@@ -171,7 +171,7 @@ def _version_now(plan: Plan, access: Access) -> int | None:
     return None
 
 
-def wait_for_all(plan: Plan, access: Access) -> list[str]:
+def wait_for_all(plan: ChangePlan, access: Access) -> list[str]:
     """Wait until the members serve in their new roles, and return any remaining hindrances."""
     known = [*plan.ensemble.members, *(joiner.member for joiner in plan.joiners)]
     staying = [member.status.server for member in known if member.id in plan.change.after.servers]
@@ -184,7 +184,7 @@ def wait_for_all(plan: Plan, access: Access) -> list[str]:
         time.sleep(_LOOK_AGAIN_S)
 
 
-def plain_port(ensemble: Ensemble, access: Access) -> int | None:
+def plain_port(ensemble: Survey, access: Access) -> int | None:
     """The port without TLS that a new line gets; None if no member is known to have one."""
     if not access.secure:
         return address_of(ensemble.members[0].status.server)[1]
@@ -194,14 +194,14 @@ def plain_port(ensemble: Ensemble, access: Access) -> int | None:
     return next((port for port in ports if port > 0), None)
 
 
-def plain_port_of(member: Member) -> int:
+def plain_port_of(member: MemberInfo) -> int:
     """The port without TLS in a server's line or in its answer to `conf`; otherwise -1."""
     if member.line is not None and member.line.client is not None:
         return member.line.client.port
     return int(member.status.facts.get("client_port", -1))
 
 
-def is_tls_only(ensemble: Ensemble, access: Access, port: int) -> bool:
+def is_tls_only(ensemble: Survey, access: Access, port: int) -> bool:
     """Whether no member serves without TLS. Members that do not say so are tried at `port`."""
     if plain_port(ensemble, access) is not None:
         return False

@@ -19,7 +19,7 @@ from zkd.ops.client.access import Access
 from zkd.ops.client.addresses import address_of
 from zkd.ops.client.server_status import ServerStatus, inquire
 from zkd.ops.client.words import NOT_SERVING, ask
-from zkd.ops.ensemble.member import Ensemble, Member, ids
+from zkd.ops.ensemble.member import MemberInfo, Survey, ids
 from zkd.ops.ensemble.order import hindrances, irreplaceable, order
 from zkd.ops.ensemble.survey import look_again, members_of
 from zkd.ops.local.listeners import local_addresses
@@ -40,7 +40,7 @@ _HARMLESS = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._:%-]*")
 class NotBack(Exception):
     """A member was not restarted, or does not serve as before; the text is a sentence."""
 
-    def __init__(self, member: Member, what: str) -> None:
+    def __init__(self, member: MemberInfo, what: str) -> None:
         super().__init__(what)
         self.member = member
 
@@ -49,7 +49,7 @@ class NotBack(Exception):
 class Restarted:
     """A member that has restarted, and has caught up."""
 
-    member: Member
+    member: MemberInfo
     before: str
     after: str
     seconds: float
@@ -86,7 +86,7 @@ class Rolling:
         given = {"--install": self.install, "--run": self.run, "--rollback": self.undo}
         return {option: command for option, command in given.items() if command is not None}
 
-    def prepare(self) -> tuple[Ensemble, list[Member], list[str]]:
+    def prepare(self) -> tuple[Survey, list[MemberInfo], list[str]]:
         """Return the ensemble, the members to restart in order, and the reasons not to begin."""
         for option, command in self.templates().items():
             check(command, option)
@@ -102,14 +102,14 @@ class Rolling:
             faults.append(f"without {member.name} there is no quorum: {why}")
         return ensemble, left, faults
 
-    def commands(self, member: Member) -> list[str]:
+    def commands(self, member: MemberInfo) -> list[str]:
         """Return the commands that will run for a member. Raises OperatorError."""
         run = self.run
         if run is None:
             run = HERE if member.id == self.here else BY_SSH
         return [filled(command, member) for command in (self.install, run) if command is not None]
 
-    def go(self, ensemble: Ensemble, *, only_one: bool = False) -> Ensemble:
+    def go(self, ensemble: Survey, *, only_one: bool = False) -> Survey:
         """Restart all that are left, or the first of them alone. Raises NotBack."""
         wanted = [member.id for member in order(ensemble, self.done)]
         for number in range(1, len(wanted) + 1):
@@ -132,7 +132,7 @@ class Rolling:
                 break
         return ensemble
 
-    def _restart_or_undo(self, ensemble: Ensemble, member: Member) -> Ensemble:
+    def _restart_or_undo(self, ensemble: Survey, member: MemberInfo) -> Survey:
         try:
             self._restart(member)
             return self._back(ensemble, member)
@@ -141,7 +141,7 @@ class Rolling:
                 self._undo(ensemble, member, self.undo, error)
             raise
 
-    def _restart(self, member: Member) -> None:
+    def _restart(self, member: MemberInfo) -> None:
         """Run the commands, and see the server stop."""
         *before, restart = self.commands(member)
         for command in before:
@@ -156,11 +156,11 @@ class Rolling:
         assert member.line is not None
         self.done.add(member.line.id)
 
-    def _run(self, command: str, member: Member) -> None:
+    def _run(self, command: str, member: MemberInfo) -> None:
         if failure := failure_of(command, self.command_timeout_s):
             raise NotBack(member, failure)
 
-    def _back(self, ensemble: Ensemble, member: Member) -> Ensemble:
+    def _back(self, ensemble: Survey, member: MemberInfo) -> Survey:
         present = look_again(ensemble, self.access)
         surveyed, reasons = settled(present, self.access, self.wait_s)
         if reasons:
@@ -171,7 +171,7 @@ class Rolling:
             raise NotBack(member, what)
         return surveyed
 
-    def _undo(self, ensemble: Ensemble, member: Member, undo: str, error: NotBack) -> None:
+    def _undo(self, ensemble: Survey, member: MemberInfo, undo: str, error: NotBack) -> None:
         """Bring a member back as it was before. Raises NotBack with what has come of it."""
         self.tell(f"  not healthy; rolling back the change on {member.name}")
         self.done -= {member.id}
@@ -187,14 +187,14 @@ class Rolling:
             member, f"{error}\nThe change was rolled back on that member, {end}"
         ) from None
 
-    def _note(self, member: Member, ensemble: Ensemble, seconds: float) -> None:
+    def _note(self, member: MemberInfo, ensemble: Survey, seconds: float) -> None:
         now = next((other for other in ensemble.members if other.id == member.id), member)
         self.restarted.append(Restarted(member, member.version, now.version, seconds))
         versions = "" if self.install is None else f", {_change(member, now)}"
         self.tell(f"  serving again after {seconds:.1f} s{versions}")
 
 
-def _change(before: Member, after: Member) -> str:
+def _change(before: MemberInfo, after: MemberInfo) -> str:
     if before.status.facts.get("version") == after.status.facts.get("version"):
         return f"{after.version} (unchanged)"
     if before.version == after.version:
@@ -202,7 +202,7 @@ def _change(before: Member, after: Member) -> str:
     return f"{after.version} instead of {before.version}"
 
 
-def settled(ensemble: Ensemble, access: Access, within_s: float) -> tuple[Ensemble, Sequence[str]]:
+def settled(ensemble: Survey, access: Access, within_s: float) -> tuple[Survey, Sequence[str]]:
     """Wait until nothing hinders a restart; return the ensemble and the remaining hindrances."""
     end = time.monotonic() + within_s
     while reasons := list(hindrances(ensemble)):
@@ -213,7 +213,7 @@ def settled(ensemble: Ensemble, access: Access, within_s: float) -> tuple[Ensemb
     return ensemble, reasons
 
 
-def on_this_machine(members: Iterable[Member]) -> int | None:
+def on_this_machine(members: Iterable[MemberInfo]) -> int | None:
     """The member that runs on this machine; None if none does, or several: their services have
     names of their own."""
     local_ids = [member.id for member in members if _is_here(member.host)]
@@ -249,7 +249,7 @@ def check(template: str, option: str) -> None:
         )
 
 
-def filled(template: str, member: Member) -> str:
+def filled(template: str, member: MemberInfo) -> str:
     """Return the command for a member. Only a number or a host without characters that a shell or
     ssh would interpret, within any quotes, is put in. Raises OperatorError for another host."""
     host = member.host

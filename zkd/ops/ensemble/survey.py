@@ -19,7 +19,7 @@ from zkd.ops.client.access import Access, session
 from zkd.ops.client.addresses import address_of, joined, split
 from zkd.ops.client.server_status import ServerStatus, inquire, parse_srvr
 from zkd.ops.client.words import ask
-from zkd.ops.ensemble.member import Ensemble, Member
+from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.local import listeners
 from zkd.ops.local.members import ask as ask_members
 from zkd.telemetry.status.health import lag
@@ -31,7 +31,7 @@ _MEMBERSHIP = "membership: \n"
 _LINES = ("server.", "group.", "weight.", "version=")
 
 
-def survey(given: str, access: Access) -> Ensemble:
+def survey(given: str, access: Access) -> Survey:
     """All members of the ensemble to which the servers of a connect string or of the target belong.
 
     If neither a server nor a file says who they are, the servers that were given.
@@ -50,16 +50,16 @@ def survey(given: str, access: Access) -> Ensemble:
     if membership is None:
         membership = listed
     if not membership.servers:
-        return Ensemble(
-            membership, [Member(None, status) for status in own], current, tuple(addresses)
+        return Survey(
+            membership, [MemberInfo(None, status) for status in own], current, tuple(addresses)
         )
     members = asking.members(membership, own)
-    ensemble = Ensemble(membership, members, current, tuple(addresses))
+    ensemble = Survey(membership, members, current, tuple(addresses))
     _compare_with_leader(ensemble, access)
     return ensemble
 
 
-def members_of(given: str, access: Access) -> Ensemble:
+def members_of(given: str, access: Access) -> Survey:
     """Return the `survey` of an ensemble that serves. Raises OperatorError otherwise."""
     ensemble = survey(given, access)
     if not ensemble.current:
@@ -79,7 +79,7 @@ def members_of(given: str, access: Access) -> Ensemble:
     return ensemble
 
 
-def look_again(ensemble: Ensemble, access: Access) -> Ensemble:
+def look_again(ensemble: Survey, access: Access) -> Survey:
     """The members as they are now: new ones too. While nobody says who they are, the same ones."""
     servers = [*(member.status.server for member in ensemble.members), *ensemble.given]
     surveyed = survey(",".join(dict.fromkeys(servers)), access)
@@ -93,11 +93,11 @@ def look_again(ensemble: Ensemble, access: Access) -> Ensemble:
     return replace(ensemble, members=members)
 
 
-def asked_again(ensemble: Ensemble, access: Access) -> Ensemble:
+def asked_again(ensemble: Survey, access: Access) -> Survey:
     """The state of the same members at the same addresses. It opens no session."""
     statuses = _Asking(access).all([member.status.server for member in ensemble.members])
     members = [
-        Member(member.line, status if member.line is None else _checked(member.line, status))
+        MemberInfo(member.line, status if member.line is None else _checked(member.line, status))
         for member, status in zip(ensemble.members, statuses, strict=True)
     ]
     refreshed = replace(ensemble, members=members)
@@ -105,13 +105,13 @@ def asked_again(ensemble: Ensemble, access: Access) -> Ensemble:
     return refreshed
 
 
-def asked_alone(line: ServerLine, ensemble: Ensemble, access: Access) -> Member:
+def asked_alone(line: ServerLine, ensemble: Survey, access: Access) -> MemberInfo:
     """A server that may not be a member yet, compared with the leader."""
     port = address_of(ensemble.members[0].status.server)[1]
     server = _place(line, port, (), secure=access.secure)
     access.expect(server, line)
-    member = Member(line, _checked(line, inquire(server, access.timeout_s, access.context())))
-    _compare_with_leader(Ensemble(ensemble.membership, [*ensemble.leaders, member]), access)
+    member = MemberInfo(line, _checked(line, inquire(server, access.timeout_s, access.context())))
+    _compare_with_leader(Survey(ensemble.membership, [*ensemble.leaders, member]), access)
     return member
 
 
@@ -162,16 +162,16 @@ class _Asking:
             places.append(place)
         return places
 
-    def members(self, membership: Membership, own: Sequence[ServerStatus]) -> list[Member]:
+    def members(self, membership: Membership, own: Sequence[ServerStatus]) -> list[MemberInfo]:
         lines = membership.servers.values()
         statuses = self.all(self.places(membership, own))
         members = []
         for line, status in zip(lines, statuses, strict=True):
             is_shared = status.serving and sum(server is status for server in statuses) > 1
             if is_shared and status.facts.get("server_id") != line.id:
-                members.append(Member(line, self._through(status, line)))
+                members.append(MemberInfo(line, self._through(status, line)))
             else:
-                members.append(Member(line, _checked(line, status)))
+                members.append(MemberInfo(line, _checked(line, status)))
         return members
 
     def _through(self, shared: ServerStatus, line: ServerLine) -> ServerStatus:
@@ -242,7 +242,7 @@ def _membership_by_session(server: str, access: Access) -> Membership | None:
     return _read((data or b"").decode("utf-8", "replace"))
 
 
-def _compare_with_leader(ensemble: Ensemble, access: Access) -> None:
+def _compare_with_leader(ensemble: Survey, access: Access) -> None:
     """Set each member's epoch and lag.
 
     While clients write, every follower is briefly behind. A member therefore lags only if it does

@@ -53,7 +53,7 @@ def put_back(
         rights.private(),
         scratch_folder(config.data_dir) as scratch,
         opened(path, scratch, settings) as wanted,
-        contextlib.closing(Session(runtime_dir)) as session,
+        contextlib.closing(RestoreSession(runtime_dir)) as session,
     ):
         for count in range(1, ROUNDS + 1):
             with opened(live, scratch) as reader:
@@ -105,7 +105,7 @@ def fitted(part: bytes, frame_max: int) -> list[bytes]:
     return parts
 
 
-def write(session: Session, parts: Iterable[bytes], frame_max: int) -> None:
+def write(session: RestoreSession, parts: Iterable[bytes], frame_max: int) -> None:
     """Write these parts of a `Difference`; what the server holds and applies then has them."""
     batch: list[bytes] = []
     size = 0
@@ -125,7 +125,7 @@ def write(session: Session, parts: Iterable[bytes], frame_max: int) -> None:
     session.settle()
 
 
-class Session(TrustedSession):
+class RestoreSession(TrustedSession):
     """The session of a restore. It limits the number of parts that are in progress.
 
     Raises OperatorError for every failure, after which it cannot be used. The constructor fails if

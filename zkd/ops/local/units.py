@@ -38,7 +38,7 @@ HIDDEN = tuple(map(Path, ("/home", "/root", "/run/user", "/tmp", "/var/tmp")))
 
 
 @dataclass(frozen=True, slots=True)
-class Service:
+class SystemdService:
     """One server as systemd knows it. All paths refer to the machine that runs it."""
 
     config: Path
@@ -123,7 +123,7 @@ class Service:
         ]
 
 
-def plan(config: Path, program: Path | None, root: Path) -> Service:
+def plan(config: Path, program: Path | None, root: Path) -> SystemdService:
     """Return the service of a configuration below `root`. Raises OperatorError."""
     if not re.fullmatch(r"[\w.:-]+", config.stem, re.ASCII):
         raise OperatorError(
@@ -156,7 +156,7 @@ def plan(config: Path, program: Path | None, root: Path) -> Service:
         )
     backs_up = backup_folder is not None or bool(keys.get("backup.put"))
     is_packaged = _is_packaged(program, root)
-    return Service(config, program, tuple(others), backs_up, backup_folder, is_packaged)
+    return SystemdService(config, program, tuple(others), backs_up, backup_folder, is_packaged)
 
 
 def _is_packaged(program: Path, root: Path) -> bool:
@@ -169,7 +169,7 @@ def _is_packaged(program: Path, root: Path) -> bool:
     return has_units and is_same
 
 
-def unhiding_steps(service: Service, root: Path) -> list[str]:
+def unhiding_steps(service: SystemdService, root: Path) -> list[str]:
     """Return the commands that remove the files in /etc that hide the package's units, if any.
 
     Masked units stay masked. `systemctl reenable` points an enabled unit to the package's file."""

@@ -71,7 +71,7 @@ def _rows(replies: Replies, name: str) -> list[dict[str, Any]]:
 
 
 @dataclass(frozen=True, slots=True)
-class SessionPage:
+class ConnectionPage:
     """A page of connections. `total` counts all connected sessions, and `matching` those that
     contain the text. `more` says whether another page follows."""
 
@@ -82,13 +82,13 @@ class SessionPage:
     replies: Replies
 
 
-def session_page(ask: Ask, paging: Paging) -> SessionPage:
+def session_page(ask: Ask, paging: Paging) -> ConnectionPage:
     """One page of the connections of all members."""
     replies = ask("session_page", paging._asdict())
     answers = replies.answers.values()
     rows, more = paging.cut(_rows(replies, "rows"))
     total, matching = (sum(answer[name] for answer in answers) for name in ("total", "matching"))
-    return SessionPage(
+    return ConnectionPage(
         rows, more or any(answer["more"] for answer in answers), total, matching, replies
     )
 
@@ -166,7 +166,7 @@ def slow_requests(ask: Ask, limit: int) -> tuple[list[dict[str, Any]], Replies]:
 
 
 @dataclass(frozen=True, slots=True)
-class Timeline:
+class EventTimeline:
     """Events with the IDs of their servers, the oldest first by each server's own clock, but
     misdated events before all others. `more` says whether earlier events were left out."""
 
@@ -175,7 +175,9 @@ class Timeline:
     replies: Replies
 
 
-def timeline(ask: Ask, since_ms: int, until_ms: int | None, limit: int | None = None) -> Timeline:
+def timeline(
+    ask: Ask, since_ms: int, until_ms: int | None, limit: int | None = None
+) -> EventTimeline:
     """The last `limit` events of all members between two Unix times."""
     replies = ask("events", {"since_ms": since_ms, "until_ms": until_ms, "limit": limit})
     recorded = _by_time(replies, "events")
@@ -183,7 +185,7 @@ def timeline(ask: Ask, since_ms: int, until_ms: int | None, limit: int | None = 
     events.sort(key=lambda pair: place_in_time(pair[1]))
     last = events[-limit:] if limit else events
     more = len(last) < len(events) or any(answer["more"] for answer in replies.answers.values())
-    return Timeline(last, more, replies)
+    return EventTimeline(last, more, replies)
 
 
 def _by_time(replies: Replies, name: str) -> list[tuple[int, Event]]:

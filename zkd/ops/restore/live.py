@@ -138,7 +138,7 @@ class LiveRestore:
 
     past: PastTree
     request: Request
-    session: rewriting.Session
+    session: rewriting.RestoreSession
     began: int
     plan: Plan
     way_back: str | None
@@ -212,7 +212,7 @@ def _with_removable_parents(
 @contextmanager
 def prepared(past: PastTree, request: Request) -> Iterator[LiveRestore]:
     """Open a session with the server, and plan the restore. Raises OperatorError."""
-    with closing(rewriting.Session(folder_of_server(request.server))) as session:
+    with closing(rewriting.RestoreSession(folder_of_server(request.server))) as session:
         began = session.zxid
         with first_plan(past, request, began) as plan:
             way_back = _way_back(request, began) if plan.counts.keys() - {CREATE} else None
@@ -349,7 +349,7 @@ def _refusal(server: Config, committed: int | None) -> str | None:
     try:
         sockets = folder_of_server(server)
         if committed is not None:
-            rewriting.Session(sockets).close()
+            rewriting.RestoreSession(sockets).close()
         elif may_be_member(server):
             return "this member is not serving; see `zkd status`"
     except OperatorError as error:

@@ -156,7 +156,7 @@ def _sources(
                 callers = read_journal(history_store(config).path)
                 callers.update(recent_callers(config))
                 connections = _connections(config, warn, of_all=of_all)
-                known = sessions.Sessions(tree, connections, callers)
+                known = sessions.SessionsView(tree, connections, callers)
                 sources[sessions.VIEW.name] = known.rows
         yield sources
 

@@ -11,7 +11,7 @@ from zkd.ops.sql.tables import HEX, INTEGER, TEXT, TIME, Column, View, time_of
 from zkd.ops.sql.znodes import TreeIndex
 
 
-class Session(NamedTuple):
+class SqlSession(NamedTuple):
     """A row. The fields from `address` on are None without a known connection."""
 
     id: int
@@ -48,7 +48,7 @@ VIEW: Final = View(
 )
 
 
-class Sessions:
+class SessionsView:
     """The sessions of a tree, and the local ones, which only their connections show."""
 
     def __init__(
@@ -65,20 +65,20 @@ class Sessions:
         }
         self._timeouts.update(tree.sessions)
 
-    def rows(self, conditions: Sequence[Condition], _: frozenset[str]) -> Iterator[Session]:
+    def rows(self, conditions: Sequence[Condition], _: frozenset[str]) -> Iterator[SqlSession]:
         """At least the sessions that meet the conditions."""
         wanted = equal_number(conditions, "id")
         for session in sorted(self._timeouts) if wanted is None else [wanted]:
             if session in self._timeouts:
                 yield self._row(session)
 
-    def _row(self, session: int) -> Session:
+    def _row(self, session: int) -> SqlSession:
         known = (session, self._timeouts[session], self._tree.ephemeral_counts[session])
         connection = self._connections.get(session)
         if connection is None:
-            return Session(*known)
+            return SqlSession(*known)
         address = connection["address"]
         identity = self._identities.get((session, address)) or None
         more = map(connection.get, ("server", "user", "watches", "received"))
         bare = address.replace("[", "").replace("]", "")  # this column has no brackets for IPv6
-        return Session(*known, bare, time_of(connection["established_ms"]), identity, *more)
+        return SqlSession(*known, bare, time_of(connection["established_ms"]), identity, *more)

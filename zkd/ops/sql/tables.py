@@ -92,8 +92,8 @@ class Table:
 
     def BestIndexObject(self, index: apsw.IndexInfo) -> bool:
         """Ask SQLite for the values of all conditions that narrow the rows. The plan that
-        `Cursor.Filter` gets is JSON: their columns and operators, the columns that are read, and
-        the comparisons to examine."""
+        `ViewCursor.Filter` gets is JSON: their columns and operators, the columns that are read,
+        and the comparisons to examine."""
         columns, cost = self._view.columns, self._view.cost
         names: list[str] = []
         operators: list[str] = []
@@ -151,9 +151,9 @@ class Table:
                 index.set_aConstraintUsage_argvIndex(at, places)
         return examined
 
-    def Open(self) -> Cursor:
+    def Open(self) -> ViewCursor:
         """A new cursor."""
-        return Cursor(self._view, self._sources[self._view.name], self._examine)
+        return ViewCursor(self._view, self._sources[self._view.name], self._examine)
 
     def Disconnect(self) -> None:
         """There is nothing to release."""
@@ -163,7 +163,7 @@ def _collation(column: Column) -> str:
     return TIMES if column.type == TIME else "binary"
 
 
-class Cursor:
+class ViewCursor:
     """SQLite's position in the rows of a view. Only the columns that it asks for are computed."""
 
     def __init__(self, view: View, source: Rows, examine: Examine) -> None:

@@ -126,10 +126,10 @@ class Snapshots:
         """Turn the ensemble's tree into a snapshot's tree, while it serves (rewriting.py). The
         zxid at which it was so, and the path of a snapshot of the tree before. Raises
         OperatorError."""
-        from zkd.ops.local.rewriting import Session
+        from zkd.ops.local.rewriting import RestoreSession
 
         try:
-            session = Session(self._runtime_dir())  # can it be done?
+            session = RestoreSession(self._runtime_dir())  # can it be done?
             session.close()
             before = self._take_all_up_to(session.zxid)
             self._log.warning("restore.begins", snapshot=str(path), before=before)

@@ -7,7 +7,7 @@ import pytest
 from zkd.base.jute.records import ACL, Id
 from zkd.ops.client.session import ZkError
 from zkd.ops.client.text import (
-    Refused,
+    NotSent,
     check_path,
     code_message,
     data_object,
@@ -40,7 +40,7 @@ def test_good_paths(path: str) -> None:
     ],
 )
 def test_bad_paths_are_refused_in_apaches_words(path: str, message: str) -> None:
-    with pytest.raises(Refused) as refused:
+    with pytest.raises(NotSent) as refused:
         check_path(path)
     assert str(refused.value) == message
 

@@ -16,7 +16,7 @@ from zkd.ops.client.access import Access
 from zkd.ops.client.profile import BYTES_MAX, Profile, named_profile, read_profile
 from zkd.ops.client.target import Target
 from zkd.ops.client.words import knows_info
-from zkd.ops.diagnosis.tree_checks import Check, verdict
+from zkd.ops.diagnosis.tree_checks import LeaderCheck, verdict
 
 
 def written(path: Path, text: str, mode: int = 0o600, encoding: str = "utf-8") -> Path:
@@ -229,14 +229,14 @@ def test_a_server_in_place_of_the_shells_command(capsys: pytest.CaptureFixture[s
 
 
 def test_trees_are_equal_only_under_one_leader() -> None:
-    def member(leader: str = "1", mismatches: int = 0) -> Check:
-        return Check("a", None, 5, mismatches, ("id", leader))
+    def member(leader: str = "1", mismatches: int = 0) -> LeaderCheck:
+        return LeaderCheck("a", None, 5, mismatches, ("id", leader))
 
     assert verdict([member(), member()]) is True
-    assert verdict([member(), member(mismatches=1), Check("b", "down")]) is False
+    assert verdict([member(), member(mismatches=1), LeaderCheck("b", "down")]) is False
     assert verdict([member(), member("2")]) is None
-    assert verdict([member(), Check("b", "down")]) is None
-    assert verdict([Check("a"), Check("b")]) is None, "two standalone servers"
+    assert verdict([member(), LeaderCheck("b", "down")]) is None
+    assert verdict([LeaderCheck("a"), LeaderCheck("b")]) is None, "two standalone servers"
 
 
 @pytest.mark.parametrize(

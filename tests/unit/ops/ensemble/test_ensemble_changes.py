@@ -9,9 +9,9 @@ import pytest
 from zkd.config.servers import OBSERVER, PARTICIPANT, parse_membership, parse_server
 from zkd.ops.client.server_status import ServerStatus
 from zkd.ops.ensemble import changes
-from zkd.ops.ensemble.changes import MembershipChange, Place, for_new_server
+from zkd.ops.ensemble.changes import Grouping, MembershipChange, for_new_server
 from zkd.ops.ensemble.joiner import CLOSED, OPEN, SILENT, Joiner, Reached, faults
-from zkd.ops.ensemble.member import Member
+from zkd.ops.ensemble.member import MemberInfo
 
 THREE = parse_membership("".join(f"server.{n}=h{n}:2888:3888;2181\n" for n in (1, 2, 3)))
 FIVE = parse_membership("".join(f"server.{n}=h{n}:2888:3888;2181\n" for n in range(1, 6)))
@@ -26,15 +26,15 @@ def line(text: str) -> changes.ServerLine:
 
 
 def test_a_new_server_gets_the_client_port_of_the_others() -> None:
-    made = changes.add(THREE, [line("server.4=h4:2888:3888:observer")], Place())
+    made = changes.add(THREE, [line("server.4=h4:2888:3888:observer")], Grouping())
     assert made.request() == ("server.4=h4:2888:3888:observer;0.0.0.0:2181", None, None)
     assert sorted(made.after.servers) == [1, 2, 3, 4]
 
 
 def test_a_replacement_is_one_step() -> None:
-    made = changes.substitute(THREE, 3, line("5=h5:2888:3888"), Place())
+    made = changes.substitute(THREE, 3, line("5=h5:2888:3888"), Grouping())
     assert made.request()[:2] == ("server.5=h5:2888:3888:participant;0.0.0.0:2181", "3")
-    moved = changes.substitute(THREE, 3, changes.read_line("h3:2889:3889", 2181, 3), Place())
+    moved = changes.substitute(THREE, 3, changes.read_line("h3:2889:3889", 2181, 3), Grouping())
     assert moved.request()[:2] == ("server.3=h3:2889:3889:participant;0.0.0.0:2181", None)
 
 
@@ -42,15 +42,15 @@ def test_a_lost_server_leaves_before_another_host_gets_its_number() -> None:
     new = changes.read_line("h9:2888:3888", 2181, 3)
     assert changes.moves(THREE, 3, new)
     assert not changes.moves(THREE, 3, changes.read_line("h3:1:2", 2181, 3))
-    made = changes.vacate(THREE, 3, new, Place())
+    made = changes.vacate(THREE, 3, new, Grouping())
     assert made.request() == (None, "3", None)
-    assert made.successor == (new, Place())
+    assert made.successor == (new, Grouping())
     assert "does not reduce fault tolerance" in next(changes.remarks(made))
-    grouped = changes.vacate(GROUPS, 6, changes.read_line("h9:1:2", 2181, 6), Place())
+    grouped = changes.vacate(GROUPS, 6, changes.read_line("h9:1:2", 2181, 6), Grouping())
     assert grouped.successor is not None
-    assert grouped.successor[1] == Place(2, 2), "that of the lost one"
+    assert grouped.successor[1] == Grouping(2, 2), "that of the lost one"
     with pytest.raises(ValueError, match="both use h2"):
-        changes.vacate(THREE, 3, changes.read_line("h2:2888:3888", 2181, 3), Place())
+        changes.vacate(THREE, 3, changes.read_line("h2:2888:3888", 2181, 3), Grouping())
 
 
 def test_a_role_changes_and_the_rest_of_the_line_stays() -> None:
@@ -89,7 +89,7 @@ TLS_CONFIG = "dataDir=/d\nsecureClientPort=2281\nsecureClientPortAddress=h1\n"
 )
 def test_a_tls_port_stays_a_tls_port_and_out_of_the_lines(text, keys):
     new = changes.read_line(text, None)
-    made = changes.add(TLS_ONLY, [new], Place())
+    made = changes.add(TLS_ONLY, [new], Grouping())
     lines = ",".join(f"server.{n}=h{n}:2888:3888:participant" for n in (1, 2, 3, 4))
     assert made.request() == (None, None, lines)
     written = for_new_server(TLS_CONFIG, TLS_ONLY, new).splitlines()
@@ -99,7 +99,7 @@ def test_a_tls_port_stays_a_tls_port_and_out_of_the_lines(text, keys):
 
 def test_a_new_line_gets_the_tls_port_of_lines_that_have_one():
     before = parse_membership("server.1=h1:2888:3888;;2281\nserver.2=h2:2888:3888;;2281")
-    made = changes.add(before, [changes.read_line("3=h3:2888:3888", None)], Place())
+    made = changes.add(before, [changes.read_line("3=h3:2888:3888", None)], Grouping())
     assert str(made.after.servers[3]) == "h3:2888:3888:participant;;0.0.0.0:2281"
 
 
@@ -117,10 +117,10 @@ def test_with_groups_all_lines_are_sent() -> None:
     assert "server.6" not in members
     assert "weight.6" not in members
     with pytest.raises(ValueError, match="--group for server 7: the groups are 1, 2"):
-        changes.add(GROUPS, [line("7=h7:1:2")], Place())
-    added = changes.add(GROUPS, [line("7=h7:1:2")], Place(group=1, weight=3))
+        changes.add(GROUPS, [line("7=h7:1:2")], Grouping())
+    added = changes.add(GROUPS, [line("7=h7:1:2")], Grouping(group=1, weight=3))
     assert (added.after.groups[1], added.after.weights[7]) == ((1, 2, 3, 7), 3)
-    other = changes.substitute(GROUPS, 6, line("7=h7:1:2"), Place())
+    other = changes.substitute(GROUPS, 6, line("7=h7:1:2"), Grouping())
     assert (other.after.groups[2], other.after.weights[7]) == ((4, 5, 7), 2)
 
 
@@ -132,29 +132,32 @@ def test_with_groups_all_lines_are_sent() -> None:
         (lambda: line("h4:2888:3888"), "has no server ID"),
         (lambda: line("four=h4:2888:3888"), "'four' is not a server ID"),
         (lambda: line("4=h4:2888"), "does not have the form"),
-        (lambda: changes.add(THREE, [line("3=h4:2888:3888")], Place()), "server 3 already exists"),
-        (lambda: changes.add(THREE, [line("4=h3:2888:3888")], Place()), "both use h3"),
         (
-            lambda: changes.add(THREE, [line("4=h4:2181:3888")], Place()),
+            lambda: changes.add(THREE, [line("3=h4:2888:3888")], Grouping()),
+            "server 3 already exists",
+        ),
+        (lambda: changes.add(THREE, [line("4=h3:2888:3888")], Grouping()), "both use h3"),
+        (
+            lambda: changes.add(THREE, [line("4=h4:2181:3888")], Grouping()),
             "port 2181 both for clients",
         ),
         (
-            lambda: changes.add(THREE, [line("4=a:1:2"), line("4=b:1:2")], Place()),
+            lambda: changes.add(THREE, [line("4=a:1:2"), line("4=b:1:2")], Grouping()),
             "specified twice",
         ),
-        (lambda: changes.add(THREE, [line("4=h4:2888:3888")], Place(1)), "has no groups"),
+        (lambda: changes.add(THREE, [line("4=h4:2888:3888")], Grouping(1)), "has no groups"),
         (lambda: changes.remove(THREE, [3, 3]), "specified twice"),
         (lambda: changes.remove(THREE, [7]), "no server 7: the members are 1, 2, 3"),
         (lambda: changes.remove(THREE, [1, 2, 3]), "0 participants would remain"),
         (
-            lambda: changes.substitute(THREE, 3, line("2=h9:1:2"), Place()),
+            lambda: changes.substitute(THREE, 3, line("2=h9:1:2"), Grouping()),
             "server 2 already exists",
         ),
         (
-            lambda: changes.substitute(THREE, 3, line("3=h3:2888:3888"), Place()),
+            lambda: changes.substitute(THREE, 3, line("3=h3:2888:3888"), Grouping()),
             "needs no reconfiguration",
         ),
-        (lambda: changes.substitute(THREE, 3, line("3=h9:1:2"), Place()), "add --write FILE"),
+        (lambda: changes.substitute(THREE, 3, line("3=h9:1:2"), Grouping()), "add --write FILE"),
         (lambda: changes.give_role(THREE, 3, PARTICIPANT, 1), "is already a voter"),
     ],
 )
@@ -171,7 +174,7 @@ def test_a_mistake_is_named(make, mistake: str) -> None:
         (changes.remove(THREE, [2, 3]), {1, 2, 3}, "2 of 3 voters would be removed at once"),
         (changes.remove(THREE, [3]), {1, 3}, "not up to date: 2"),
         (changes.remove(FIVE, [4, 5]), {1, 2, 3, 4, 5}, ""),
-        (changes.add(THREE, [line("4=h4:1:2")], Place()), {1, 2}, "not up to date: 3, 4"),
+        (changes.add(THREE, [line("4=h4:1:2")], Grouping()), {1, 2}, "not up to date: 3, 4"),
     ],
 )
 def test_what_would_lose_the_quorum_is_refused(
@@ -183,7 +186,7 @@ def test_what_would_lose_the_quorum_is_refused(
 
 
 def test_a_fourth_voter_helps_nobody() -> None:
-    made = changes.add(THREE, [line("4=h4:2888:3888")], Place())
+    made = changes.add(THREE, [line("4=h4:2888:3888")], Grouping())
     assert list(changes.remarks(made)) == [
         "4 voters tolerate no more failures than 3; add one more"
     ]
@@ -207,7 +210,7 @@ def test_a_server_that_is_not_ready_cannot_join(
 ) -> None:
     wanted = parse_server(4, "h4:2888:3888;2181")
     status = ServerStatus("h4:2181", serving=bool(mode), facts={"mode": mode})
-    member = Member(wanted, status, lag=0)
+    member = MemberInfo(wanted, status, lag=0)
     reached = Reached(wanted.addresses[0], election, quorum)
     found = " ".join(faults(Joiner(wanted, member, [reached])))
     assert fault in found
@@ -229,7 +232,7 @@ def test_a_server_that_is_not_ready_cannot_join(
 )
 def test_a_server_that_runs_and_does_not_serve_is_told_apart(reason: str, message: str) -> None:
     wanted = parse_server(4, "h4:2888:3888;2181")
-    member = Member(wanted, ServerStatus("h4:2181", waits=True, hindrance=reason))
+    member = MemberInfo(wanted, ServerStatus("h4:2181", waits=True, hindrance=reason))
     (found,) = faults(Joiner(wanted, member, [Reached(wanted.addresses[0], OPEN, CLOSED)]))
     assert found.startswith("server 4 is running at h4:2181, but is not serving")
     assert message in found
@@ -245,7 +248,7 @@ def test_a_server_that_runs_and_does_not_serve_is_told_apart(reason: str, messag
 )
 def test_a_wrong_client_port_is_named(election: str, other: int | None, message: str) -> None:
     wanted = parse_server(4, "h4:2888:3888;2181")
-    member = Member(wanted, ServerStatus("h4:2181", error="no", other_id=other))
+    member = MemberInfo(wanted, ServerStatus("h4:2181", error="no", other_id=other))
     found = list(faults(Joiner(wanted, member, [Reached(wanted.addresses[0], election, CLOSED)])))
     assert message in found[-1]
 

@@ -14,7 +14,7 @@ from zkd.ops.client.access import Access
 from zkd.ops.client.server_status import ServerStatus, parse_mntr
 from zkd.ops.client.words import parse_feed
 from zkd.ops.ensemble import survey
-from zkd.ops.ensemble.member import Ensemble, Member, short_version
+from zkd.ops.ensemble.member import MemberInfo, Survey, short_version
 from zkd.ops.ensemble.order import hindrances, irreplaceable, order
 from zkd.ops.ensemble.recovery import Held, refusals
 from zkd.ops.ensemble.rolling import Rolling, check, filled, on_this_machine
@@ -30,10 +30,10 @@ def answered(server: str, mode: str, zxid: str = "0x100000005", **facts: object)
     return ServerStatus(server, serving=True, facts={"mode": mode, "zxid": zxid, **facts})
 
 
-def ensemble(*statuses: ServerStatus, lines: str = THREE) -> Ensemble:
+def ensemble(*statuses: ServerStatus, lines: str = THREE) -> Survey:
     membership = parse_membership(lines)
     pairs = zip(membership.servers.values(), statuses, strict=True)
-    return Ensemble(membership, [Member(line, status) for line, status in pairs])
+    return Survey(membership, [MemberInfo(line, status) for line, status in pairs])
 
 
 @pytest.mark.parametrize(
@@ -121,8 +121,8 @@ def test_two_leaders_are_named() -> None:
 
 def test_apaches_folder_is_counted_once() -> None:
     facts = {"data_dir": "/d", "data_log_dir": "/d", "tree_bytes": 700, "log_bytes": 700}
-    apache = Member(None, ServerStatus("a:1", facts=facts | {"version": "3.8.0, built"}))
-    zkd = Member(None, ServerStatus("a:1", facts=facts | {"version": "3.9.5-zkd-0.2.0, built"}))
+    apache = MemberInfo(None, ServerStatus("a:1", facts=facts | {"version": "3.8.0, built"}))
+    zkd = MemberInfo(None, ServerStatus("a:1", facts=facts | {"version": "3.9.5-zkd-0.2.0, built"}))
     assert (apache.disk_bytes, zkd.disk_bytes) == (700, 1400)
 
 
@@ -210,7 +210,7 @@ def test_a_new_ensemble_is_refused_while_there_is_a_better_way(
 FIVE = "".join(f"server.{n}=h{n}:1:2{':observer' if n in (1, 5) else ''}\n" for n in range(1, 6))
 
 
-def all_well(lines: str, *modes: str) -> Ensemble:
+def all_well(lines: str, *modes: str) -> Survey:
     found = ensemble(*(answered(f"{mode}:2181", mode) for mode in modes), lines=lines)
     for one in found.members:
         one.lag = 0
@@ -258,8 +258,8 @@ def test_of_two_voters_none_can_restart_unnoticed() -> None:
     assert len(irreplaceable(found, found.members)) == 2
 
 
-def member(host: str) -> Member:
-    return Member(parse_server(3, f"{host}:1:2"), ServerStatus("x:1"))
+def member(host: str) -> MemberInfo:
+    return MemberInfo(parse_server(3, f"{host}:1:2"), ServerStatus("x:1"))
 
 
 def test_a_command_gets_host_and_number() -> None:

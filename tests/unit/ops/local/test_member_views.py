@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from zkd.ops.archive.callers import Callers
 from zkd.ops.local import views
 from zkd.ops.local.members import Replies
-from zkd.ops.sql.sessions import Sessions
+from zkd.ops.sql.sessions import SessionsView
 
 
 def test_the_events_of_another_member_stay_text():
@@ -30,5 +30,5 @@ def test_an_event_after_the_present_time_of_its_member_is_not_the_latest():
 def test_sql_shows_an_ipv6_address_without_brackets():
     tree = SimpleNamespace(sessions={}, ephemeral_counts=Counter())
     connection = {"address": "[::1]:5000", "timeout_ms": 1, "established_ms": 1}
-    (row,) = Sessions(tree, {7: connection}, Callers()).rows([], frozenset())
+    (row,) = SessionsView(tree, {7: connection}, Callers()).rows([], frozenset())
     assert row.address == "::1:5000"

@@ -20,7 +20,7 @@ from zkd.base.jute.protocol import CreateMode, Err, Op
 from zkd.base.jute.records import WORLD_ALL
 from zkd.ops.client import requests as rq
 from zkd.ops.client.session import Client, Sent, ZkError, ahead
-from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, Znode, joined
+from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, SubtreeZnode, joined
 from zkd.ops.client.subtree.reading import LOST, Progress, counter_of, patient
 from zkd.ops.client.subtree.writing import BATCH, BATCH_BYTES, OPERATION_BYTES
 
@@ -33,7 +33,7 @@ _SEQUENTIAL: Final = re.compile(r"(?:(?<![0-9])0[0-9]{9}|0000[0-9]{6})\Z").searc
 """Unlike _NUMBERED, it does not match a Unix time."""
 
 
-class Tally:
+class CounterTally:
     """The counters of a subtree whose znodes pass through `note`, by relative path."""
 
     def __init__(self) -> None:
@@ -46,7 +46,7 @@ class Tally:
         """The children that every copy creates."""
         self._containers: set[str] = set()
 
-    def note(self, znode: Znode) -> Znode:
+    def note(self, znode: SubtreeZnode) -> SubtreeZnode:
         """Count a znode, after its parent, and return it."""
         if znode.counter:
             self.counters[znode.path] = znode.counter

@@ -16,7 +16,7 @@ from zkd.base.system import rights
 from zkd.base.system.files import replacing
 from zkd.ops.client.session import Client, ZkError
 from zkd.ops.client.subtree import lines
-from zkd.ops.client.subtree.counters import Tally
+from zkd.ops.client.subtree.counters import CounterTally
 from zkd.ops.client.subtree.reading import TOLD_EVERY, Progress, subtree
 from zkd.ops.client.target import Target
 from zkd.ops.client.trees import opened_tree
@@ -51,24 +51,24 @@ def export_served(
         total = client.descendants_count(top) + 1 if with_total else 0
     refused: list[str] = []
     znodes = (znode.relative_to(top) for znode in subtree(client, top, refused))
-    finish = partial(Tally.read_again, client=client, top=top)
+    finish = partial(CounterTally.read_again, client=client, top=top)
     return export(znodes, top, zxid, file, progress, total, refused, finish), refused
 
 
 def export(
-    znodes: Iterable[lines.Znode],
+    znodes: Iterable[lines.SubtreeZnode],
     top: str,
     zxid: int,
     file: IO[bytes],
     progress: Progress,
     total: int = 0,
     refused: Sized = (),
-    finish: Callable[[Tally], None] = lambda tally: None,
+    finish: Callable[[CounterTally], None] = lambda tally: None,
 ) -> int:
     """Write the file, and return the number of znodes. Nothing is written before the first one.
     `finish` may update the counters after the last one."""
     now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-    count, tally = 0, Tally()
+    count, tally = 0, CounterTally()
     for count, znode in enumerate(map(tally.note, znodes), 1):
         if count == 1:
             file.write(f"{lines.first_line(top, now, zxid)}\n".encode())
@@ -117,7 +117,7 @@ def stored_subtree(
         yield tree.zxid, nodes()
 
 
-def znode_of(node: SnapshotNode, top: str) -> lines.Znode:
+def znode_of(node: SnapshotNode, top: str) -> lines.SubtreeZnode:
     """Return a stored znode as a znode of the subtree at `top`."""
     owner = stat.owner(node.stat)
     kind = ephemeral.KIND_NAMES[ephemeral.kind(owner, TreeSettings())]
@@ -126,4 +126,6 @@ def znode_of(node: SnapshotNode, top: str) -> lines.Znode:
     entries = tuple(ACL(perms, Id(scheme, ident)) for perms, scheme, ident in acl.parse(node.acl))
     ttl_ms = ephemeral.ttl_ms(owner) if kind == lines.TTL else 0
     counter = int_at(node.stat, stat.CVERSION) & lines.COUNTER_MAX
-    return lines.Znode(node.path[len(top) :].lstrip("/"), node.data, entries, kind, ttl_ms, counter)
+    return lines.SubtreeZnode(
+        node.path[len(top) :].lstrip("/"), node.data, entries, kind, ttl_ms, counter
+    )

@@ -12,10 +12,10 @@ from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.ops.client.session import Client
 from zkd.ops.client.subtree import counters, key_values, lines
-from zkd.ops.client.subtree.counters import Tally
-from zkd.ops.client.subtree.lines import Znode, joined
+from zkd.ops.client.subtree.counters import CounterTally
+from zkd.ops.client.subtree.lines import SubtreeZnode, joined
 from zkd.ops.client.subtree.reading import Progress, subtree
-from zkd.ops.client.subtree.writing import Writer, request_bytes
+from zkd.ops.client.subtree.writing import SubtreeWriter, request_bytes
 from zkd.ops.client.text import checked
 
 AUTO: Final = "auto"
@@ -24,11 +24,11 @@ RESET: Final = "reset"
 """What happens to sequence counters. AUTO is KEEP, but refuses more than `counters.STEPS_MAX`."""
 
 
-class Contents(NamedTuple):
+class ImportFile(NamedTuple):
     """A file that can be imported whole. Its paths are relative to `top`."""
 
     top: str
-    znodes: Iterable[Znode]
+    znodes: Iterable[SubtreeZnode]
     paths: set[str]
     has_acls: bool = True
     implied: Container[str] = ()
@@ -43,7 +43,7 @@ class Contents(NamedTuple):
 @contextmanager
 def examined(
     file: IO[bytes], name: str, form: str, top: str | None, limit: int, *, deletes: bool
-) -> Iterator[Contents]:
+) -> Iterator[ImportFile]:
     """Read a file to its end, and check it. Raises OperatorError.
 
     `form` is zkd, etcd or consul. `top` replaces the path that the file names. `limit` is the
@@ -52,7 +52,7 @@ def examined(
     if form != "zkd":
         keys, top = key_values.parse(file.read(), form, name), top or "/"
         paths = _examined_keys(keys.znodes, name, top, limit)
-        yield Contents(top, keys.znodes, paths, False, keys.implied)
+        yield ImportFile(top, keys.znodes, paths, False, keys.implied)
         return
     with ExitStack() as stack:
         if not file.seekable() or file.tell():
@@ -66,21 +66,21 @@ def examined(
 
 def write(
     client: Client,
-    contents: Contents,
+    contents: ImportFile,
     progress: Progress,
     *,
     deletes: bool,
     mode: str = AUTO,
     **options: Any,
-) -> Writer:
+) -> SubtreeWriter:
     """Import an examined file. `mode` is for the counters. `options` are further arguments of the
-    Writer that is returned."""
+    writer that is returned."""
     top, znodes, paths, has_acls, implied, wanted, children, _ = contents
     _require_parent(client, top)
     steps = {} if mode == RESET else counters.lacking(client, top, wanted, children)
     if mode == AUTO:
         _require_few(steps, top)
-    writer = Writer(client, top, keep_acls=not has_acls, keep_data=implied, **options)
+    writer = SubtreeWriter(client, top, keep_acls=not has_acls, keep_data=implied, **options)
     writer.write(znodes, lambda done: progress("znodes", done, len(paths)))
     if deletes:
         writer.delete_others(paths.__contains__)
@@ -97,8 +97,8 @@ def copy(
     recursive: bool,
     ephemerals: bool,
     mode: str = AUTO,
-) -> tuple[Writer, list[str]]:
-    """Copy `source` to the new path `top`. `mode` is for the counters. Return the Writer, and the
+) -> tuple[SubtreeWriter, list[str]]:
+    """Copy `source` to the new path `top`. `mode` is for the counters. Return the writer, and the
     paths that an ACL hides."""
     if f"{top}/".startswith("/" if source == "/" else f"{source}/"):
         what = "the destination is inside the source subtree"
@@ -111,15 +111,15 @@ def copy(
         raise OperatorError("the znode has children", source, "use -R to copy the whole subtree")
     _require_parent(client, top)
     if mode == AUTO:
-        first = Tally()
+        first = CounterTally()
         for znode in subtree(client, source, [], acl=False):
             first.note(znode.relative_to(source))
         _require_few({path: n - first.children[path] for path, n in first.needed().items()}, source)
     total = client.descendants_count(source) + 1 if stat.numChildren else 1
-    writer = Writer(client, top, ephemerals=ephemerals)
+    writer = SubtreeWriter(client, top, ephemerals=ephemerals)
     refused: list[str] = []
     znodes = (znode.relative_to(source) for znode in subtree(client, source, refused))
-    tally = Tally()
+    tally = CounterTally()
     writer.write(map(tally.note, znodes), lambda done: progress("znodes", done, total))
     if mode != RESET:
         tally.read_again(client, source)
@@ -141,7 +141,7 @@ def _require_few(steps: Mapping[str, int], top: str) -> None:
         )
 
 
-def _advance(writer: Writer, wanted: Mapping[str, int], progress: Progress) -> None:
+def _advance(writer: SubtreeWriter, wanted: Mapping[str, int], progress: Progress) -> None:
     """Advance the counters below the writer's top, or only name them in a plan."""
     for path in wanted:
         writer.tell("advance the sequence counter of", joined(writer.top, path))
@@ -151,7 +151,7 @@ def _advance(writer: Writer, wanted: Mapping[str, int], progress: Progress) -> N
     writer.counts.counters_advanced = len(wanted) - len(writer.counters_behind)
 
 
-def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: bool) -> Contents:
+def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: bool) -> ImportFile:
     """Return the contents of a file, without its znodes. Raises OperatorError if the file cannot
     be written whole, and if `delete` would remove what the export could not read."""
     top = to or checked(lines.top_of(source, name))
@@ -159,7 +159,7 @@ def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: 
     known: set[str] = set()
     childless: set[str] = set()
     last: dict[str, Any] = {}
-    tally = Tally()
+    tally = CounterTally()
     for number, znode in lines.read(source, name, last):
         parent = znode.path.rpartition("/")[0]
         fault = ""
@@ -187,10 +187,12 @@ def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: 
         {path: stated[path] for path in stated if path in known and path not in childless}
     )
     is_old = "counters" not in last and last["zxid"] is not None
-    return Contents(top, (), known, counters=wanted, children=tally.children, lacks_counters=is_old)
+    return ImportFile(
+        top, (), known, counters=wanted, children=tally.children, lacks_counters=is_old
+    )
 
 
-def _examined_keys(znodes: Iterable[Znode], name: str, top: str, limit: int) -> set[str]:
+def _examined_keys(znodes: Iterable[SubtreeZnode], name: str, top: str, limit: int) -> set[str]:
     """Return the paths of znodes that were keys. Raises OperatorError if one cannot be written."""
     known = set()
     for znode in znodes:
@@ -203,7 +205,7 @@ def _examined_keys(znodes: Iterable[Znode], name: str, top: str, limit: int) -> 
     return known
 
 
-def _require_size(znode: Znode, top: str, limit: int, where: str) -> None:
+def _require_size(znode: SubtreeZnode, top: str, limit: int, where: str) -> None:
     """Raises OperatorError if a request that writes a znode has more than `limit` bytes."""
     size = request_bytes(znode.below(top), znode)
     if size > limit:

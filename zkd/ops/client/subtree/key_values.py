@@ -16,8 +16,8 @@ from typing import Any
 from zkd.base.errors import OperatorError
 from zkd.base.jute.records import WORLD_ALL
 from zkd.base.system import textfiles
-from zkd.ops.client.subtree.lines import EPHEMERAL, PERSISTENT, Znode
-from zkd.ops.client.text import Refused, check_path
+from zkd.ops.client.subtree.lines import EPHEMERAL, PERSISTENT, SubtreeZnode
+from zkd.ops.client.text import NotSent, check_path
 
 COMMANDS = {"etcd": "etcdctl get --prefix PREFIX -w json", "consul": "consul kv export PREFIX"}
 _SHOWN = 200
@@ -28,7 +28,7 @@ _SHOWN = 200
 class KeyValues:
     """`znodes`: parents first. `implied`: the paths that are only the parents of keys."""
 
-    znodes: list[Znode]
+    znodes: list[SubtreeZnode]
     implied: set[str]
 
 
@@ -59,7 +59,7 @@ def parse(content: bytes, form: str, name: str) -> KeyValues:
     for path in sorted(parents | values.keys()):
         _, data, leased = values.get(path, ("", b"", False))
         kind = EPHEMERAL if leased and path not in parents else PERSISTENT
-        znodes.append(Znode(path, data, WORLD_ALL, kind))
+        znodes.append(SubtreeZnode(path, data, WORLD_ALL, kind))
     return KeyValues(znodes, parents - values.keys())
 
 
@@ -108,7 +108,7 @@ def _path(key: str, where: str) -> str:
     path = key.removeprefix("/").removesuffix("/")
     try:
         check_path(f"/{path}")
-    except Refused as error:
+    except NotSent as error:
         what = f"this key is not a valid path: {str(error)[: 2 * _SHOWN]}"
         raise OperatorError(what, where, "remove or rename it") from None
     return path

@@ -23,7 +23,7 @@ from typing import Any
 from zkd.base.errors import OperatorError
 from zkd.base.jute.records import ACL, Id
 from zkd.base.system import textfiles
-from zkd.ops.client.text import Refused, check_path, data_object, json_line, parse_acl, permissions
+from zkd.ops.client.text import NotSent, check_path, data_object, json_line, parse_acl, permissions
 
 VERSION = 1
 PERSISTENT, EPHEMERAL, CONTAINER, TTL = "persistent", "ephemeral", "container", "ttl"
@@ -34,7 +34,7 @@ _CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 
 
 @dataclass(frozen=True, slots=True)
-class Znode:
+class SubtreeZnode:
     """One znode. `path` is relative to the top of the subtree, which has the path "".
     `counter`: the creates below it so far; 0 in a znode that was read from a line."""
 
@@ -68,7 +68,7 @@ def last_line(count: int, left_out: int = 0, counters: Mapping[str, int] | None 
     return json_line({**fields, "counters": dict(counters or {})})
 
 
-def line_of(znode: Znode) -> str:
+def line_of(znode: SubtreeZnode) -> str:
     """The line of a znode, without a line break."""
     fields: dict[str, Any] = {"path": znode.path} | _data_fields(znode.data)
     fields["acl"] = [f"{e.id.scheme}:{e.id.id}:{permissions(e.perms)}" for e in znode.acl]
@@ -90,7 +90,7 @@ def _data_fields(data: bytes | None) -> dict[str, str | None]:
 
 def read(
     file: Iterable[bytes], name: str, last: dict[str, Any] | None = None
-) -> Iterator[tuple[int, Znode]]:
+) -> Iterator[tuple[int, SubtreeZnode]]:
     """Every znode of a file with the number of its line; `last` gets the fields of the last line,
     and the zxid of the first.
 
@@ -122,7 +122,7 @@ def read(
             count += 1
             try:
                 yield number, _parsed(fields)
-            except Refused as error:
+            except NotSent as error:
                 raise _fault(str(error), name, number) from None
     if not begun:
         raise _empty(name)
@@ -192,41 +192,41 @@ def _fault(what: str, name: str, number: int) -> OperatorError:
     return OperatorError(what, f"{name}, line {number}", "correct the line, or export again")
 
 
-def _parsed(fields: dict[str, Any]) -> Znode:
-    """The znode of a line. Raises Refused with the cause."""
+def _parsed(fields: dict[str, Any]) -> SubtreeZnode:
+    """The znode of a line. Raises NotSent with the cause."""
     if unknown := fields.keys() - {"path", "data", "data_base64", "acl", "kind", "ttl_ms"}:
-        raise Refused(f"unknown field: {', '.join(sorted(unknown))}")
+        raise NotSent(f"unknown field: {', '.join(sorted(unknown))}")
     path, kind, ttl_ms = fields.get("path"), fields.get("kind", PERSISTENT), fields.get("ttl_ms", 0)
     if not isinstance(path, str):
-        raise Refused("the path is missing")
+        raise NotSent("the path is missing")
     if path:
         check_path(f"/{path}")
     if kind not in KINDS:
-        raise Refused(f"{kind!r} is not a valid kind; the kinds are {', '.join(KINDS)}")
+        raise NotSent(f"{kind!r} is not a valid kind; the kinds are {', '.join(KINDS)}")
     if type(ttl_ms) is not int or (kind == TTL) != (0 < ttl_ms <= TTL_MAX_MS):
-        raise Refused(
+        raise NotSent(
             f"ttl_ms must be between 1 and {TTL_MAX_MS}, and is allowed only for kind {TTL}"
         )
-    return Znode(path, _data(fields), _acl(fields.get("acl")), kind, ttl_ms)
+    return SubtreeZnode(path, _data(fields), _acl(fields.get("acl")), kind, ttl_ms)
 
 
 def _data(fields: dict[str, Any]) -> bytes | None:
     if ("data" in fields) == ("data_base64" in fields):
-        raise Refused("a line must have either data or data_base64")
+        raise NotSent("a line must have either data or data_base64")
     data = fields.get("data", fields.get("data_base64"))
     if data is None and "data" in fields:
         return None
     if not isinstance(data, str):
-        raise Refused("the data is not a string")
+        raise NotSent("the data is not a string")
     try:
         return data.encode() if "data" in fields else base64.b64decode(data, validate=True)
     except ValueError as error:
-        raise Refused(f"the data cannot be read: {error}") from None
+        raise NotSent(f"the data cannot be read: {error}") from None
 
 
 def _acl(entries: Any) -> tuple[ACL, ...]:
     if not isinstance(entries, list) or not entries:
-        raise Refused('the acl is missing; an example is ["world:anyone:cdrwa"]')
+        raise NotSent('the acl is missing; an example is ["world:anyone:cdrwa"]')
     return tuple(_acl_entry(entry) for entry in entries)
 
 
@@ -234,8 +234,8 @@ def _acl_entry(entry: Any) -> ACL:
     scheme, colon, rest = entry.partition(":") if isinstance(entry, str) else ("", "", "")
     ident, colon_2, letters = rest.rpartition(":")
     if not colon or not colon_2:
-        raise Refused(f"{entry!r} in acl does not have the form scheme:id:permissions")
+        raise NotSent(f"{entry!r} in acl does not have the form scheme:id:permissions")
     known, complaints = parse_acl(f"x:x:{letters}")
     if complaints:
-        raise Refused(f"{entry!r} in acl has a permission that is not one of cdrwa")
+        raise NotSent(f"{entry!r} in acl has a permission that is not one of cdrwa")
     return ACL(known[0].perms, Id(scheme, ident))

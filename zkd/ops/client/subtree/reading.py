@@ -11,7 +11,7 @@ from zkd.base.jute.protocol import Err, Op
 from zkd.base.jute.records import ACL, Stat
 from zkd.ops.client import requests as rq
 from zkd.ops.client.session import LISTING_BATCH, Client, Sent, ZkError, ahead
-from zkd.ops.client.subtree.lines import EPHEMERAL, PERSISTENT, Znode, joined
+from zkd.ops.client.subtree.lines import EPHEMERAL, PERSISTENT, SubtreeZnode, joined
 
 Result = TypeVar("Result")
 Progress = Callable[[str, int, int], None]
@@ -38,12 +38,12 @@ class Found(NamedTuple):
     stat: Stat
     acl: tuple[ACL, ...] = ()
 
-    def relative_to(self, top: str) -> Znode:
+    def relative_to(self, top: str) -> SubtreeZnode:
         """Return it as a znode of the subtree at `top`. Servers tell no client which znodes are
         containers or have a time to live: these are persistent here."""
         path = self.path[len(top) :].lstrip("/")
         kind = EPHEMERAL if self.stat.ephemeralOwner else PERSISTENT
-        return Znode(path, self.data, self.acl, kind, counter=counter_of(self.stat))
+        return SubtreeZnode(path, self.data, self.acl, kind, counter=counter_of(self.stat))
 
 
 def counter_of(stat: Stat) -> int:

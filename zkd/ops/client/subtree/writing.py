@@ -19,7 +19,7 @@ from zkd.base.jute.protocol import CreateMode, Err
 from zkd.base.jute.records import ACL, Id
 from zkd.ops.client import requests as rq
 from zkd.ops.client.session import Client, Item, ZkError
-from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, TTL, Znode
+from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, TTL, SubtreeZnode
 from zkd.ops.client.subtree.reading import LOST, TRIES, Found, read, subtree
 from zkd.tree.acl import AclEntry
 from zkd.tree.acl_change import admits_readers_of, between
@@ -38,7 +38,7 @@ Tell = Callable[[str, str], None]
 
 
 @dataclass(slots=True)
-class Counts:
+class WriteCounts:
     """The numbers of the changes that were made, or would be made."""
 
     created: int = 0
@@ -49,12 +49,12 @@ class Counts:
     counters_advanced: int = 0
 
 
-def creation(path: str, znode: Znode) -> rq.Request:
+def creation(path: str, znode: SubtreeZnode) -> rq.WireRequest:
     mode = _MODES.get(znode.kind, CreateMode.PERSISTENT)
     return rq.create(path, znode.data, znode.acl, mode, znode.ttl_ms)
 
 
-def request_bytes(path: str, znode: Znode) -> int:
+def request_bytes(path: str, znode: SubtreeZnode) -> int:
     """Return the size of the longest request for a znode, which may get its data separately."""
     empty = creation(path, dataclasses.replace(znode, data=None))
     return max(empty.size, rq.set_data(path, znode.data, -1).size)
@@ -65,7 +65,7 @@ def _entries(acl: Iterable[Any]) -> list[AclEntry]:
 
 
 @dataclass(eq=False)
-class Writer:
+class SubtreeWriter:
     """Writes znodes below `top`. With `replace` it also changes those that differ; with `plan` it
     only says and counts what it would do.
 
@@ -86,7 +86,7 @@ class Writer:
     max_request: int = rq.REQUEST_MAX
 
     def __post_init__(self) -> None:
-        self.counts = Counts()
+        self.counts = WriteCounts()
         self.counters_behind: list[ZkError] = []
         """The refusal for each sequence counter that an import or a copy could not advance."""
         self._empty: set[str] = set()
@@ -94,7 +94,7 @@ class Writer:
         self._closing: dict[str, list[ACL]] = {}
         """The ACL that a znode needs before it gets data that its present readers may not read."""
 
-    def write(self, znodes: Iterable[Znode], progress: Callable[[int], None]) -> None:
+    def write(self, znodes: Iterable[SubtreeZnode], progress: Callable[[int], None]) -> None:
         """Write znodes, each of which comes after its parent. `progress` hears how many of them are
         done. Raises ZkError."""
         done = 0
@@ -106,7 +106,7 @@ class Writer:
             done += len(batch)
             progress(done)
 
-    def _write(self, znodes: dict[str, Znode]) -> None:
+    def _write(self, znodes: dict[str, SubtreeZnode]) -> None:
         there = self._compared(znodes)
         missing = [path for path in znodes if path not in there]
         differ = [path for path, (data, acl) in there.items() if data or acl]
@@ -139,7 +139,7 @@ class Writer:
             there = self._compared(znodes)
             there |= {path: (True, there[path][1]) for path in self._empty if path in there}
 
-    def _compared(self, znodes: dict[str, Znode]) -> dict[str, tuple[bool, bool]]:
+    def _compared(self, znodes: dict[str, SubtreeZnode]) -> dict[str, tuple[bool, bool]]:
         """The znodes that exist, and whether their data and their ACL have to be changed."""
         there: dict[str, tuple[bool, bool]] = {}
         for path, present in zip(znodes, read(self.client, list(znodes), acl=False), strict=True):
@@ -170,7 +170,7 @@ class Writer:
         if not admits_readers_of(new, old):
             self._closing[path] = [ACL(perms, Id(*who)) for perms, *who in between(old, new)]
 
-    def _creation(self, path: str, znode: Znode) -> list[rq.Request]:
+    def _creation(self, path: str, znode: SubtreeZnode) -> list[rq.WireRequest]:
         """One request, or two if the data fit only into a request of their own."""
         full = self.client.full(path)
         whole = creation(full, znode)
@@ -180,13 +180,13 @@ class Writer:
         empty = creation(full, dataclasses.replace(znode, data=None))
         return [empty, rq.set_data(full, znode.data, -1)]
 
-    def _do(self, znodes: dict[str, Znode], there: dict[str, tuple[bool, bool]]) -> None:
+    def _do(self, znodes: dict[str, SubtreeZnode], there: dict[str, tuple[bool, bool]]) -> None:
         """Create what is missing and change what differs. Raises ZkError."""
         full = self.client.full
         while self._closing:
             path, closed = self._closing.popitem()
             self.client.call(rq.set_acl(full(path), closed, -1), path)
-        changes: list[tuple[str, rq.Request]] = []
+        changes: list[tuple[str, rq.WireRequest]] = []
         for path, znode in znodes.items():
             if path not in there:
                 changes += [(path, request) for request in self._creation(path, znode)]
@@ -211,7 +211,7 @@ class Writer:
             self.client.receive(answer, path)
         self._empty.clear()
 
-    def _call(self, path: str, request: rq.Request) -> None:
+    def _call(self, path: str, request: rq.WireRequest) -> None:
         """Send one change. A znode that gets no data is deleted: imports would leave it empty."""
         try:
             self.client.call(request, path)
@@ -254,8 +254,8 @@ class Writer:
 
 
 def multis(
-    changes: Iterable[tuple[str, rq.Request]], max_request: int, most: float = inf
-) -> Iterator[list[tuple[str, rq.Request]]]:
+    changes: Iterable[tuple[str, rq.WireRequest]], max_request: int, most: float = inf
+) -> Iterator[list[tuple[str, rq.WireRequest]]]:
     """Yield paths with their requests in groups that each fit into one multi."""
     room = min(BATCH_BYTES, max_request - MULTI_BYTES)
     return _groups(changes, lambda write: OPERATION_BYTES + len(write[1].record), room, most)

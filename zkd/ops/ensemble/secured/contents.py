@@ -55,7 +55,7 @@ def new_secrets(ensemble: str) -> Secrets:
 
 
 @dataclass(frozen=True, slots=True)
-class Contents:
+class EnsembleFiles:
     """Makes the files of one ensemble. `template`: the text of its template.cfg. `days`: the
     lifetime of new certificates. `named`: the files that the further settings name."""
 

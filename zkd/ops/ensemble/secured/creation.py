@@ -19,7 +19,7 @@ from zkd.config.risks import grade, risks
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, PeerAddress, ServerLine
 from zkd.ops.ensemble.secured import directory as files_in
 from zkd.ops.ensemble.secured import names, texts
-from zkd.ops.ensemble.secured.contents import Contents, Files, below, new_secrets
+from zkd.ops.ensemble.secured.contents import EnsembleFiles, Files, below, new_secrets
 from zkd.ops.ensemble.secured.directory import read_text, reporting
 from zkd.ops.ensemble.secured.texts import Choices
 from zkd.ops.local.units import STATE
@@ -95,7 +95,7 @@ def begin(
         template = applied(template, more.values)
     template = texts.with_lines(template, lines)
     name = directory.resolve().name
-    contents = Contents(name, template, new_secrets(name), days, more.files if more else {})
+    contents = EnsembleFiles(name, template, new_secrets(name), days, more.files if more else {})
     members = texts.membership(template)
     files: Files = {}
     for user in users:
@@ -134,7 +134,7 @@ def extend(
     again = [known[host] for host in roles if host in known and not (directory / host).exists()]
     template = texts.with_lines(before, joiners)
     secrets = files_in.read_secrets(directory)
-    contents = Contents(directory.resolve().name, template, secrets, days, named)
+    contents = EnsembleFiles(directory.resolve().name, template, secrets, days, named)
     written = Written(False, [*again, *joiners], joiners, has_new_settings=bool(settings_file))
     if settings_file is not None:
         absent = [host for host, line in known.items() if line not in (*present, *again)]

@@ -36,7 +36,7 @@ from zkd.ops.client.access import Access, session
 from zkd.ops.client.addresses import joined
 from zkd.ops.client.server_status import inquire
 from zkd.ops.client.session import Client, ZkError
-from zkd.ops.ensemble.member import Member
+from zkd.ops.ensemble.member import MemberInfo
 from zkd.ops.ensemble.secured import member_files, names, old_data
 from zkd.ops.ensemble.secured.directory import read_text, reporting
 from zkd.ops.ensemble.secured.handover import make_directory, pinned, set_access
@@ -52,7 +52,7 @@ _LOOK_AGAIN_S = 0.2
 
 
 @dataclass(frozen=True, slots=True)
-class Installed:
+class InstalledMember:
     """An installed member. `grade`: of its security. `pid`: of a server in the background."""
 
     id: int
@@ -70,7 +70,7 @@ def install(
     *,
     empty: bool,
     replace_settings: bool = False,
-) -> Installed:
+) -> InstalledMember:
     """Install a member and start it by "systemd", in the "background" or not ("no").
 
     `say` gets each step. `empty`: move another server's data aside. `replace_settings`: in an
@@ -115,7 +115,9 @@ def install(
         say(f"start `zkd serve {member.config}`; run this command again when a quorum is running")
     serving = runs and _finish(member, config, process, wait_s, say)
     mark = grade(risks(config, share_a_ca))
-    return Installed(member.id, str(member.config), serving, mark, process.pid if process else None)
+    return InstalledMember(
+        member.id, str(member.config), serving, mark, process.pid if process else None
+    )
 
 
 def _refuse_unwritable(member: MemberFiles) -> None:
@@ -178,9 +180,9 @@ def _finish(
     access = _operator(member.config_dir)
     line = config.membership.servers.get(member.id) or member.members.servers[member.id]
 
-    def asked(line: ServerLine) -> Member:
+    def asked(line: ServerLine) -> MemberInfo:
         address = joined(line.addresses[0].host, config.secure_listen_port)
-        return Member(line, inquire(address, access.timeout_s, access.context()))
+        return MemberInfo(line, inquire(address, access.timeout_s, access.context()))
 
     end = time.monotonic() + wait_s
     while not (own := asked(line)).status.usable:
@@ -301,7 +303,7 @@ def service_user(*, create: bool) -> pwd.struct_passwd | None:
 
 def stop_service(config: Path) -> None:
     """Stop the service of a configuration, if there is one."""
-    name = units.Service(config, Path(), ()).name
+    name = units.SystemdService(config, Path(), ()).name
     subprocess.run(["systemctl", "stop", name], capture_output=True, check=False)
 
 

@@ -233,8 +233,8 @@ def _planned(call: Call) -> Plan:
     return planner.plan
 
 
-def _request(step: Step, aversion: bytes) -> rq.Request:
-    return rq.Request(Op.SET_ACL, string(step.path) + acls.expand(step.new) + aversion)
+def _request(step: Step, aversion: bytes) -> rq.WireRequest:
+    return rq.WireRequest(Op.SET_ACL, string(step.path) + acls.expand(step.new) + aversion)
 
 
 def _batches(call: Call, planned: Plan) -> Iterator[list[Step]]:

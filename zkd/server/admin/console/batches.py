@@ -29,7 +29,7 @@ from zkd.tree.stat import CZXID, MZXID
 TRIES: Final = 3
 """How often a batch is sent while its znodes vanish, as ephemeral znodes and containers do."""
 
-Write = tuple[str, rq.Request]
+Write = tuple[str, rq.WireRequest]
 """A request with its path."""
 
 
@@ -144,7 +144,7 @@ def _setting_counters(call: Call, own: Writer, counters: Sequence[bytes]) -> Ite
         rewriting.write(trusted, parts, call.config.jute_maxbuffer)
 
     try:
-        with closing(rewriting.Session(call.console.site.runtime_dir())) as trusted:
+        with closing(rewriting.RestoreSession(call.console.site.runtime_dir())) as trusted:
             try:
                 yield
             except (ApiError, Denied):

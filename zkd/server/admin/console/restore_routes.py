@@ -40,7 +40,7 @@ def plan(call: Call) -> Json:
     refusals = planned.warnings.refusals
     if planned.plan.counters:
         try:
-            rewriting.Session(call.console.site.runtime_dir()).close()
+            rewriting.RestoreSession(call.console.site.runtime_dir()).close()
         except OperatorError as error:
             refusals = [*refusals, batches.counters_refused(error.what)]
     return _described(wish, planned) | {"refusals": refusals, "differences": _differences(planned)}
@@ -108,7 +108,7 @@ def _differences(planned: Planned) -> list[Json]:
 
 
 def _carry_out(call: Call, wish: Wish, plan: UserPlan) -> None:
-    writes = [(write.path, rq.Request(write.op, write.body)) for write in plan.writes]
+    writes = [(write.path, rq.WireRequest(write.op, write.body)) for write in plan.writes]
     with batches.writer(call, "restore", writes, plan.seen, plan.counters) as writer:
         deadline = time.monotonic() + WRITE_WITHIN_S
         for batch in writer.batches(rewriting.BATCH_PARTS):

@@ -20,7 +20,7 @@ from zkd.base.units import hexadecimal, size
 from zkd.config.omission import Omission
 from zkd.ops.client import requests as rq
 from zkd.ops.client.subtree import exporting, lines, writing
-from zkd.ops.client.subtree.counters import Tally
+from zkd.ops.client.subtree.counters import CounterTally
 from zkd.ops.local import rewriting
 from zkd.plugins.api import SnapshotNode
 from zkd.server.admin.console import (
@@ -149,8 +149,8 @@ def copy(call: Call) -> Json:
         text = f"The ACL of {lacking[0]} hides its data or its digest hashes from you."
         raise ApiError("no_auth", f"{text} Nothing was copied.")
     acl_of: dict[str, bytes | None] = {}
-    creations: dict[str, rq.Request] = {}
-    omission, tally = Omission(call.config.history_omit), Tally()
+    creations: dict[str, rq.WireRequest] = {}
+    omission, tally = Omission(call.config.history_omit), CounterTally()
     for node in subtree.nodes:
         znode = tally.note(exporting.znode_of(node, source))
         if znode.kind != lines.EPHEMERAL:
@@ -333,7 +333,7 @@ def _of_znodes(call: Call, nodes: Sequence[SnapshotNode]) -> Iterator[str]:
         yield f"The console restores at most {size(restore_plans.PLAN_BYTES_MAX)} of data."
     if any(int_at(node.stat, CVERSION) != num_children(node.stat) for node in nodes):
         try:
-            rewriting.Session(call.console.site.runtime_dir()).close()
+            rewriting.RestoreSession(call.console.site.runtime_dir()).close()
         except OperatorError as error:
             yield batches.counters_refused(error.what)
 

@@ -9,14 +9,14 @@ import pytest
 from zkd.base.errors import OperatorError
 from zkd.base.jute.records import ACL, WORLD_ALL, Id
 from zkd.ops.client.subtree import lines
-from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, TTL, Znode
+from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, TTL, SubtreeZnode
 from zkd.ops.client.subtree.usage import LISTING_BYTES, Usage, Usages
 
 OPEN = tuple(WORLD_ALL)
-TOP = Znode("", b"top", OPEN)
+TOP = SubtreeZnode("", b"top", OPEN)
 
 
-def written(*znodes: Znode) -> bytes:
+def written(*znodes: SubtreeZnode) -> bytes:
     rows = [
         lines.first_line("/app", "2026-12-22T19:00:00Z", 31),
         *map(lines.line_of, znodes),
@@ -25,7 +25,7 @@ def written(*znodes: Znode) -> bytes:
     return "".join(f"{row}\n" for row in rows).encode()
 
 
-def read(file: bytes) -> list[Znode]:
+def read(file: bytes) -> list[SubtreeZnode]:
     return [znode for _, znode in lines.read(file.splitlines(keepends=True), "file")]
 
 
@@ -33,29 +33,29 @@ def read(file: bytes) -> list[Znode]:
     "znode",
     [
         TOP,
-        Znode("a", None, OPEN),
-        Znode("a", b"", OPEN),
-        Znode("a/b", b'two\nlines\tand \xc3\xa4 \\ "', OPEN),
-        Znode("a", b"\x1b[31mred", OPEN),
-        Znode("a", b"\r\n", OPEN),
-        Znode("a", b"\xff\x00", OPEN),
-        Znode("a", "\u202ereversed \u2028 \U000e0001 \ufeff".encode(), OPEN),
-        Znode("\u202ea b", b"", OPEN),
-        Znode("a", b"", (ACL(1, Id("ip", "::1")), ACL(31, Id("digest", "u:h=")))),
-        Znode("a", b"", OPEN, EPHEMERAL),
-        Znode("a", b"", OPEN, CONTAINER),
-        Znode("a", b"", OPEN, TTL, 1000),
+        SubtreeZnode("a", None, OPEN),
+        SubtreeZnode("a", b"", OPEN),
+        SubtreeZnode("a/b", b'two\nlines\tand \xc3\xa4 \\ "', OPEN),
+        SubtreeZnode("a", b"\x1b[31mred", OPEN),
+        SubtreeZnode("a", b"\r\n", OPEN),
+        SubtreeZnode("a", b"\xff\x00", OPEN),
+        SubtreeZnode("a", "\u202ereversed \u2028 \U000e0001 \ufeff".encode(), OPEN),
+        SubtreeZnode("\u202ea b", b"", OPEN),
+        SubtreeZnode("a", b"", (ACL(1, Id("ip", "::1")), ACL(31, Id("digest", "u:h=")))),
+        SubtreeZnode("a", b"", OPEN, EPHEMERAL),
+        SubtreeZnode("a", b"", OPEN, CONTAINER),
+        SubtreeZnode("a", b"", OPEN, TTL, 1000),
     ],
 )
-def test_a_znode_is_read_as_it_was_written(znode: Znode) -> None:
+def test_a_znode_is_read_as_it_was_written(znode: SubtreeZnode) -> None:
     file = written(znode)
     assert read(file) == [znode]
     assert all(line.isprintable() for line in file.decode().splitlines())
 
 
 def test_the_line_says_whether_the_data_is_text() -> None:
-    assert json.loads(lines.line_of(Znode("a", b"x\ty\n", OPEN)))["data"] == "x\ty\n"
-    assert json.loads(lines.line_of(Znode("a", b"\x07", OPEN)))["data_base64"] == "Bw=="
+    assert json.loads(lines.line_of(SubtreeZnode("a", b"x\ty\n", OPEN)))["data"] == "x\ty\n"
+    assert json.loads(lines.line_of(SubtreeZnode("a", b"\x07", OPEN)))["data_base64"] == "Bw=="
 
 
 def test_files_as_windows_saves_them() -> None:
@@ -63,7 +63,7 @@ def test_files_as_windows_saves_them() -> None:
     assert read(file) == [TOP]
 
 
-LINE = lines.line_of(Znode("a", b"", OPEN))
+LINE = lines.line_of(SubtreeZnode("a", b"", OPEN))
 
 
 @pytest.mark.parametrize(
