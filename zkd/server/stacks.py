@@ -72,7 +72,7 @@ def _joined(calls: list[Call]) -> str:
     """Without what called a child's main function: that is the same in all of them."""
     shown = []
     for file, line, function in calls:
-        if function == CHILD_MAIN and file.endswith("/supervisor.py"):
+        if function == CHILD_MAIN and file.endswith("/supervisor/process.py"):
             break
         shown.append(f"{'/'.join(file.split('/')[-3:])}:{line} {function}")
     return " < ".join(shown) or COMPILED

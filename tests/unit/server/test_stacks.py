@@ -6,8 +6,11 @@ import os
 import re
 import signal
 import threading
+from types import FunctionType
 
 from zkd.server.stacks import SILENT, THREADS_MAX, SilentStacks, of_threads
+from zkd.server.supervisor import process
+from zkd.server.supervisor.process import Supervisor
 
 
 def test_each_thread_has_its_name_and_its_innermost_call_first() -> None:
@@ -22,6 +25,13 @@ def test_each_thread_has_its_name_and_its_innermost_call_first() -> None:
     assert re.match(r"\S*threading.py:\d+ wait < ", found["waits"])
     here = r"zkd/server/stacks.py:\d+ of_threads < unit/server/test_stacks.py:\d+ test_each_thread"
     assert re.match(here, found["MainThread"])
+
+
+def test_a_childs_stack_ends_above_the_supervisors_calls() -> None:
+    code = (lambda: of_threads(None)).__code__
+    code = code.replace(co_name=Supervisor._child.__name__, co_filename=process.__file__)
+    stack = FunctionType(code, globals())()["MainThread"]
+    assert re.fullmatch(r"zkd/server/stacks.py:\d+ of_threads", stack)
 
 
 def test_the_main_thread_is_shown_among_too_many_others() -> None:
