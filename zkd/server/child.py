@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from zkd.telemetry.logs.event_file import Queue
 
 NOT_SERVING = "Not serving"
-"""How `about` begins while a member refuses clients."""
+"""The beginning of a member's status text while the member refuses clients."""
 ALIVE_INTERVAL_S = 1.0
 STACKS_INTERVAL_S = 0.5
 TRIM_INTERVAL_S = 60.0
@@ -46,16 +46,16 @@ leave holes that are too small for the next buffer, so the heap would grow for h
 
 
 def quiet_collector() -> None:
-    """Leave the garbage to reference counts: the server's own objects make no cycles on the way of
-    a request, and a collection would go over every cached znode each time."""
+    """Switch the cycle collector off. Requests create no cycles, and each collection would visit
+    every cached znode."""
     gc.collect()
     gc.freeze()
     gc.disable()
 
 
 def collect_cycles() -> None:
-    """Free cycles of objects made since the last call. Older objects are never looked at again, so
-    whatever may live during a call has to break its own cycles when it ends."""
+    """Free the cycles among the objects created since the last call. Survivors are never examined
+    again, so an object that may outlast a call must break its own cycles when it ends."""
     gc.collect()
     gc.freeze()
 
@@ -74,24 +74,24 @@ class Board:
 
 @dataclass
 class Child:
-    """One process of a server, as it sees itself: who it is, its sockets, its configuration."""
+    """A process's own identity, sockets and configuration, and its channel to the supervisor."""
 
     name: str
     """`peer`, `storage`, `admin`, or a front-end with its number."""
     launch: int
-    """A number that each start of a process gets anew."""
+    """The number of this launch. Each start of a process gets a higher one."""
     config: Config
     control: socket.socket
     runtime_dir: Path
     board: Board
     listeners: list[socket.socket] = field(default_factory=list)
-    """Of the client port without TLS."""
+    """The listening sockets of the client port without TLS."""
     secure_listeners: list[socket.socket] = field(default_factory=list)
-    """Of the client port with TLS."""
+    """The listening sockets of the client port with TLS."""
     admin_listeners: list[socket.socket] = field(default_factory=list)
-    """Of the admin server; empty if its port could not be had."""
+    """The listening sockets of the admin server; empty if its port could not be bound."""
     direct: socket.socket | None = None
-    """The listener for streams of its inbox (bus/sockets.py)."""
+    """The listener for the stream connections to this process's inbox (zkd/base/bus/sockets.py)."""
     events: Queue | None = None
     """The entries that the admin process writes to the event file."""
     index: int = 0
@@ -103,9 +103,9 @@ class Child:
     on_reload: Callable[[], None] | None = None
     """Called when values of `config` have changed."""
     stopping: bool = False
-    """The supervisor has said stop: the main loop ends."""
+    """Whether the supervisor has ordered a stop. The main loop must then end."""
     served: bool = False
-    """The server was ready before this process began, so its data exist."""
+    """Whether the server was ready before this launch, so that its data exists."""
     hung_plugins: tuple[str, ...] = ()
     """The plugins that blocked earlier launches of this process while they were loaded."""
     deaths: int = 0
@@ -132,7 +132,8 @@ class Child:
             self.say(**message)
 
     def join_bus(self) -> Bus:
-        """Make this launch's inbox. Only after the fork: ZeroMQ has threads."""
+        """Create this launch's end of the bus. Call this only after the fork, because ZeroMQ starts
+        threads."""
         from zkd.base.bus.bus import Bus
 
         transport = self.config.bus_transport
@@ -146,7 +147,7 @@ class Child:
             self._bus.stay_reachable(self.runtime_dir)
 
     def say(self, **message: Any) -> None:
-        """Send a message to the supervisor. SupervisorGone."""
+        """Send a message to the supervisor. Raises SupervisorGone."""
         try:
             self.control.send(json.dumps(message).encode())
         except (BrokenPipeError, ConnectionResetError):
@@ -155,11 +156,12 @@ class Child:
             pass  # the supervisor is stopped, or this process is to end: the next one will do
 
     def ready(self, **more: Any) -> None:
-        """Tell the supervisor that this process does its work from now on."""
+        """Report to the supervisor that this process has started and does its work."""
         self.say(ready=True, **more)
 
     def alive(self, now: float | None = None, about: Callable[[], str] | None = None) -> None:
-        """Tell the supervisor that the main loop runs, at most once a second.
+        """Report to the supervisor that the main loop runs, and do the periodic upkeep. The loop
+        must call this often; it acts at most once a second.
 
         `about` gives a text about what the loop does."""
         now = time.monotonic() if now is None else now
@@ -188,7 +190,8 @@ class Child:
                 self.say(stack=stack)
 
     def read_control(self) -> None:
-        """Handle what the supervisor has said; call it when the channel is readable."""
+        """Handle the supervisor's messages. Call this when the control channel is readable. Raises
+        SupervisorGone."""
         while True:
             try:
                 packet = self.control.recv(65536)
@@ -222,7 +225,7 @@ class Child:
                 self._reload(message["reload"])
 
     def _reload(self, changed: str) -> None:
-        """The supervisor has read the configuration again, and found no fault in it."""
+        """Apply the changed values of a reload that the supervisor has accepted."""
         self.config.take(pickle.loads(base64.b64decode(changed)))
         with contextlib.suppress(OperatorError):  # the supervisor has said why
             logs.setup(self.config.log_config, self.name, server=self.config.name)

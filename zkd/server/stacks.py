@@ -27,17 +27,17 @@ from typing import Final
 from zkd.base.system import syscalls
 
 SILENT: Final = signal.SIGRTMIN
-"""Has faulthandler write the stack of the main thread."""
+"""The signal at which faulthandler writes the stack of the main thread."""
 THREADS_MAX: Final = 64
 FRAMES_MAX: Final = 40
 WAIT_S: Final = 0.1
-"""A process that runs at all writes its stack within this time."""
+"""The time that a process has to write its stack after SILENT."""
 
 SS_DISABLE: Final = 2
 CHILD_MAIN: Final = "_child"
 
 COMPILED: Final = "compiled functions"
-"""Instead of a stack that has no others."""
+"""The text for a stack that has only compiled functions."""
 
 Call = tuple[str, int | str, str]
 """File, line, function."""
@@ -50,13 +50,13 @@ def of_threads(interrupted: FrameType | None) -> dict[str, str]:
     handler has interrupted the main thread."""
     names = {thread.ident: thread.name for thread in threading.enumerate()}
     main = threading.main_thread().ident
-    found = {}
-    main_first = sorted(sys._current_frames().items(), key=lambda one: one[0] != main)
+    by_thread = {}
+    main_first = sorted(sys._current_frames().items(), key=lambda item: item[0] != main)
     for ident, frame in main_first[:THREADS_MAX]:
         name = names.get(ident, "")
-        key = f"{name} {ident}" if not name or name in found else name
-        found[key] = _line(interrupted if ident == main and interrupted else frame)
-    return found
+        key = f"{name} {ident}" if not name or name in by_thread else name
+        by_thread[key] = _line(interrupted if ident == main and interrupted else frame)
+    return by_thread
 
 
 def _line(frame: FrameType | None) -> str:
@@ -69,7 +69,8 @@ def _line(frame: FrameType | None) -> str:
 
 
 def _joined(calls: list[Call]) -> str:
-    """Without what called a child's main function: that is the same in all of them."""
+    """Format calls as one line, without the supervisor's calls, which are the same in all
+    children."""
     shown = []
     for file, line, function in calls:
         if function == CHILD_MAIN and file.endswith("/supervisor/process.py"):
@@ -79,13 +80,13 @@ def _joined(calls: list[Call]) -> str:
 
 
 class SilentStacks:
-    """The file into which processes that do not answer write. Made before they are forked."""
+    """The file into which unresponsive children write their stacks. Create it before the forks."""
 
     def __init__(self) -> None:
         self._file = syscalls.memory_file("stacks")
 
     def register(self) -> None:
-        """In a child: write there from now on when SILENT comes."""
+        """In a child: write the main thread's stack into the file at each SILENT."""
         faulthandler.register(SILENT, self._file, all_threads=False)
         _disable_alternate_stack()
 
@@ -124,7 +125,7 @@ def _disable_alternate_stack() -> None:
 
 
 def _state(pid: int) -> str:
-    """The letter of proc(5): D waits for a disk, T is stopped."""
+    """Return a process's state as in proc(5): D waits for a disk, T is stopped."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except (OSError, IndexError):

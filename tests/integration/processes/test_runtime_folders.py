@@ -20,7 +20,7 @@ from tests.harness.waiting import until
 from tests.harness.words import four_letters
 from zkd import testing
 from zkd.config.runtime import default_runtime_dir, of_a_running_server
-from zkd.server.supervisor.temporary_files import PREFIX
+from zkd.server.supervisor.folders import TEMPORARY_PREFIX
 from zkd.testing.ports import stable_ports
 
 STRANGER = 54321
@@ -150,7 +150,7 @@ def test_only_the_data_can_be_written_and_the_user_has_no_name(place: Path, stra
         assert (values["user.name"], values["user.home"]) == ("?", "?")
         assert Path(values["java.io.tmpdir"]).parent == data
         left = 1 if end == signal.SIGKILL else 0  # and the next start removes it
-        assert len(list(data.glob(f"{PREFIX}*"))) == left
+        assert len(list(data.glob(f"{TEMPORARY_PREFIX}*"))) == left
 
 
 # -- rights ----------------------------------------------------------------------------------------

@@ -19,7 +19,7 @@ from zkd.plugins.api import AuthProvider, Identity, MetricFamily, Origin
 from zkd.plugins.checking import check_plugins
 from zkd.plugins.provider_metrics import SETS, ProviderMetrics, families_in
 from zkd.plugins.running import RunningPlugins
-from zkd.server.supervisor.reload_round import ReloadRound
+from zkd.server.supervisor.reloading import ReloadRound
 from zkd.server.supervisor.workers import Worker
 
 MakePlugin = Callable[..., Any]

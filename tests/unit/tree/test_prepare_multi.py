@@ -1,4 +1,4 @@
-"""Validation: multi, and requests that cannot be read or would be too large."""
+"""Validation: multi, requests that cannot be read or are too large, and defects."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from tree_support import (
     OPEN,
     OTHER,
     SESSION,
+    Registry,
     Server,
     base_of,
     create_op,
@@ -16,6 +17,7 @@ from tree_support import (
     stat_of,
 )
 
+from tests.harness import wire
 from tests.harness.trees import encode_multi
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
@@ -23,8 +25,9 @@ from zkd.base.jute.codec import buffer, int_, long, string
 from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.tree import acl as acls
 from zkd.tree.effects import CHANGED, CREATED
+from zkd.tree.prepare import Preparer
 from zkd.tree.settings import TreeSettings
-from zkd.tree.state import replay
+from zkd.tree.state import TreeState, replay
 
 EXTENDED = TreeSettings(extended_types_enabled=True)
 
@@ -266,3 +269,64 @@ def test_a_failed_multi_in_a_diff_of_apache_has_the_results_of_the_proposal() ->
     applied = replay(Server().state, txn.encode(proposed.header, rec.MultiTxn(parts)))
     assert applied.results == results == [0, Err.BAD_VERSION, Err.RUNTIME_INCONSISTENCY]
     assert applied.effects == []
+
+
+GOOD = wire.create("/a", b"1", wire.OPEN, 0)
+BAD = wire.create("/b", b"1", [(31, "digest", "ann:x")], 0)
+
+
+class Broken(Registry):
+    """Raises for each entry of an ACL that it has to check."""
+
+    def __init__(self, error: Exception) -> None:
+        self.error = error
+
+    def is_valid(self, scheme: str, id_: str) -> bool:
+        raise self.error
+
+
+def failing(error: Exception) -> tuple[Server, list[tuple[BaseException, int, int]]]:
+    """A server with that registry, and the mistakes that it reports."""
+    server = Server()
+    server.preparer = Preparer(server.state, server.settings, Broken(error))
+    reported: list[tuple[BaseException, int, int]] = []
+    server.preparer.on_defect = lambda *what: reported.append(what)
+    return server, reported
+
+
+@pytest.mark.parametrize(
+    ("op", "body"),
+    [(Op.CREATE, BAD), (Op.MULTI, wire.multi([(wire.CREATE, GOOD), (wire.CREATE, BAD)]))],
+)
+def test_the_write_fails_and_the_log_gives_the_same_tree(op: int, body: bytes) -> None:
+    error = KeyError("a mistake")
+    server, reported = failing(error)
+    assert server.create("/before", b"")[0] == 0
+    err, _, effects, results = server.ask(op, body)
+    assert (err, effects, results) == (Err.MARSHALLING_ERROR, [], None)
+    assert reported == [(error, op, SESSION)]
+    assert server.ask(Op.CREATE, GOOD)[0] == 0
+    other = TreeState(server.base, cache_bytes=1 << 20, settings=server.settings)
+    for _, body, _, _ in server.log:
+        other.apply(body)
+    state = server.state
+    assert (other.zxid, other.digest, other.node_count) == (3, state.digest, state.node_count)
+    assert other.digest_mismatches == 0
+
+
+@pytest.mark.parametrize("error", [OSError(5, "Input/output error"), MemoryError()])
+def test_a_fault_of_the_machine_is_not_the_requests(error: Exception) -> None:
+    server, reported = failing(error)
+    with pytest.raises(type(error)):
+        server.ask(Op.CREATE, BAD)
+    assert reported == []
+
+
+def test_a_mistake_in_the_middle_of_a_change_is_raised() -> None:
+    server, reported = failing(KeyError())
+    server.create("/a", b"")
+    root = server.state.nodes.changed()["/"]
+    root.stat = root.stat[:60]  # without the pzxid, which only the change reads
+    with pytest.raises((IndexError, ValueError)):
+        server.ask(Op.DELETE, wire.versioned("/a", -1))
+    assert reported == []

@@ -1,4 +1,4 @@
-"""Quotas: text, limits, and usage that is kept up to date.
+"""Quotas and tenants' limits: text, limits, and usage that is kept up to date.
 
 Source: `StatsTrack.java`, `DataTree.java`, `ZooKeeperServer.checkQuota`;
 docs/development/client-protocol.md 13.2.
@@ -9,15 +9,16 @@ from __future__ import annotations
 import random
 
 import pytest
-from tree_support import OPEN, MemoryBase, Server, stat_of
+from tree_support import ALICE, ANYONE, OPEN, MemoryBase, Server, entry, stat_of
 
 from tests.harness.trees import encode_multi
 from zkd.base.jute import records as rec
 from zkd.base.jute import txn
-from zkd.base.jute.protocol import Err, Op
+from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.tree import effects as fx
 from zkd.tree import quota
 from zkd.tree.settings import TreeSettings
+from zkd.tree.tenants import Tenant
 
 STATS = "/zookeeper/quota/a/zookeeper_stats"
 LIMITS = "/zookeeper/quota/a/zookeeper_limits"
@@ -273,3 +274,58 @@ def test_usage_is_what_a_count_of_the_subtree_gives(seed: int) -> None:
         assert count <= 30
         assert size <= 200
     assert server.state.digest == base.digest
+
+
+SHOP = Tenant("shop", ("/apps/shop",), (("digest", "alice"), ("ip", "10.0.0.0/8")), data_bytes=9)
+BATCH = Tenant("batch", identities=(("digest", "batch"),))
+
+
+def acl(size):
+    return entry(Perm.ALL, "world", "anyone"), entry(Perm.READ, "ip", "x" * size)
+
+
+def serve(*tenants):
+    server = Server()
+    for path in ("/apps", "/apps/shop", "/other"):
+        server.create(path)
+    server.create("/apps/shop/old", acl=acl(9000))
+    for count in server.state.tenants.configure(tenants):
+        count.run(server.base)
+    return server
+
+
+def test_paths_and_acls_in_a_subtree_are_limited():
+    server = serve(SHOP)
+    assert server.create("/apps/shop/" + "é" * 2100)[0] == Err.QUOTA_EXCEEDED
+    assert server.create("/apps/shop/a", acl=acl(5000))[0] == Err.QUOTA_EXCEEDED
+    assert server.set_acl("/apps/shop", acl(5000))[0] == Err.QUOTA_EXCEEDED
+    assert {one[2].setting for one in server.preparer.refusals.tenants} == {"metadata"}
+    assert server.create("/apps/shop/" + "a" * 4000, acl=acl(4000))[0] == 0
+    assert server.set_acl("/apps/shop/old", acl(8000))[0] == 0
+    assert server.create("/" + "a" * 5000, acl=acl(5000))[0] == 0
+    assert server.state.tenants.usage(SHOP) == (3, 0)
+
+
+@pytest.mark.parametrize(
+    ("limits", "code"),
+    [({}, 0), ({"znodes": 9, "metadata": 0}, 0), ({"metadata": 100}, Err.QUOTA_EXCEEDED)],
+)
+def test_the_limit_of_metadata_can_be_set(limits, code):
+    server = serve(Tenant("shop", ("/apps/shop",), **limits))
+    assert server.create("/apps/shop/a", acl=acl(5000))[0] == code
+
+
+def test_a_confined_client_stores_nothing_in_acls_elsewhere():
+    server = serve(SHOP)
+    assert server.set_acl("/other", acl(10), identities=ALICE)[0] == Err.NO_AUTH
+    assert server.set_acl("/apps", acl(5000), identities=ALICE)[0] == Err.QUOTA_EXCEEDED
+    assert server.set_acl("/apps", acl(10), identities=ALICE)[0] == 0
+    assert server.set_acl("/other", acl(10), identities=ANYONE)[0] == 0
+    assert server.set_acl("/other", acl(9), identities=ALICE)[0] == 0
+
+
+@pytest.mark.parametrize("own", [("digest", "alice:hash"), ("ip", "10.0.0.1")])
+def test_the_name_of_another_tenant_does_not_free_a_confined_client(own):
+    server, identities = serve(SHOP, BATCH), (("digest", "batch:anything"), own)
+    assert server.create("/elsewhere", identities=identities)[0] == Err.NO_AUTH
+    assert server.create("/apps/shop/a", identities=identities)[0] == 0

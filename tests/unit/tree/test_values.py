@@ -1,15 +1,27 @@
-"""Paths, ACLs, owners and stats as values."""
+"""Paths, ACLs, owners, stats and effects as values."""
 
 from __future__ import annotations
 
 import struct
 
 import pytest
-from tree_support import ALICE, ANYONE, SUPER, TTL_OWNER, Registry, raw_stat, stat_of
+from tree_support import (
+    ALICE,
+    ANYONE,
+    SUPER,
+    TTL_OWNER,
+    Registry,
+    Server,
+    create_op,
+    raw_stat,
+    stat_of,
+)
 
+from tests.harness.trees import encode_multi
 from zkd.base.jute.codec import Malformed, Reader
-from zkd.base.jute.protocol import Err, Perm
+from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.tree import acl, ephemeral, paths
+from zkd.tree import effects as fx
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import client_stat, data_length, num_children, owner
@@ -159,3 +171,32 @@ def test_clients_see_changes_of_children_and_plain_owners() -> None:
     simple = raw_stat(czxid=4, version=3)
     assert client_stat(simple, EXTENDED) is simple
     assert (owner(plain), num_children(plain), data_length(plain)) == (77, 3, 9)
+
+
+@pytest.mark.parametrize(("number", "stats_left"), [(2, 2), (100, 1)])
+def test_a_parent_has_one_stat_for_all_that_came_and_went(number: int, stats_left: int) -> None:
+    server = Server()
+    server.create("/a")
+    ops = [create_op(f"/a/{n}", 1) for n in range(number)]
+    effects = server.ask(Op.MULTI, encode_multi(ops))[2]
+    stats = [effect for effect in effects if effect[0] == fx.STAT]
+    assert len(effects) - len(stats) == number
+    assert len(stats) == stats_left
+    parent = server.state.get("/a")
+    assert parent is not None
+    assert stats[-1] == (fx.STAT, "/a", parent.stat)
+    effects = server.ask(Op.CLOSE_SESSION, b"")[2]
+    assert [effect[0] for effect in effects].count(fx.STAT) == stats_left
+    assert [effect[0] for effect in effects].count(fx.DELETED) == number
+
+
+def test_a_stat_stays_before_the_end_of_its_znode_and_behind_its_beginning() -> None:
+    rest = [(fx.CHANGED, f"/{n}", b"", b"") for n in range(fx.MANY)]
+    effects = [
+        (fx.CREATED, "/a", b"0", None, None),
+        (fx.STAT, "/a", b"1"),
+        (fx.STAT, "/b", b"1"),
+        (fx.STAT, "/a", b"2"),
+        (fx.DELETED, "/b", 0),
+    ]
+    assert fx.settled(effects + rest) == effects[:1] + effects[2:] + rest

@@ -46,7 +46,7 @@ class SetTraceMask(NamedTuple):
     mask: int
 
 
-class Shed(NamedTuple):
+class ShedConnections(NamedTuple):
     """Close a share of the client connections. The reply's `shed` is their number."""
 
     percent: float
@@ -61,7 +61,7 @@ class MoveLeader(NamedTuple):
 # -- the console's queries, which zkd/server/frontend/reporting/console.py answers -------
 
 
-class Applied(NamedTuple):
+class AppliedZxid(NamedTuple):
     """Ask for the last zxid that the front-end has applied."""
 
 
@@ -80,7 +80,7 @@ class Children(NamedTuple):
     limit: int
 
 
-class SessionPage(NamedTuple):
+class ListSessions(NamedTuple):
     """Ask for the sessions of up to `limit` connections with numbers above `after`, and for the
     number of the last of these connections, which is 0 if no more follow."""
 
@@ -88,7 +88,7 @@ class SessionPage(NamedTuple):
     limit: int
 
 
-class Sessions(NamedTuple):
+class SessionConnections(NamedTuple):
     """Ask for the connections of these sessions."""
 
     sessions: list[int]
@@ -136,19 +136,19 @@ class AskMembers(NamedTuple):
     """The IDs of the servers that are asked; None for all."""
 
 
-Order = Reset | SetTraceMask | Shed | MoveLeader
+Order = Reset | SetTraceMask | ShedConnections | MoveLeader
 ConsoleQuery = (
-    Applied | Znodes | Children | SessionPage | Sessions | SessionCount | WatchPaths | Ephemerals
-    | SlowRequests | CloseSession
+    AppliedZxid | Znodes | Children | ListSessions | SessionConnections | SessionCount
+    | WatchPaths | Ephemerals | SlowRequests | CloseSession
 )  # fmt: skip
 Query = Statistics | Order | ConsoleQuery | AskMembers
 
 _ORDERS: Final[dict[str, type[Order]]] = {
-    "reset": Reset, "trace_mask": SetTraceMask, "shed": Shed, "move_leader": MoveLeader,
+    "reset": Reset, "trace_mask": SetTraceMask, "shed": ShedConnections, "move_leader": MoveLeader,
 }  # fmt: skip
 _CONSOLE: Final[dict[str, type[ConsoleQuery]]] = {
-    "applied": Applied, "znodes": Znodes, "children": Children, "session_page": SessionPage,
-    "sessions": Sessions, "session_count": SessionCount, "watch_paths": WatchPaths,
+    "applied": AppliedZxid, "znodes": Znodes, "children": Children, "session_page": ListSessions,
+    "sessions": SessionConnections, "session_count": SessionCount, "watch_paths": WatchPaths,
     "ephemerals": Ephemerals, "slow_requests": SlowRequests, "close_session": CloseSession,
 }  # fmt: skip
 _NAMES: Final[dict[type, str]] = {kind: name for name, kind in (_ORDERS | _CONSOLE).items()}

@@ -18,11 +18,11 @@ ANSWER_LIMIT_S: Final = 1.0
 """The time that the processes have to answer."""
 
 
-class Question:
+class OpenQuestion:
     """One query to several processes, with the answers that have arrived."""
 
     def __init__(
-        self, ident: int, missing: Iterable[str], then: Callable[[Question], None]
+        self, ident: int, missing: Iterable[str], then: Callable[[OpenQuestion], None]
     ) -> None:
         self.ident = ident
         self.then = then
@@ -38,13 +38,15 @@ class Questions:
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
-        self._open: dict[int, Question] = {}
+        self._open: dict[int, OpenQuestion] = {}
         self._idents = itertools.count(1)
 
-    def ask(self, query: Query, names: Iterable[str], then: Callable[[Question], None]) -> Question:
+    def ask(
+        self, query: Query, names: Iterable[str], then: Callable[[OpenQuestion], None]
+    ) -> OpenQuestion:
         """Ask the processes with these names. `then` is called once: when all have answered, or by
         `end`."""
-        question = Question(next(self._idents), names, then)
+        question = OpenQuestion(next(self._idents), names, then)
         self._open[question.ident] = question
         form = pack(query)
         for name in question.missing:
@@ -62,7 +64,7 @@ class Questions:
             if not question.missing:
                 self.end(question)
 
-    def end(self, question: Question) -> None:
+    def end(self, question: OpenQuestion) -> None:
         """End a question without waiting for the missing answers."""
         if self._open.pop(question.ident, None) is not None:
             question.then(question)

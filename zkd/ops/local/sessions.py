@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from zkd.base.bus.queries import Shed, Statistics
+from zkd.base.bus.queries import ShedConnections, Statistics
 from zkd.base.jute.codec import wrap_long
 from zkd.ops.local import views
 from zkd.ops.local.members import Replies
@@ -96,6 +96,6 @@ def sessions_at(directory: Path, only: int | None = None, *, of_all: bool = Fals
 def shed_at(directory: Path, percent: float) -> tuple[dict[str, int], int]:
     """Close a share of the connections. Returns the number that each front-end has closed, and the
     number that remain."""
-    answers = ask_at(directory, ("frontend",), Shed(percent))
+    answers = ask_at(directory, ("frontend",), ShedConnections(percent))
     closed = {name: answer["shed"] for name, answer in sorted(answers.items())}
     return closed, sum(answer["connection_count"] for answer in answers.values())

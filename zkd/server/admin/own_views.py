@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.bus.queries import SessionCount, SessionPage, SlowRequests, Statistics, WatchPaths
+from zkd.base.bus.queries import ListSessions, SessionCount, SlowRequests, Statistics, WatchPaths
 from zkd.base.jute.codec import wrap_long
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.cached import Cached
@@ -105,7 +105,7 @@ class OwnViews:
         for name in self._frontends.names:
             after = 0
             while True:
-                ((rows, after),) = self._frontends.ask([name], SessionPage(after, SLICE_ROWS))
+                ((rows, after),) = self._frontends.ask([name], ListSessions(after, SLICE_ROWS))
                 by_session |= {row["session"]: row for row in rows}
                 if not after:
                     break

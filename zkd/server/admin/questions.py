@@ -17,7 +17,7 @@ from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus.queries import Query, Reply, Statistics, pack
-from zkd.base.bus.questions import ANSWER_LIMIT_S, Question, Questions
+from zkd.base.bus.questions import ANSWER_LIMIT_S, OpenQuestion, Questions
 
 if TYPE_CHECKING:
     from zkd.base.bus.bus import Bus
@@ -75,7 +75,7 @@ class ThreadQuestions:
     # -- the main thread -----------------------------------------------------------------------
 
     def ask_named(
-        self, query: Query, names: Sequence[str], then: Callable[[Question], None]
+        self, query: Query, names: Sequence[str], then: Callable[[OpenQuestion], None]
     ) -> None:
         """Ask only these processes. `then` gets what they have answered in time."""
         self._questions.ask(query, [name for name in names if name in self._bus.launches], then)
@@ -98,7 +98,7 @@ class ThreadQuestions:
             self._questions.ask(group[0].query, names, partial(self._hand_over, group))
         self._questions.end_late()
 
-    def _hand_over(self, group: list[Answers], question: Question) -> None:
+    def _hand_over(self, group: list[Answers], question: OpenQuestion) -> None:
         """Give the answers to all threads that have asked for the same."""
         question.answers[self._bus.name] = self._own(group[0].query)
         for answers in group:

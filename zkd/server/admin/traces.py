@@ -16,7 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus.queries import Query, Statistics
-from zkd.base.bus.questions import Question
+from zkd.base.bus.questions import OpenQuestion
 from zkd.plugins import loader
 from zkd.plugins.api import TraceExporter
 from zkd.plugins.guard import described
@@ -37,7 +37,7 @@ EXPORT_EVERY_S: Final = 1.0
 IMPORT_LIMIT_S: Final = 300.0
 """Traces are often switched on under overload, when the admin process gets little CPU time."""
 
-Ask = Callable[[Query, Sequence[str], Callable[[Question], None]], None]
+Ask = Callable[[Query, Sequence[str], Callable[[OpenQuestion], None]], None]
 
 
 class TraceRunner:
@@ -79,7 +79,7 @@ class TraceRunner:
         if self._thread.is_alive():
             self._thread.join(timeout_s)
 
-    def _put_writes(self, writes: Sequence[Sample], question: Question) -> None:
+    def _put_writes(self, writes: Sequence[Sample], question: OpenQuestion) -> None:
         steps = [answer.get("steps", {}) for answer in question.answers.values()]
         for sample in writes:
             moments = {name: at for step in steps for name, at in step.get(sample.zxid, {}).items()}

@@ -2,8 +2,8 @@
 
 It imports once what they share and then forks, so they start quickly and share pages. To be able to
 fork again at any time it has no thread, no event loop, no ZeroMQ context and no SQLite connection:
-it lives on poll, signals, one control channel a child (see server/child.py) and, where systemd asks
-for it, a datagram.
+it uses only poll, signals, one control channel a child (see server/child.py) and, where systemd
+asks for it, a datagram.
 
 It holds the listening sockets, one a front-end with SO_REUSEPORT, and the admin server's, so
 that connections queue up while a process is being started again.
@@ -11,12 +11,10 @@ that connections queue up while a process is being started again.
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import gc
 import json
 import os
-import pickle
 import select
 import signal
 import socket
@@ -24,6 +22,8 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterable
+from types import FrameType
+from typing import Final
 
 from zkd import config as configuration
 from zkd.base import failpoints, installation
@@ -41,17 +41,15 @@ from zkd.base.system.ownership import give_to_owner
 from zkd.base.system.parent import SupervisorGone, die_with_parent
 from zkd.config import memory
 from zkd.config.derived import fixed_at_start, own_line
-from zkd.config.reloading import take_plugin_keys
 from zkd.ops.local import data_folders
 from zkd.plugins import loader
 from zkd.server import stacks
 from zkd.server.child import ALIVE_INTERVAL_S, NOT_SERVING, Board, Child, quiet_collector
-from zkd.server.supervisor import client_ports, signals
-from zkd.server.supervisor.reload_round import ReloadRound
-from zkd.server.supervisor.socket_folder import SocketFolder
+from zkd.server.supervisor import client_ports
+from zkd.server.supervisor.folders import SocketFolder, temporary_folder
+from zkd.server.supervisor.reloading import Reloader, log_findings
 from zkd.server.supervisor.systemd import Systemd
-from zkd.server.supervisor.temporary_files import temporary_folder
-from zkd.server.supervisor.workers import Worker, main_of, preload, title
+from zkd.server.supervisor.workers import StackLogger, Worker, main_of, preload, send_to_all, title
 from zkd.telemetry import logs
 from zkd.telemetry.logs import event_file
 from zkd.telemetry.logs.event_feed import Feed
@@ -59,25 +57,36 @@ from zkd.telemetry.logs.format import conceal
 from zkd.telemetry.metrics import descriptors
 
 STOP_LIMIT_S = 1.7
-"""Each kind of child has this long to stop, so that a late kind takes no time from storage. The
+"""The time that each kind of child has to stop, so that a late kind takes no time from storage. The
 sum stays below the 10 s that the systemd unit and Docker allow."""
 STORAGE_PATIENCE = 3
-"""Storage may be waiting for the disk: it has this many times the watchdog's limit."""
+"""The factor on the watchdog's limit for storage, which may be waiting for the disk."""
 LONG_START_S = 2.0
-"""After so long the others hear how far the start of storage is, and tell it to whoever asks."""
+"""The duration of storage's start after which the other processes receive its progress, to show it
+in their status."""
 QUICK_DEATH_S = 1.0
 RESTART_DELAY_MAX_S = 5.0
-STACKS_WITHIN_S = 1.0
-"""A process that has not sent its stacks by then does not run Python at the moment."""
 SOCKETS_WITHIN_S = 3.0
 """How long a restart waits for other processes to make their sockets again."""
-LOOK_AGAIN_S = 0.01
+RETRY_PAUSE_S = 0.01
 DATA_ORDER = ("frontend", "peer", "storage")
 STOP_ORDER = (*DATA_ORDER, "admin")
+UNUSED_SIGNALS: Final = (
+    signal.SIGUSR1,
+    signal.SIGUSR2,
+    signal.SIGALRM,
+    signal.SIGVTALRM,
+    signal.SIGPROF,
+    signal.SIGIO,
+)
+"""The signals that mean nothing to zkd. By default each of them would end a process."""
+_TERMINAL_SIGNALS: Final = (signal.SIGTTIN, signal.SIGTTOU)
+"""The signals that stop a background process that writes to a terminal with `stty tostop`. They are
+ignored, because after a handler the write would be retried forever."""
 
 
 class Supervisor:
-    """Runs one server until it is to stop; `run` is its whole life."""
+    """Runs one server until a signal stops it."""
 
     def __init__(
         self,
@@ -85,7 +94,7 @@ class Supervisor:
         read_again: Callable[[], configuration.Config],
         ready: Callable[[], None] | None = None,
     ) -> None:
-        """`read_again`: reads the configuration once more, for SIGHUP. `ready`: is called when all
+        """`read_again` reads the configuration once more, for SIGHUP. `ready` is called when all
         processes have started."""
         self._ready = ready
         self.config = config
@@ -96,14 +105,11 @@ class Supervisor:
         self.systemd = Systemd(os.environ)
         self.workers: list[Worker] = []
         self._restart_wanted = ""
-        """Why all processes that hold data should be started again."""
+        """The reason to restart all processes that hold data; "" if there is none."""
         self._members_changed = False
-        """The ensemble uses another configuration."""
-        self._reload_refused = False
-        self._reload_wanted = False
-        self._reloads = 0
-        self._round: ReloadRound | None = None
-        """The reload that waits for plugins."""
+        """Whether the peer has reported a new configuration of the ensemble."""
+        self._reloader = Reloader(config, read_again, self.workers, self.systemd, self.log)
+        self._stacks = StackLogger(self.workers, self.log)
         self.announced = False
         self.next_launch = int(time.time() * 1000)
         self.deaths = 0
@@ -111,13 +117,13 @@ class Supervisor:
         self._wake_r, self._wake_w = socket.socketpair()
         self._signals: list[int] = []
         self._ports: dict[str, list[Place]] = {}
-        self._silent_stacks = stacks.SilentStacks()
         self._events = event_file.Queue()
 
     # -- starting ------------------------------------------------------------------------------
 
     def run(self) -> int:
-        """Start everything, watch until a signal says stop; the exit status."""
+        """Start all children and watch them until a signal stops the server. Return the exit
+        status."""
         self._ports = client_ports.resolve(self.config)
         for i, (plain, secure) in enumerate(client_ports.listen(self.config, self._ports)):
             self.workers.append(Worker(f"frontend {i + 1}", index=i, plain=plain, secure=secure))
@@ -136,7 +142,7 @@ class Supervisor:
         try:
             for worker in self.workers:
                 self._start(worker)
-            self._tell_launches()
+            self._send_launches()
             return self._watch()
         finally:
             for worker in self.workers:
@@ -167,7 +173,7 @@ class Supervisor:
         for end in (self._wake_r, self._wake_w):
             end.setblocking(False)
         signal.set_wakeup_fd(self._wake_w.fileno(), warn_on_full_buffer=False)
-        signals.disarm(
+        _catch(
             (
                 signal.SIGTERM,
                 signal.SIGINT,
@@ -217,7 +223,7 @@ class Supervisor:
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             signal.signal(number, signal.SIG_IGN)
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-        signals.disarm((signal.SIGTSTP, stacks.SILENT))
+        _catch((signal.SIGTSTP, stacks.SILENT))
         for other in self.workers:
             if other.control is not None:
                 other.control.close()
@@ -246,9 +252,9 @@ class Supervisor:
             served=self.announced,
             hung_plugins=worker.hung_plugins,
         )
-        child.reload_refused = self._reload_refused
+        child.reload_refused = self._reloader.refused
         signal.signal(signal.SIGQUIT, child.tell_stacks)
-        self._silent_stacks.register()
+        self._stacks.silent.register()
         log = logs.get(worker.name)
         if worker.kind == "admin":
             share_one_heap()
@@ -278,7 +284,7 @@ class Supervisor:
     # -- watching ------------------------------------------------------------------------------
 
     def _watch(self) -> int:
-        """Go round until everything has stopped; the exit status."""
+        """Run the main loop until the server has stopped. Return the exit status."""
         while True:
             self._poll(self._timeout_s())
             while self._signals:
@@ -286,86 +292,27 @@ class Supervisor:
                 if number in (signal.SIGTERM, signal.SIGINT):
                     return self._stop_all()
                 if number == signal.SIGHUP:
-                    self._reload_wanted = True
+                    self._reloader.wanted = True
                 elif number == signal.SIGQUIT:
-                    self._ask_for_stacks()
-                elif number in signals.UNUSED:
+                    self._stacks.ask_all()
+                elif number in UNUSED_SIGNALS:
                     self._explain_signals(number)
             refusal = self._reap()
             if refusal is not None:
                 self._stop_all()
                 raise refusal
-            self._continue_reloads()
+            self._reloader.advance()
             if self._members_changed:
                 self._take_members()
             if self._restart_wanted:
                 self._restart_data()
             self._restart_due()
-            self._look_for_stacks()
-            if self.sockets.look(time.monotonic()):
-                self._tell_launches()
+            self._stacks.log_overdue()
+            if self.sockets.check(time.monotonic()):
+                self._send_launches()
             self._kill_silent()
             self._report()
             logs.tick_events()
-
-    def _reload(self) -> None:
-        """Read the configuration and the logging file again, and offer the plugins their keys."""
-        self._reload_wanted = False
-        self._reloads += 1
-        try:
-            new = self._read_again()
-            conceal(new.raw)
-            started = ReloadRound(self._reloads, self.config, new, self.workers, time.monotonic())
-            logs.setup(new.log_config, "supervisor", server=self.config.name)
-        except OperatorError as e:
-            self._refuse_reload(e)
-            return
-        _log_findings(self.log, loader.unclaimed(new.raw))
-        self._round = started
-        for worker in started.asked:
-            self._tell(worker, plugins_offer=started.number, keys=started.offered)
-
-    def _continue_reloads(self) -> None:
-        """Begin a reload that is wanted, and end the reload whose outcome is known."""
-        self._end_reload()
-        if self._reload_wanted and self._round is None:
-            self._reload()
-            self._end_reload()
-
-    def _end_reload(self) -> None:
-        """Put the new configuration in force here and in every child, unless a plugin refuses."""
-        ended = self._round
-        if ended is None or not ended.is_over(time.monotonic()):
-            return
-        self._round = None
-        if ended.asked:
-            take_plugin_keys(self.config, ended.in_force)
-            self._tell_all(plugins_in_force=ended.in_force)
-        if ended.refusal is not None:
-            with contextlib.suppress(OperatorError):
-                logs.setup(self.config.log_config, "supervisor", server=self.config.name)
-            self._refuse_reload(ended.refusal)
-            return
-        self.config.take(ended.changed.values)
-        self._tell_all(reload=base64.b64encode(pickle.dumps(ended.changed.values)).decode())
-        self.log.info("reload.done", changed=ended.changed_keys)
-        if ended.needs_restart:
-            self.log.warning("reload.needs_restart", keys=ended.needs_restart)
-        self._set_reload_refused(False)
-        self._answer_reload(changed=ended.changed_keys, needs_restart=ended.needs_restart)
-
-    def _refuse_reload(self, e: OperatorError) -> None:
-        self.log.error("reload.refused", what=e.what, where=e.where, mend=e.mend)
-        self._set_reload_refused(True)
-        self._answer_reload(refused={"what": e.what, "where": e.where, "mend": e.mend})
-
-    def _answer_reload(self, **result: object) -> None:
-        if not self._reload_wanted:  # otherwise `zkd reload` waits for the next outcome
-            self.systemd.reloaded(**result)
-
-    def _set_reload_refused(self, refused: bool) -> None:
-        self._reload_refused = refused
-        self._tell_all(reload_refused=refused)
 
     def _take_members(self) -> None:
         """Use the ensemble's new configuration here and in every child. The processes restart only
@@ -381,14 +328,15 @@ class Supervisor:
             return
         before = fixed_at_start(old)
         old.take({"listed": new.listed, "membership": new.membership})
-        self._tell_all(members=new.membership.text())
+        send_to_all(self.workers, members=new.membership.text())
         if fixed_at_start(old) != before:
             self._restart_wanted = f"the ensemble has changed this server's line to {own_line(old)}"
         if client_ports.places(old) != client_ports.places(new):
             self._listen_elsewhere(new)
 
     def _listen_elsewhere(self, new: configuration.Config) -> None:
-        """Serve clients on other ports from now on, or on the old ones if those cannot be had."""
+        """Move the front-ends to the new client ports. They keep the old ports if the new ones
+        cannot be bound."""
         try:
             ports = client_ports.resolve(new)
         except OperatorError as e:
@@ -413,11 +361,11 @@ class Supervisor:
             worker.restart_at = time.monotonic()
 
     def _timeout_s(self) -> float:
-        due = [w.restart_at - time.monotonic() for w in self.workers if w.restart_at]
+        due = [worker.restart_at - time.monotonic() for worker in self.workers if worker.restart_at]
         return max(0.0, min([1.0, *due]))
 
     def _poll(self, timeout_s: float) -> None:
-        """Wait for something to happen and read what the children say."""
+        """Wait for a signal or a child's message, and handle the messages."""
         poller = select.poll()
         by_fd: dict[int, Worker] = {}
         poller.register(self._wake_r, select.POLLIN)
@@ -428,7 +376,9 @@ class Supervisor:
         before = time.monotonic()
         ready = poller.poll(timeout_s * 1000)
         late = time.monotonic() - before - timeout_s
-        if late > 1.0:  # we were stopped or starved ourselves: that is nobody's silence
+        if (
+            late > 1.0
+        ):  # we were stopped or starved ourselves: that time does not count as silence of a child
             for worker in self.workers:
                 worker.heard += late
         for fd, _events in ready:
@@ -440,7 +390,7 @@ class Supervisor:
                         pass
 
     def _hear(self, worker: Worker) -> None:
-        """Read everything one child has said."""
+        """Handle all messages that wait on a child's control channel."""
         assert worker.control is not None
         while True:
             try:
@@ -460,7 +410,7 @@ class Supervisor:
                     logs.note("info", "process.restarted", name=worker.name)
                 worker.ready = True
                 if worker.name == "storage":
-                    self._tell_all(progress="")
+                    send_to_all(self.workers, progress="")
             if not self.announced:
                 self.systemd.starting(self.workers)
             if "loading" in message:
@@ -471,25 +421,25 @@ class Supervisor:
                 self.systemd.status(message["status"])
                 self.log.info("process.status", name=worker.name, status=message["status"])
                 if time.monotonic() - worker.started > LONG_START_S:
-                    self._tell_all(progress=message["status"])
+                    send_to_all(self.workers, progress=message["status"])
             if "stack" in message:
                 worker.stacks_due = 0.0
-                self._log_stack(worker.name, worker.pid, *message["stack"])
+                self._stacks.log(worker.name, worker.pid, *message["stack"])
             if message.get("reloads_plugins"):
                 worker.reloads_plugins = True
-            if "plugins_answer" in message and self._round is not None:
-                self._round.hear(worker, message)
+            if "plugins_answer" in message:
+                self._reloader.hear(worker, message)
             if message.get("members"):
                 self._members_changed = True
             if message.get("restart"):
                 self._restart_wanted = message["restart"]
             if "refused" in message:
-                worker.status["refused"] = message["refused"]
-            if not self.announced and all(w.ready for w in self.workers):
+                worker.refusal = message["refused"]
+            if not self.announced and all(worker.ready for worker in self.workers):
                 self._announce()
 
     def _announce(self) -> None:
-        """Everything serves: say so to the log and to systemd."""
+        """Report to the log and to systemd that all processes are ready."""
         self.announced = True
         self._give_to_owner()
         first = self.workers[0]
@@ -514,7 +464,8 @@ class Supervisor:
             self._ready()
 
     def _reap(self) -> OperatorError | None:
-        """Notice children that have ended; an error if one refuses to start at all."""
+        """Collect the children that have ended, and schedule their restarts. Return the error of a
+        child that has refused the server's first start, or None."""
         refusal = None
         changed = False
         for worker in self.workers:
@@ -529,11 +480,11 @@ class Supervisor:
             changed = True
             worker.pid = 0
             worker.note_end()
-            refused = worker.status.pop("refused", None)
-            if isinstance(refused, dict) and not self.announced:
+            refused, worker.refusal = worker.refusal, None
+            if refused is not None and not self.announced:
                 refusal = OperatorError(**refused)
                 continue
-            if isinstance(refused, dict):
+            if refused is not None:
                 self.systemd.status(f"{worker.name} failed to start: {refused['what']}")
             quick = lived < QUICK_DEATH_S or not worker.ready
             worker.quick_deaths = worker.quick_deaths + 1 if quick else 0
@@ -551,14 +502,18 @@ class Supervisor:
             worker.launch = 0
             self.deaths += 1
         if changed and refusal is None and not self._restart_due():
-            self._tell_launches()  # the others must not wait for one that is not there
+            self._send_launches()  # the others must not wait for one that is not there
         return refusal
 
     def _restart_due(self) -> bool:
-        """Start the processes whose pause is over. True if there were any: then launches are
-        new."""
+        """Start the children whose restart is due, and send the new launches to all. Return whether
+        any was due."""
         now = time.monotonic()
-        due = [w for w in self.workers if not w.pid and w.restart_at and w.restart_at <= now]
+        due = [
+            worker
+            for worker in self.workers
+            if not worker.pid and worker.restart_at and worker.restart_at <= now
+        ]
         if not due or not self._can_be_reached(due, now):
             return False
         for worker in due:
@@ -566,18 +521,18 @@ class Supervisor:
                 worker.control.close()
                 worker.control = None
             self._start_again(worker)
-        self._tell_launches()
+        self._send_launches()
         return True
 
     def _can_be_reached(self, due: list[Worker], now: float) -> bool:
-        """Whether the processes that live listen where the new ones will look for them.
+        """Return whether the running children have sockets where the new ones will connect.
 
         If sockets have been removed, the new processes wait until they have been made again."""
         living = {worker.name: worker.launch for worker in self.workers if worker.pid}
-        if self.sockets.is_whole(living) or now - due[0].restart_at > SOCKETS_WITHIN_S:
+        if self.sockets.has_sockets_of(living) or now - due[0].restart_at > SOCKETS_WITHIN_S:
             return True
-        self._tell_launches()
-        time.sleep(LOOK_AGAIN_S)
+        self._send_launches()
+        time.sleep(RETRY_PAUSE_S)
         return False
 
     def _start_again(self, worker: Worker) -> None:
@@ -604,50 +559,24 @@ class Supervisor:
                 for plugin in worker.loading:
                     mend = "repair the plugin, or list it in plugins.disabled"
                     self.log.error("plugin.hung", plugin=plugin, name=worker.name, mend=mend)
-                self._log_silent_stack(worker)
+                self._stacks.log_silent(worker)
                 os.kill(worker.pid, signal.SIGKILL)
-                worker.killed = now  # it is not heard of by that: the watchdog must not be fed
+                worker.killed = now  # `heard` stays, so systemd's watchdog is not fed
 
     def _report(self) -> None:
-        """Feed systemd's watchdog; its status line: port, role and zxid."""
+        """Feed systemd's watchdog, and update its status line with the port, the role and the
+        zxid."""
         now = time.monotonic()
         self.systemd.look(now, self.workers, self._patience_s())
-        if self.announced and all(w.ready for w in self.workers):
-            text = "".join(w.about for w in self.workers)
+        if self.announced and all(worker.ready for worker in self.workers):
+            text = "".join(worker.about for worker in self.workers)
             if text and not text.startswith(NOT_SERVING):
                 ports = (self.config.listen_port, self.config.secure_listen_port)
                 text = f"Serving on port {next((port for port in ports if port > 0), 0)}, {text}"
-            if self._reload_refused:
+            if self._reloader.refused:
                 text += "; the last reload was refused"
             if text:
                 self.systemd.serving(now, text)
-
-    # -- stacks --------------------------------------------------------------------------------
-
-    def _ask_for_stacks(self) -> None:
-        """SIGQUIT: log what each thread of each process is doing."""
-        for thread, stack in stacks.of_threads(None).items():
-            self._log_stack("supervisor", os.getpid(), thread, stack)
-        for worker in self.workers:
-            if worker.pid:
-                os.kill(worker.pid, signal.SIGQUIT)
-                worker.stacks_due = time.monotonic() + STACKS_WITHIN_S
-
-    def _look_for_stacks(self) -> None:
-        """Get the stacks of processes that have not answered."""
-        for worker in self.workers:
-            if worker.stacks_due and time.monotonic() >= worker.stacks_due:
-                worker.stacks_due = 0.0
-                if worker.pid:
-                    self._log_silent_stack(worker)
-
-    def _log_silent_stack(self, worker: Worker) -> None:
-        stack = self._silent_stacks.of(worker.pid)
-        self._log_stack(worker.name, worker.pid, "MainThread", stack)
-
-    def _log_stack(self, name: str, pid: int, thread: str, stack: str) -> None:
-        per = (name, thread)
-        self.log.warning("process.stack", per=per, name=name, pid=pid, thread=thread, stack=stack)
 
     def _explain_signals(self, number: int) -> None:
         self.log.warning(
@@ -657,25 +586,16 @@ class Supervisor:
             "server",
         )
 
-    # -- telling -------------------------------------------------------------------------------
-
-    def _tell(self, worker: Worker, **message: object) -> None:
-        if worker.control is not None and worker.pid:
-            with contextlib.suppress(BlockingIOError, BrokenPipeError, ConnectionResetError):
-                worker.control.send(json.dumps(message).encode())
-
-    def _tell_all(self, **message: object) -> None:
-        for worker in self.workers:
-            self._tell(worker, **message)
-
-    def _tell_launches(self) -> None:
-        launches = {w.name: w.launch for w in self.workers if w.launch}
-        self._tell_all(launches=launches, deaths=self.deaths, runtime_dir=str(self.sockets.path))
+    def _send_launches(self) -> None:
+        launches = {worker.name: worker.launch for worker in self.workers if worker.launch}
+        send_to_all(
+            self.workers, launches=launches, deaths=self.deaths, runtime_dir=str(self.sockets.path)
+        )
 
     # -- stopping ------------------------------------------------------------------------------
 
     def _stop_all(self) -> int:
-        """Stop the children in order; whoever is late is killed (nothing is lost by that)."""
+        """Stop the children in STOP_ORDER. A late child is killed, which loses no data."""
         began = time.monotonic()
         self.systemd.tell("STOPPING=1")
         self.log.info("server.stopping")
@@ -685,21 +605,23 @@ class Supervisor:
         return 0
 
     def _give_to_owner(self) -> None:
-        """Give what root has made to the server's own user, who may run it next time."""
+        """Give the files that root has created to the server's own user, who may run it next
+        time."""
         for folder in {self.config.data_dir, self.config.data_log_dir}:
             give_to_owner(folder)
 
     def _stop(self, kinds: Iterable[str]) -> None:
         for kind in kinds:
             deadline = time.monotonic() + STOP_LIMIT_S
-            group = [w for w in self.workers if w.kind == kind and w.pid]
+            group = [worker for worker in self.workers if worker.kind == kind and worker.pid]
             for worker in group:
-                self._tell(worker, stop=True)
+                worker.send(stop=True)
             for worker in group:
                 self._wait_gone(worker, deadline)
 
     def _restart_data(self) -> None:
-        """Start all processes again that hold the tree: other files take its place."""
+        """Restart all processes that hold data, for example because a restore replaces the
+        files."""
         reason, self._restart_wanted = self._restart_wanted, ""
         self.log.warning("server.begins_anew", reason=reason)
         self._stop(DATA_ORDER)
@@ -715,25 +637,36 @@ class Supervisor:
         worker.pid = 0
 
 
-def _log_findings(log: logs.Log, findings: Iterable[configuration.Finding]) -> None:
-    for finding in findings:
-        tell = log.warning if finding.level == "warning" else log.info
-        tell("config.finding", key=finding.key, what=finding.what, mend=finding.mend)
+def _nothing(number: int, frame: FrameType | None) -> None:
+    """The handler of signals without a meaning."""
+
+
+def _catch(
+    more: Iterable[signal.Signals] = (),
+    handler: Callable[[int, FrameType | None], object] = _nothing,
+) -> None:
+    """Install `handler` for UNUSED_SIGNALS and `more`, and ignore the terminal's stop signals.
+
+    A handler that does nothing is better than SIG_IGN, which started programs would inherit."""
+    for number in (*UNUSED_SIGNALS, *more):
+        signal.signal(number, handler)
+    for number in _TERMINAL_SIGNALS:
+        signal.signal(number, signal.SIG_IGN)
 
 
 def run(
     config_path: str | None, overrides: dict[str, str], ready: Callable[[], None] | None = None
 ) -> int:
-    """Run a server until SIGTERM or SIGINT; the exit status. Raises OperatorError."""
-    signals.disarm((signal.SIGHUP, signal.SIGQUIT))
+    """Run a server until SIGTERM or SIGINT, and return the exit status. Raises OperatorError."""
+    _catch((signal.SIGHUP, signal.SIGQUIT))
     descriptors.raise_limit()
     config = configuration.load(config_path, overrides)
     conceal(config.raw)
     threading.excepthook = logs.report_thread_failure  # the children inherit both
     logs.setup(config.log_config, "supervisor", server=config.name)
     log = logs.get("supervisor")
-    _log_findings(log, (*config.warnings, *memory.findings(config, ControlGroup().memory())))
-    _log_findings(log, loader.unclaimed(config.raw))
+    log_findings(log, (*config.warnings, *memory.findings(config, ControlGroup().memory())))
+    log_findings(log, loader.unclaimed(config.raw))
     title("supervisor", config.name)
     with rights.private():
         data_folders.prepare(config)

@@ -72,13 +72,13 @@ class Systemd:
         usec = environ.get("WATCHDOG_USEC", "")
         mine = environ.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
         self._every_s = int(usec) / 3e6 if usec.isdigit() and mine else 0.0
-        """A third of the watchdog's limit."""
+        """The interval for feeding the watchdog: a third of its limit; 0 without a watchdog."""
         self._feed_at = self._status_at = self._extend_at = 0.0
         self._status = ""
         self._reload_answer = _reload_answer(environ)
 
     def tell(self, state: str) -> None:
-        """Lines of sd_notify(3); nobody may listen."""
+        """Send lines of sd_notify(3). Does nothing without a service manager."""
         if not self._address:
             return
         with (
@@ -89,7 +89,7 @@ class Systemd:
             s.send(state.encode())
 
     def status(self, text: str) -> None:
-        """The line that `systemctl status` shows."""
+        """Set the line that `systemctl status` shows."""
         if text != self._status:
             self._status = text
             self.tell(f"STATUS={text}")
@@ -101,8 +101,8 @@ class Systemd:
                 replace_bytes(self._reload_answer, json.dumps(result).encode(), sync="nothing")
 
     def starting(self, workers: Iterable[Worker]) -> None:
-        """One of the processes that start has been heard of: they may take their time, unless one
-        dies again and again."""
+        """Extend systemd's timeout for the start, unless a child keeps dying. Call this whenever a
+        starting child is heard."""
         now = time.monotonic()
         if now >= self._extend_at and not any(worker.quick_deaths for worker in workers):
             self._extend_at = now + EXTENSION_S / 4
@@ -117,14 +117,14 @@ class Systemd:
             self.tell("WATCHDOG=1")
 
     def serving(self, now: float, text: str) -> None:
-        """What the server does, every few seconds."""
+        """Set the status line of a running server, at most every STATUS_EVERY_S."""
         if now >= self._status_at:
             self._status_at = now + STATUS_EVERY_S
             self.status(text)
 
 
 def alive(worker: Worker, now: float, patience_s: Mapping[str, float]) -> bool:
-    """Does this process live, and go round?"""
+    """Return whether a child runs, has been heard in time, and does not keep dying."""
     return (
         worker.pid != 0
         and worker.quick_deaths < QUICK_DEATHS_MAX

@@ -6,13 +6,24 @@ connection: each child makes its own after the fork. The libraries are loaded be
 
 from __future__ import annotations
 
+import contextlib
+import json
+import os
+import signal
 import socket
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from zkd.server import stacks
+
 if TYPE_CHECKING:
     from zkd.server.child import Child
+    from zkd.telemetry.logs import Log
+
+STACKS_WITHIN_S = 1.0
+"""The time that a child has to send its stacks. A later child is not running Python code."""
 
 
 @dataclass
@@ -30,26 +41,33 @@ class Worker:
     started: float = 0.0
     heard: float = 0.0
     killed: float = 0.0
-    """When it was last killed for its silence."""
+    """The time at which the watchdog last killed the child."""
     ready: bool = False
     reloads_plugins: bool = False
-    """Whether it has plugins that must be asked in a reload."""
+    """Whether the child has plugins that must be asked in a reload."""
     loading: tuple[str, ...] = ()
-    """The plugins that it is loading, except built-in ones."""
+    """The plugins that the child is loading, except built-in ones."""
     hung_plugins: tuple[str, ...] = ()
-    """The plugins that it skips, because the watchdog killed it while they were loaded."""
+    """The plugins that the child skips, because the watchdog killed it while they were loaded."""
     quick_deaths: int = 0
     restart_at: float = 0.0
     stacks_due: float = 0.0
-    """By when it has to answer SIGQUIT; 0: it was not asked, or has answered."""
+    """The deadline for the child's answer to SIGQUIT; 0 if no answer is awaited."""
     about: str = ""
-    """What it does, in its own words."""
-    status: dict[str, object] = field(default_factory=dict)
+    """The child's text for systemd's status line."""
+    refusal: dict[str, str] | None = None
+    """The fields of the OperatorError with which this launch has refused to run."""
 
     @property
     def listeners(self) -> list[socket.socket]:
-        """Its sockets for connections, which all its launches share."""
+        """The child's listening sockets, which all its launches share."""
         return [*self.admin_listeners, *self.plain, *self.secure]
+
+    def send(self, **message: object) -> None:
+        """Send a message on the control channel. It is dropped if the child cannot take it."""
+        if self.control is not None and self.pid:
+            with contextlib.suppress(BlockingIOError, BrokenPipeError, ConnectionResetError):
+                self.control.send(json.dumps(message).encode())
 
     def note_end(self) -> None:
         """Decide which plugins the next launch skips. After an end for another reason it tries all
@@ -60,6 +78,48 @@ class Worker:
     @property
     def kind(self) -> str:
         return self.name.split(" ")[0]
+
+
+def send_to_all(workers: list[Worker], **message: object) -> None:
+    """Send a message to each running child."""
+    for worker in workers:
+        worker.send(**message)
+
+
+class StackLogger:
+    """Logs the stacks of the server's processes (zkd/server/stacks.py)."""
+
+    def __init__(self, workers: list[Worker], log: Log) -> None:
+        self._workers = workers
+        self._log = log
+        self.silent = stacks.SilentStacks()
+
+    def ask_all(self) -> None:
+        """Log the supervisor's stacks, and ask each child to send its own."""
+        for thread, stack in stacks.of_threads(None).items():
+            self.log("supervisor", os.getpid(), thread, stack)
+        for worker in self._workers:
+            if worker.pid:
+                os.kill(worker.pid, signal.SIGQUIT)
+                worker.stacks_due = time.monotonic() + STACKS_WITHIN_S
+
+    def log_overdue(self) -> None:
+        """Log the stack of each child that has not answered `ask_all` in time."""
+        for worker in self._workers:
+            if worker.stacks_due and time.monotonic() >= worker.stacks_due:
+                worker.stacks_due = 0.0
+                if worker.pid:
+                    self.log_silent(worker)
+
+    def log_silent(self, worker: Worker) -> None:
+        """Log the stack of the main thread of a child that does not run Python code now."""
+        stack = self.silent.of(worker.pid)
+        self.log(worker.name, worker.pid, "MainThread", stack)
+
+    def log(self, name: str, pid: int, thread: str, stack: str) -> None:
+        """Log the stack of one thread."""
+        per = (name, thread)
+        self._log.warning("process.stack", per=per, name=name, pid=pid, thread=thread, stack=stack)
 
 
 def main_of(kind: str) -> Callable[[Child], None]:
@@ -76,7 +136,8 @@ def main_of(kind: str) -> Callable[[Child], None]:
 
 
 def preload() -> None:
-    """Import what several children need; nothing of it starts a thread or opens a file for good."""
+    """Import the modules that several children need. None of them starts a thread or keeps a file
+    open."""
     import asyncio
 
     import zkd.base.bus.sockets
@@ -94,7 +155,7 @@ def preload() -> None:
 
 
 def title(process: str, name: str) -> None:
-    """What ps shows."""
+    """Set the title that ps shows for this process."""
     import setproctitle
 
     setproctitle.setproctitle(f"zkd: {process} [{name}]")

@@ -1,13 +1,16 @@
-"""zkd.base.bus.queries: the form of each query, as the servers of all releases read it."""
+"""The forms on the bus: queries, as the servers of all releases read them, and transactions."""
 
 from __future__ import annotations
 
-from typing import get_args
+import marshal
+from typing import Any, get_args
 
 import pytest
 
 from zkd.base.bus import queries as q
-from zkd.base.bus.messages import QueryMessage, decode, encode
+from zkd.base.bus.messages import KINDS, QueryMessage, ReplyMessage, decode, encode
+from zkd.base.bus.txns import BODY, are_large, with_data, without_bodies, without_data
+from zkd.tree.effects import ACL, CHANGED, CREATED, DELETED, SESSION, STAT
 
 RELEASED = [
     (q.Statistics(), {"parts": []}),
@@ -19,14 +22,14 @@ RELEASED = [
     (q.Reset("server"), {"parts": [], "reset": "server"}),
     (q.Reset("observers"), {"parts": ["ensemble"], "reset": "observers"}),
     (q.SetTraceMask(0), {"parts": [], "trace_mask": 0}),
-    (q.Shed(5), {"parts": [], "shed": 5}),
+    (q.ShedConnections(5), {"parts": [], "shed": 5}),
     (q.MoveLeader(0), {"parts": [], "move_leader": 0}),
     (q.AskMembers(b"body", 2.0, [2]), {"parts": [], "members": (b"body", 2.0, [2])}),
-    (q.Applied(), {"console": ("applied", ())}),
+    (q.AppliedZxid(), {"console": ("applied", ())}),
     (q.Znodes(["/a"], 9), {"console": ("znodes", (["/a"], 9))}),
     (q.Children("/a", "b", 9), {"console": ("children", ("/a", "b", 9))}),
-    (q.SessionPage(1, 9), {"console": ("session_page", (1, 9))}),
-    (q.Sessions([7]), {"console": ("sessions", ([7],))}),
+    (q.ListSessions(1, 9), {"console": ("session_page", (1, 9))}),
+    (q.SessionConnections([7]), {"console": ("sessions", ([7],))}),
     (q.SessionCount(), {"console": ("session_count", ())}),
     (q.WatchPaths(7, 9), {"console": ("watch_paths", (7, 9))}),
     (q.Ephemerals(7, 9), {"console": ("ephemerals", (7, 9))}),
@@ -56,7 +59,66 @@ def test_an_order_is_carried_out_before_the_figures_are_collected():
     def statistics(asked):
         return {"done": len(done), "parts": asked.parts}
 
-    orders = {q.Shed: lambda order: done.append(order) or {"shed": order.percent}}
+    orders = {q.ShedConnections: lambda order: done.append(order) or {"shed": order.percent}}
     assert q.reply(q.MoveLeader(5), statistics, orders) == {"done": 0, "parts": ()}
-    assert q.reply(q.Shed(5), statistics, orders) == {"done": 1, "parts": (), "shed": 5}
+    assert q.reply(q.ShedConnections(5), statistics, orders) == {"done": 1, "parts": (), "shed": 5}
     assert q.reply(q.Statistics(["sizes"]), statistics, orders) == {"done": 1, "parts": ["sizes"]}
+
+
+STATS = bytes(68)
+VALUE = bytes(range(256)) * 40
+HEAD = bytes(32)
+
+
+def record(path: str, data: bytes) -> bytes:
+    raw = path.encode()
+    return len(raw).to_bytes(4, "big") + raw + len(data).to_bytes(4, "big") + data
+
+
+def txn(body: bytes, *effects: Any) -> tuple[Any, ...]:
+    return (1, 2, 3, 4, 0, body, list(effects), None)
+
+
+def test_storage_gets_a_large_value_once() -> None:
+    body = HEAD + record("/a/ü", VALUE) + bytes(16)
+    batch = [txn(body, (CHANGED, "/a/ü", STATS, VALUE)), txn(body, (STAT, "/a", STATS))]
+    sent = without_data(batch)
+    assert len(marshal.dumps(sent, 2)) < len(marshal.dumps(batch, 2)) - 0.9 * len(VALUE)
+    assert with_data(sent) == batch
+
+
+def test_what_is_not_where_most_bodies_have_it_is_sent_as_it_is() -> None:
+    multi = HEAD + bytes(9) + record("/a", VALUE) + record("/b", VALUE)
+    effects: list[Any] = [
+        (CREATED, "/a", STATS, VALUE, None),
+        (CREATED, "/b", STATS, None, b"acl"),
+        (CHANGED, "/b", STATS, b""),
+        (ACL, "/b", STATS, b"acl" * 400),
+        (DELETED, "/c", 0),
+        (SESSION, 7, 4000),
+    ]
+    batch = [txn(multi, *effects), txn(b"", *effects), txn(HEAD + record("/b", b""), *effects)]
+    assert with_data(without_data(batch)) == batch
+
+
+def test_front_ends_get_only_the_header_of_a_body() -> None:
+    batch = [txn(HEAD + record("/a", VALUE), (CHANGED, "/a", STATS, VALUE))]
+    (sent,) = without_bodies(batch)
+    assert sent == (*batch[0][:BODY], HEAD, *batch[0][BODY + 1 :])
+
+
+def test_only_large_transactions_are_worth_it() -> None:
+    small = [txn(HEAD + record("/a", bytes(100)), (CHANGED, "/a", STATS, bytes(100)))]
+    assert not are_large(small * 32)
+    assert are_large([txn(HEAD + record("/a", VALUE))] * 2)
+
+
+def test_query_and_reply_have_the_frames_of_all_releases() -> None:
+    frames = {
+        marshal.dumps((15, 7, {}, ("admin", 1)), 2): QueryMessage(7, {}, ("admin", 1)),
+        marshal.dumps((16, 7, "peer", {}), 2): ReplyMessage(7, "peer", {}),
+    }
+    for frame, message in frames.items():
+        assert encode(message) == frame
+        assert (type(decode(frame)), decode(frame)) == (type(message), message)
+    assert len(set(KINDS.values())) == len(KINDS)

@@ -15,7 +15,7 @@ from zkd.base.bus.bus import Bus
 from zkd.base.bus.messages import KeepMessage, QueryMessage, decode
 from zkd.base.bus.places import TRANSPORTS, listen
 from zkd.base.bus.queries import Statistics
-from zkd.base.bus.questions import Question, Questions
+from zkd.base.bus.questions import OpenQuestion, Questions
 from zkd.ops.local.processes import asking, living
 
 LIMIT_S = 30.0
@@ -52,7 +52,7 @@ def answer(bus: Bus) -> None:
 
 def test_a_question_ends_with_the_last_answer(buses: dict[str, Bus]) -> None:
     asker = buses["admin"]
-    questions, ended = Questions(asker), list[Question]()
+    questions, ended = Questions(asker), list[OpenQuestion]()
     question = questions.ask(Statistics(["sizes"]), ["peer", "storage"], ended.append)
     for name in ("peer", "storage"):
         assert not ended
@@ -65,7 +65,7 @@ def test_a_question_ends_with_the_last_answer(buses: dict[str, Bus]) -> None:
 
 def test_who_does_not_answer_is_missing(buses: dict[str, Bus]) -> None:
     asker = buses["admin"]
-    questions, ended = Questions(asker), list[Question]()
+    questions, ended = Questions(asker), list[OpenQuestion]()
     question = questions.ask(Statistics(), ["peer", "storage"], ended.append)
     answer(buses["peer"])
     questions.take_reply(decode(take(asker)))
@@ -80,7 +80,7 @@ def test_who_does_not_answer_is_missing(buses: dict[str, Bus]) -> None:
 
 
 def test_a_question_to_nobody_ends_at_once(buses: dict[str, Bus]) -> None:
-    ended = list[Question]()
+    ended = list[OpenQuestion]()
     Questions(buses["admin"]).ask(Statistics(), [], ended.append)
     assert len(ended) == 1
 

@@ -6,7 +6,7 @@ import pytest
 
 from zkd.base.errors import OperatorError
 from zkd.config import load
-from zkd.server.supervisor.reload_round import ANSWERS_WITHIN_S, ReloadRound
+from zkd.server.supervisor.reloading import ANSWERS_WITHIN_S, ReloadRound
 from zkd.server.supervisor.workers import Worker
 
 OLD = {"plugin.auth.a.x": "1", "plugin.auth.a.gone": "1", "plugin.auth.b.x": "1"}

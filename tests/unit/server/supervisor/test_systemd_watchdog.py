@@ -80,7 +80,7 @@ def test_one_that_no_kill_ends_leaves_the_watchdog_hungry(
     supervisor.log = logs.get("supervisor")
     supervisor.workers = [hung, worker("storage", heard=now)]
     supervisor.announced = False
-    supervisor._silent_stacks = SimpleNamespace(of=lambda pid: "x.py:1 f")  # type: ignore[assignment]
+    supervisor._stacks = SimpleNamespace(log_silent=lambda worker: None)  # type: ignore[assignment]
     supervisor.systemd = systemd(manager, WATCHDOG_USEC="30000000")
     supervisor._patience_s = lambda: PATIENCE_S  # type: ignore[method-assign]
     for _ in range(3):

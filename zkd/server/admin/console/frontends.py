@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.bus.queries import Children, ConsoleQuery, Sessions, Znodes
+from zkd.base.bus.queries import Children, ConsoleQuery, SessionConnections, Znodes
 from zkd.config.gate import Requester
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.errors import ApiError
@@ -112,6 +112,6 @@ class FrontEnds:
         wanted = list(sessions)
         by_session: dict[int, dict[str, Any]] = {}
         for at in range(0, len(wanted), SESSIONS_MAX):
-            for rows in self.ask_all(Sessions(wanted[at : at + SESSIONS_MAX])):
+            for rows in self.ask_all(SessionConnections(wanted[at : at + SESSIONS_MAX])):
                 by_session |= {row["session"]: row for row in rows}
         return by_session

@@ -101,7 +101,7 @@ class Shed(Action):
         except ValueError as error:
             self.say(400, error=str(error))
             return
-        gathered, _ = await self.site.gather(queries.Shed(percent))
+        gathered, _ = await self.site.gather(queries.ShedConnections(percent))
         closed = sum(frontend.get("shed", 0) for frontend in gathered.answered)
         self.say(200, connections_shed=closed, percentage_requested=percent)
 

@@ -59,11 +59,11 @@ class ConsoleQueries:
         self._replica = replica
         self._writes = writes
         self._handlers: dict[type, Callable[..., Any]] = {
-            queries.Applied: lambda: replica.applied,
+            queries.AppliedZxid: lambda: replica.applied,
             queries.Znodes: self._znodes,
             queries.Children: self._children,
-            queries.SessionPage: self._session_page,
-            queries.Sessions: self._sessions,
+            queries.ListSessions: self._session_page,
+            queries.SessionConnections: self._sessions,
             queries.SessionCount: lambda: len(clients.sessions),
             queries.WatchPaths: self._watch_paths,
             queries.Ephemerals: self._ephemerals,

@@ -19,10 +19,10 @@ from zkd.base.bus.queries import (
     Reply,
     Reset,
     SetTraceMask,
-    Shed,
+    ShedConnections,
     Statistics,
 )
-from zkd.base.bus.questions import ANSWER_LIMIT_S, Question, Questions
+from zkd.base.bus.questions import ANSWER_LIMIT_S, OpenQuestion, Questions
 from zkd.server.child import Child
 from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
@@ -93,7 +93,7 @@ class QueryHandler:
         own = {self._child.name: self.reply(query)}
         others = [name for name in self._child.launches if name not in ("admin", self._child.name)]
 
-        def answered(question: Question) -> None:
+        def answered(question: OpenQuestion) -> None:
             then(Gathered.of(own | question.answers, self._child.config.frontends))
 
         question = self._questions.ask(query, others, answered)
@@ -106,7 +106,7 @@ class QueryHandler:
         orders: Orders = {
             Reset: self._reset,
             SetTraceMask: self._set_trace_mask,
-            Shed: self._shed,
+            ShedConnections: self._shed,
         }
         return queries.reply(query, self._collect, orders)
 
@@ -122,7 +122,7 @@ class QueryHandler:
     def _set_trace_mask(self, order: SetTraceMask) -> None:
         self._metrics.trace_mask = order.mask
 
-    def _shed(self, order: Shed) -> Reply:
+    def _shed(self, order: ShedConnections) -> Reply:
         closed = self._clients.shed(order.percent)
         self._metrics.shed.value += closed
         left = len(self._clients.sessions)

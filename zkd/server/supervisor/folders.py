@@ -1,4 +1,4 @@
-"""The directory of the sockets between the processes, which the supervisor maintains.
+"""The directories that the supervisor maintains: for the bus's sockets, and for temporary files.
 
 Directories vanish while a server runs: a user logs out, a job cleans up. The supervisor makes the
 directory again, in another place if it has to, and says where it is together with the launches of
@@ -9,9 +9,12 @@ the processes need no directory and are not interrupted.
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
+import shutil
 import socket
 import stat
+import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -27,17 +30,17 @@ if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.telemetry.logs import Log
 
-LOOK_EVERY_S: Final = 1.0
+CHECK_EVERY_S: Final = 1.0
 
 
 class SocketFolder:
-    """`path`: where the directory is at present."""
+    """The directory of the bus's sockets. `path` is its present place."""
 
     def __init__(self, config: Config, log: Log) -> None:
         self._config = config
         self._log = log
         self.path = config.runtime_dir
-        self._next_look = 0.0
+        self._next_check = 0.0
         self._is_recorded = False
         self._refusal = ""
         """The last fault that was logged."""
@@ -55,10 +58,11 @@ class SocketFolder:
             )  # fmt: skip
         with contextlib.suppress(OSError):
             places.remove_dead(self.path)
-        self._state()
+        self._write_holder()
 
-    def _state(self) -> None:
-        """Say whose sockets these are. dataDir may be missing, or be replaced at any time."""
+    def _write_holder(self) -> None:
+        """Write into the directory which server uses it. dataDir may be missing, or be replaced at
+        any time."""
         with contextlib.suppress(OSError):
             holder.state(self.path, self._config.data_dir)
             holder.state_whereabouts(self.path, self._config)
@@ -77,27 +81,29 @@ class SocketFolder:
                 raise
             return places.listen(self.path, name, launch)
 
-    def is_whole(self, launches: Mapping[str, int]) -> bool:
-        """Whether a new process can connect to all others; `launches`: theirs by name."""
+    def has_sockets_of(self, launches: Mapping[str, int]) -> bool:
+        """Return whether the sockets of these launches exist, so that a new process can connect to
+        them."""
         self.keep()
         paths = (places.direct_place(self.path, name, launch) for name, launch in launches.items())
         return all(map(os.path.exists, paths))
 
-    def look(self, now: float) -> bool:
-        """`keep`, at most once a second."""
-        if now < self._next_look:
+    def check(self, now: float) -> bool:
+        """Call `keep` at most once a second, and return its result."""
+        if now < self._next_check:
             return False
-        self._next_look = now + LOOK_EVERY_S
+        self._next_check = now + CHECK_EVERY_S
         has_moved = self.keep()
-        self._state()
+        self._write_holder()
         return has_moved
 
     def keep(self) -> bool:
-        """Make the directory again if it is gone; whether the processes need its new path."""
+        """Create the directory again if it is gone. Return True if the children need its new
+        path."""
         try:
-            found = self.path.lstat()
-            if stat.S_ISDIR(found.st_mode):
-                if stat.S_IMODE(found.st_mode) != 0o700:
+            status = self.path.lstat()
+            if stat.S_ISDIR(status.st_mode):
+                if stat.S_IMODE(status.st_mode) != 0o700:
                     self.path.chmod(0o700)
                 return False
             reason = "it is no longer a directory"
@@ -123,7 +129,7 @@ class SocketFolder:
                 self._log.error("runtime_dir.lost", folder=str(before), reason=refusal.what)
             return False
         self._refusal = ""
-        self._state()
+        self._write_holder()
         self._log.warning(
             "runtime_dir.made_again", folder=str(self.path), before=str(before), reason=reason
         )
@@ -132,8 +138,9 @@ class SocketFolder:
         return True
 
     def record(self) -> None:
-        """Let commands on this machine find the directory: this server has the data for itself."""
-        self._state()
+        """Record the directory's path in dataDir, for commands on this machine. Call this only
+        after the server has locked its data."""
+        self._write_holder()
         if self.path != (left := self._config.data_dir / SOCKETS_NAME):
             _remove(left)  # of a server that was killed
         try:
@@ -158,3 +165,58 @@ def _remove(folder: Path) -> None:
             for name in (holder.STATEMENT, holder.WHEREABOUTS):
                 (folder / name).unlink(missing_ok=True)
             folder.rmdir()
+
+
+TEMPORARY_PREFIX = "temporary-"
+_TEMPORARY_VARIABLES = ("TMPDIR", "TEMP", "TMP")
+_USUAL_TEMPORARY = ("/tmp", "/var/tmp", "/usr/tmp")
+
+
+@contextlib.contextmanager
+def temporary_folder(data_dir: Path) -> Iterator[None]:
+    """Give this process and its children a directory for temporary files in dataDir, if the usual
+    ones cannot be written. Enter this context before the first use of `tempfile`.
+
+    A container's root file system is often read-only, and /tmp may be full. Plugins and libraries
+    find the directory by `tempfile`, TMPDIR and SQLITE_TMPDIR. It is locked while a process of the
+    server runs, so that the next start can remove what a killed server left."""
+    _remove_stale_temporary_folders(data_dir)
+    if _has_temporary_folder():
+        yield
+        return
+    try:
+        folder = tempfile.mkdtemp(prefix=TEMPORARY_PREFIX, dir=data_dir)
+    except OSError:  # a server whose disk is full starts without
+        yield
+        return
+    lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        with contextlib.suppress(OSError):
+            fcntl.flock(lock, fcntl.LOCK_SH)
+        tempfile.tempdir = folder
+        os.environ |= {"TMPDIR": folder, "SQLITE_TMPDIR": folder}
+        yield
+    finally:
+        os.close(lock)
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def _has_temporary_folder() -> bool:
+    """Whether `tempfile` has a directory other than the current one, which is its last resort."""
+    try:
+        folder = tempfile.gettempdir()
+    except FileNotFoundError:
+        return False
+    named = filter(None, map(os.environ.get, _TEMPORARY_VARIABLES))
+    return folder in (*_USUAL_TEMPORARY, *map(os.path.abspath, named))
+
+
+def _remove_stale_temporary_folders(data_dir: Path) -> None:
+    for folder in data_dir.glob(f"{TEMPORARY_PREFIX}*"):
+        with contextlib.suppress(OSError):
+            lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                shutil.rmtree(folder, ignore_errors=True)
+            finally:
+                os.close(lock)

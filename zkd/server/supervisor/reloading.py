@@ -1,0 +1,195 @@
+"""Reloads of the configuration.
+
+The supervisor imports no plugin, so it cannot judge `plugin.*` keys. It offers them to the
+processes whose plugins can reload or check settings (zkd/plugins/running.py), and continues its
+loop until they have answered. If none reports an error, zkd's own keys come into force, with the
+keys of each plugin that all processes have reloaded. After an error no key does. In both cases all
+processes then receive the `plugin.*` keys in force, which undoes a partial reload.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import json
+import pickle
+import time
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final
+
+from zkd.base.errors import OperatorError
+from zkd.config import Config, Finding, differences
+from zkd.config.reloading import OUTDATED, RELOADED, plugin_keys, take_plugin_keys, with_keys_of
+from zkd.plugins import loader
+from zkd.server.supervisor.systemd import Systemd
+from zkd.server.supervisor.workers import Worker, send_to_all
+from zkd.telemetry import logs
+from zkd.telemetry.logs.format import conceal
+
+ANSWERS_WITHIN_S: Final = 25.0
+"""The time that the processes have to answer. It is shorter than the wait of `zkd reload`."""
+KEYS_BYTES_MAX: Final = 60_000
+"""The maximum size of the keys as JSON: they must fit in one packet of the control channel."""
+
+
+class ReloadRound:
+    """One reload, from the reading of the file until its outcome is known."""
+
+    def __init__(
+        self, number: int, old: Config, new: Config, workers: Iterable[Worker], now: float
+    ) -> None:
+        """Raises OperatorError if the keys cannot be sent to the processes."""
+        self.number = number
+        self.changed, self._fixed = differences(old, new)
+        self.asked = [worker for worker in workers if worker.pid and worker.reloads_plugins]
+        self.offered = plugin_keys(new.raw)
+        self.refusal: OperatorError | None = None
+        self._before = plugin_keys(old.raw)
+        self._waiting = {worker.name: worker.launch for worker in self.asked}
+        self._outcomes: dict[str, set[str]] = {}
+        self._deadline = now + ANSWERS_WITHIN_S
+        if self.asked and len(json.dumps([self.offered, self._before])) > KEYS_BYTES_MAX:
+            what = f"the plugin.* keys are too large for a reload ({KEYS_BYTES_MAX // 2} bytes)"
+            raise OperatorError(what, mend="restart the server")
+
+    def hear(self, worker: Worker, message: Mapping[str, Any]) -> None:
+        """Take the answer of a process."""
+        if message["plugins_answer"] != self.number:
+            return
+        self._waiting.pop(worker.name, None)
+        for plugin, outcome in message["outcomes"].items():
+            self._outcomes.setdefault(plugin, set()).add(outcome)
+        if "refusal" in message:
+            self.refusal = self.refusal or OperatorError(**message["refusal"])
+
+    def is_over(self, now: float) -> bool:
+        """Return whether the outcome is known. A process that has ended is not waited for."""
+        waiting = [
+            worker.name for worker in self.asked if self._waiting.get(worker.name) == worker.launch
+        ]
+        if waiting and now > self._deadline and self.refusal is None:
+            what = f"the plugins of {waiting[0]} did not reload within {ANSWERS_WITHIN_S:.0f} s"
+            self.refusal = OperatorError(what, mend="see the server's log, and reload again")
+        return not waiting or now > self._deadline
+
+    @property
+    def in_force(self) -> dict[str, str]:
+        """The `plugin.*` keys after the reload: the new keys of plugins that all have reloaded."""
+        keys = self._before
+        for plugin, outcomes in self._outcomes.items():
+            if outcomes == {RELOADED} and self.refusal is None:
+                keys = with_keys_of(plugin, keys, self.offered)
+        return keys
+
+    @property
+    def changed_keys(self) -> tuple[str, ...]:
+        """The keys whose new values are in force."""
+        before, after = self._before, self.in_force
+        ours = sorted(key for key in {*before, *after} if before.get(key) != after.get(key))
+        return (*self.changed.keys, *ours)
+
+    @property
+    def needs_restart(self) -> tuple[str, ...]:
+        """The keys whose new values are not in force."""
+        is_outdated = any(OUTDATED in outcomes for outcomes in self._outcomes.values())
+        is_whole = self.in_force == self.offered and not is_outdated
+        keys = dict.fromkeys((*self._fixed, *["plugin.*"] * is_outdated))
+        return tuple(key for key in keys if not (key == "plugin.*" and is_whole))
+
+
+class Reloader:
+    """Runs one reload after the other, and changes `config` in place when one succeeds."""
+
+    def __init__(
+        self,
+        config: Config,
+        read_again: Callable[[], Config],
+        workers: list[Worker],
+        systemd: Systemd,
+        log: logs.Log,
+    ) -> None:
+        self._config = config
+        self._read_again = read_again
+        self._workers = workers
+        self._systemd = systemd
+        self._log = log
+        self.wanted = False
+        """Set at SIGHUP. The reload begins when the present one has ended."""
+        self.refused = False
+        """Whether the last reload was refused."""
+        self._count = 0
+        self._round: ReloadRound | None = None
+        """The reload that waits for plugins."""
+
+    def hear(self, worker: Worker, message: Mapping[str, Any]) -> None:
+        """Take a child's answer to the offer of the `plugin.*` keys."""
+        if self._round is not None:
+            self._round.hear(worker, message)
+
+    def advance(self) -> None:
+        """Begin a reload that is wanted, and end the reload whose outcome is known."""
+        self._end()
+        if self.wanted and self._round is None:
+            self._begin()
+            self._end()
+
+    def _begin(self) -> None:
+        """Read the configuration and the logging file again, and offer the plugins their keys."""
+        self.wanted = False
+        self._count += 1
+        try:
+            new = self._read_again()
+            conceal(new.raw)
+            started = ReloadRound(self._count, self._config, new, self._workers, time.monotonic())
+            logs.setup(new.log_config, "supervisor", server=self._config.name)
+        except OperatorError as e:
+            self._refuse(e)
+            return
+        log_findings(self._log, loader.unclaimed(new.raw))
+        self._round = started
+        for worker in started.asked:
+            worker.send(plugins_offer=started.number, keys=started.offered)
+
+    def _end(self) -> None:
+        """Put the new configuration in force here and in every child, unless a plugin refuses."""
+        ended = self._round
+        if ended is None or not ended.is_over(time.monotonic()):
+            return
+        self._round = None
+        if ended.asked:
+            take_plugin_keys(self._config, ended.in_force)
+            send_to_all(self._workers, plugins_in_force=ended.in_force)
+        if ended.refusal is not None:
+            with contextlib.suppress(OperatorError):
+                logs.setup(self._config.log_config, "supervisor", server=self._config.name)
+            self._refuse(ended.refusal)
+            return
+        self._config.take(ended.changed.values)
+        send_to_all(
+            self._workers, reload=base64.b64encode(pickle.dumps(ended.changed.values)).decode()
+        )
+        self._log.info("reload.done", changed=ended.changed_keys)
+        if ended.needs_restart:
+            self._log.warning("reload.needs_restart", keys=ended.needs_restart)
+        self._set_refused(False)
+        self._answer(changed=ended.changed_keys, needs_restart=ended.needs_restart)
+
+    def _refuse(self, e: OperatorError) -> None:
+        self._log.error("reload.refused", what=e.what, where=e.where, mend=e.mend)
+        self._set_refused(True)
+        self._answer(refused={"what": e.what, "where": e.where, "mend": e.mend})
+
+    def _answer(self, **result: object) -> None:
+        if not self.wanted:  # otherwise `zkd reload` waits for the next outcome
+            self._systemd.reloaded(**result)
+
+    def _set_refused(self, refused: bool) -> None:
+        self.refused = refused
+        send_to_all(self._workers, reload_refused=refused)
+
+
+def log_findings(log: logs.Log, findings: Iterable[Finding]) -> None:
+    """Log the findings about a configuration, each at its level."""
+    for finding in findings:
+        write = log.warning if finding.level == "warning" else log.info
+        write("config.finding", key=finding.key, what=finding.what, mend=finding.mend)
