@@ -142,7 +142,7 @@ class Child:
         return self._bus
 
     def stay_reachable(self) -> None:
-        """Listen again if the sockets of the inbox have been removed (socket_folder.py)."""
+        """Listen again if the sockets of the inbox have been removed (supervisor/folders.py)."""
         if self._bus is not None:
             self._bus.stay_reachable(self.runtime_dir)
 

@@ -234,7 +234,10 @@ class AnswersMessage(NamedTuple):
 
 
 class GrantMessage(NamedTuple):
-    """Lets a front-end serve until the instant `deadline`."""
+    """Lets a front-end serve until the instant `deadline`. The peer renews it long before.
+
+    Without a grant a front-end closes its clients, because the server may have lost its quorum or
+    the peer may hang."""
 
     incarnation: int
     deadline: float

@@ -3,22 +3,22 @@
 Each process has one inbox, named after the process and its launch, which takes messages from two
 kinds of outbox:
 
-- `QueueOutbox`, a ZeroMQ PUSH socket: statistics, counts, whatever may wait a moment;
-- `StreamOutbox`, a Unix stream socket: what lies on the way of a client's write. ZeroMQ wakes two
-  more threads for each message, its I/O threads on both sides; on two cores that is what a write's
-  latency and most of a small batch's CPU were made of. `bus.transport=zeromq` does without it.
+- `QueueOutbox`, a ZeroMQ PUSH socket, for statistics and other messages that may wait a moment;
+- `StreamOutbox`, a Unix stream socket, for the messages of a client's write. ZeroMQ wakes an I/O
+  thread on each side for every message, which on two cores is a third of a write's latency.
+  `bus.transport=zeromq` uses only ZeroMQ.
 
-A sender need not wake the receiver: what is sent by `send_unheard` is read with the next message
-that comes from anybody. The stream is not watched any more then, and everything else that is sent
-on it is followed by an empty message on a second one, the bell.
+A sender need not wake the receiver: a message of `send_unheard` is read with the next message from
+any sender. The receiver then stops polling that stream, so each other message on it is followed by
+an empty frame on a second socket, the bell.
 
-Neither ever blocks or drops: what a receiver does not take yet is kept here, and is bounded by the
-requests that were admitted (credits of the front-ends). Order holds within one outbox, not between
-a process's two outboxes to the same receiver.
+An outbox never blocks and never drops. It keeps the messages that the receiver does not take yet;
+the front-ends' limits on admitted requests bound their size. Messages keep their order within one
+outbox, but not between two outboxes to the same receiver.
 
-The supervisor binds the listener for streams before it forks the receiver, so that a connect never
-comes too early; a receiver that is gone takes nothing any more, which is no error: its launch has
-ended and the supervisor says so.
+The supervisor binds the listener for streams before it forks the receiver, so a connect never comes
+too early. Messages to a launch that has ended are dropped without an error: the supervisor reports
+the end.
 """
 
 from __future__ import annotations
