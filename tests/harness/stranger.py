@@ -30,7 +30,7 @@ from tests.harness.process_tree import descendants
 from zkd.config import load
 from zkd.plugins import loader
 from zkd.server.admin.observers import pages_of
-from zkd.server.admin.web.commands import Command
+from zkd.server.admin.web.commands import AdminCommand
 from zkd.server.admin.web.handlers import Route
 from zkd.server.admin.web.routes import routes
 from zkd.telemetry.status.four_letter_words import WORDS
@@ -251,7 +251,7 @@ def is_page(route: Route) -> bool:
 def _parameters(route: Route) -> tuple[dict[str, bool], dict[str, bool]]:
     """Whether each parameter of the query, and each field of the body, is required."""
     target = route.target
-    if isinstance(target, Command):
+    if isinstance(target, AdminCommand):
         fields = target.body[1].get("required", ()) if target.body else ()
         return {one[0]: one[1] for one in target.parameters}, dict.fromkeys(fields, True)
     query, body = (
@@ -273,4 +273,4 @@ def reading_urls(zoo_cfg: Path, zxids: Mapping[str, list[int]], session: int) ->
 
 def erases_plants(route: Route) -> bool:
     """Whether a route changes the server. A snapshot does not."""
-    return route.changes and not (isinstance(route.target, Command) and route.target.streams)
+    return route.changes and not (isinstance(route.target, AdminCommand) and route.target.streams)

@@ -13,7 +13,7 @@ from typing import Final
 from zkd.base.errors import OperatorError
 from zkd.base.sasl import gss, principals
 from zkd.base.sasl.digest import CLIENTS, DigestServer, Keys, keys
-from zkd.base.sasl.logins import KnownLogins, Logins
+from zkd.base.sasl.logins import KnownLogins, SaslLogins
 from zkd.base.sasl.mechanism import SaslFailed, ServerSide
 from zkd.plugins.api import AuthExchange, AuthFailed, Config, Identity, flag
 
@@ -36,7 +36,7 @@ class SaslServer:
     """The configured credentials. Raises OperatorError if their files or rules cannot be read."""
 
     def __init__(self, config: Config) -> None:
-        self._logins = Logins(config, "clients", config.get("sasl.serverconfig") or "Server")
+        self._logins = SaslLogins(config, "clients", config.get("sasl.serverconfig") or "Server")
         kerberos = self._logins.get().kerberos
         if kerberos is not None:
             gss.credentials(kerberos, accept=True)  # an unusable keytab is reported now

@@ -35,7 +35,7 @@ from zkd.ops.archive.timeline import Timeline
 from zkd.ops.backup import status
 from zkd.ops.backup.state import BackupState
 from zkd.plugins.formats import ZkdFormat
-from zkd.server.admin.console.samples import FIELDS, FILE_NAME, Sample, SampleFile, SampleStore
+from zkd.server.admin.console.samples import FIELDS, FILE_NAME, ChartSample, SampleFile, SampleStore
 from zkd.storage.treefile import schema, sums
 from zkd.telemetry.logs import event_file
 from zkd.telemetry.status.events import read_events
@@ -251,7 +251,7 @@ def written_records() -> Iterator[bytes]:
             state.record_removed("0123abcd.json")
         status.record_success(folder, status.BACKUP, TIME_MS / 1000, 1.5, 2.5)
         charts = [
-            Sample(TIME_MS + at, False, (1.5, None, *range(len(FIELDS) - 2))) for at in (0, 1)
+            ChartSample(TIME_MS + at, False, (1.5, None, *range(len(FIELDS) - 2))) for at in (0, 1)
         ]
         SampleFile(folder, 1).write((), lambda: charts)
         yield (state.folder / "sent").read_bytes()

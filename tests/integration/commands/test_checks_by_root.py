@@ -18,7 +18,7 @@ from tests.integration.conftest import RunZkd
 from tests.integration.logins.club import Site
 from zkd.base.errors import OperatorError
 from zkd.base.system import service_user, textfiles
-from zkd.base.system.service_user import User
+from zkd.base.system.service_user import ServiceUser
 from zkd.config.tls.stores import Store, read_identity
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="files of another user need root")
@@ -121,8 +121,8 @@ def test_a_draft_for_the_service_may_be_root_s_alone(
 
 def test_a_supplementary_group_gives_access(place: Path) -> None:
     typed(f"chown 0:{GROUP} certs/server.pem; chmod 640 certs/server.pem", place)
-    assert User(NOBODY, NOBODY, (GROUP,)).denial(place / "certs/server.pem") is None
-    assert User(NOBODY, NOBODY).denial(place / "certs/server.pem") is not None
+    assert ServiceUser(NOBODY, NOBODY, (GROUP,)).denial(place / "certs/server.pem") is None
+    assert ServiceUser(NOBODY, NOBODY).denial(place / "certs/server.pem") is not None
 
 
 def test_the_service_s_user_counts_before_there_are_data(

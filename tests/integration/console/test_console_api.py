@@ -21,7 +21,7 @@ from tests.harness.servers import later_states
 from tests.harness.waiting import until
 from zkd.config.gate import CONSOLE_WRITES, Need
 from zkd.config.servers import parse_membership
-from zkd.server.admin.console.members import Members
+from zkd.server.admin.console.members import MemberProbes
 from zkd.server.admin.console.routes import PREFIX, ROUTES
 from zkd.server.admin.web.guesses import GUESSES_MAX
 from zkd.testing import ensemble, server
@@ -366,7 +366,9 @@ def test_another_member_is_asked_on_its_client_port(writable: Server) -> None:
         ports = writable.port, closed.getsockname()[1]
         text = "".join(f"server.{n}=127.0.0.1:{n}1:{n}2;{ports[n - 1]}\n" for n in (1, 2))
         lines = list(parse_membership(text).servers.values())
-        facts = until(lambda: (found := Members().facts(lines))[1].get("disk_free_bytes") and found)
+        facts = until(
+            lambda: (found := MemberProbes().facts(lines))[1].get("disk_free_bytes") and found
+        )
     assert (facts[1]["role"], facts[2]["role"]) == ("standalone", "down")
     assert "zkd" in facts[1]["version"]
 

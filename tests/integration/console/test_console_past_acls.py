@@ -19,7 +19,7 @@ from tests.integration.conftest import RunZkd
 from zkd.config.gate import UNKNOWN
 from zkd.ops.archive.server import ServerTimeline
 from zkd.server.admin.console import history_routes, past, past_acls
-from zkd.server.admin.console.frontends import Znode
+from zkd.server.admin.console.frontends import RawZnode
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.txnlog.log import LogWriter
 from zkd.testing import Server, server
@@ -172,7 +172,7 @@ def test_an_aversion_of_zero_opens_no_page_of_changes(running: Server, alice: Ka
     alice.create("/reset", acl=ALICE_ONLY)
     zxid = alice.set("/reset", b"secret").mzxid
     alice.set_acls("/reset", OPEN_ACL_UNSAFE)
-    node = Znode(alice.exists("/reset").czxid.to_bytes(8, "big") + bytes(60), None, None)
+    node = RawZnode(alice.exists("/reset").czxid.to_bytes(8, "big") + bytes(60), None, None)
     call = Mock()
     call.caller.may_read = lambda *every, path: set(every) <= {None, WORLD_ALL}
     call.caller.may_read_everything = lambda: False

@@ -9,9 +9,9 @@ import pytest
 from zkd import config
 from zkd.base.errors import OperatorError
 from zkd.base.sasl.digest import CLIENTS, keys
-from zkd.base.sasl.gss import Login
+from zkd.base.sasl.gss import KerberosLogin
 from zkd.base.sasl.java_properties import JAAS_FILE
-from zkd.base.sasl.logins import Logins
+from zkd.base.sasl.logins import SaslLogins
 from zkd.config.redaction import HIDDEN, shown
 from zkd.ops.container import files, variables
 
@@ -36,7 +36,7 @@ def test_a_property_is_expanded_and_stays_secret(tmp_path: Path, name: str, sour
     }[source]
     lines = "ann.word=s3cret\n" if source == "file" else ""
     found = loaded(tmp_path, f'a.B required user_ann="${{{name}}}"', lines, overrides)
-    users = Logins(found.raw, "clients", "Server").get().users
+    users = SaslLogins(found.raw, "clients", "Server").get().users
     assert users == {"ann": keys("ann", CLIENTS.realm, "s3cret")}
     assert found.warnings == ()
     shown_values = [shown(key, text) for key, text in found.raw.items() if "property" in key]
@@ -49,7 +49,7 @@ def test_a_line_that_the_file_does_not_use_stays_unknown(tmp_path: Path) -> None
     found = loaded(tmp_path, 'a.B required user_ann="x${part}"', "other=1\n", {})
     assert [one.what for one in found.warnings] == ["unknown key other"]
     with pytest.raises(OperatorError, match="user_ann is not set") as refused:
-        Logins(found.raw, "clients", "Server")
+        SaslLogins(found.raw, "clients", "Server")
     assert refused.value.where.endswith("jaas:2")
     assert "part" not in refused.value.what + refused.value.mend
 
@@ -63,7 +63,7 @@ def test_javas_forms_of_the_path(tmp_path: Path, form: str) -> None:
 def test_a_slash_does_not_cut_a_password_that_java_refuses(tmp_path: Path) -> None:
     found = loaded(tmp_path, 'a.B required user_bob=7/Xy9+long\n user_ann="a"', "", {})
     with pytest.raises(OperatorError, match="contain a slash"):
-        Logins(found.raw, "clients", "Server")
+        SaslLogins(found.raw, "clients", "Server")
 
 
 def test_a_property_in_unread_flags_requests_no_protection() -> None:
@@ -77,5 +77,5 @@ def test_javas_forms_of_keytab_and_principal(tmp_path: Path) -> None:
     module = "com.sun.security.auth.module.Krb5LoginModule required"
     options = f'{module} keyTab="FILE:${{keys}}${{/}}zk.keytab" principal="*"'
     found = loaded(tmp_path, options, "keys=/etc/keys\n", {})
-    kerberos = Logins(found.raw, "clients", "Server").get().kerberos
-    assert kerberos == Login(Path("/etc/keys/zk.keytab"), "")
+    kerberos = SaslLogins(found.raw, "clients", "Server").get().kerberos
+    assert kerberos == KerberosLogin(Path("/etc/keys/zk.keytab"), "")

@@ -14,7 +14,7 @@ from zkd.base.jute.codec import Malformed
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily
 from zkd.plugins.guard import Faults, Provenance
 from zkd.plugins.loader import Loaded
-from zkd.server.admin.observers import Cursor, CursorFile, LogPurged, ObserverRunner
+from zkd.server.admin.observers import CursorFile, LogCursor, LogPurged, ObserverRunner
 
 DEADLINE_S = 20.0
 MODULE = "zkd.server.admin.observers"
@@ -101,7 +101,7 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
         runner.stop(DEADLINE_S)
 
 
-def cursor(tmp_path: Path, name: str = "recorder") -> Cursor | None:
+def cursor(tmp_path: Path, name: str = "recorder") -> LogCursor | None:
     return CursorFile(tmp_path / "cursors", name).load()
 
 
@@ -160,7 +160,7 @@ def test_without_a_cursor_an_observer_begins_with_what_comes_next(run: Run) -> N
 def test_an_observer_goes_on_behind_its_cursor_after_a_restart(run: Run, tmp_path: Path) -> None:
     log = Log(1, 2, 3)
     run(log, Recorder()).committed(2)
-    await_(lambda: cursor(tmp_path) == Cursor(2))
+    await_(lambda: cursor(tmp_path) == LogCursor(2))
     again = Recorder()
     run(log, again, upto=3)
     await_(lambda: again.seen == [3])
@@ -175,7 +175,7 @@ def test_a_batch_is_handed_over_again_until_it_is_taken(run: Run, tmp_path: Path
     await_(lambda: observer.seen == [1, 2])
     assert faults.counts == {("observer.recorder", "raised"): 3}
     assert observer.calls == 4
-    await_(lambda: cursor(tmp_path) == Cursor(2))
+    await_(lambda: cursor(tmp_path) == LogCursor(2))
 
 
 def test_a_batch_that_was_not_taken_comes_again_after_a_restart(run: Run, tmp_path: Path) -> None:
@@ -185,7 +185,7 @@ def test_a_batch_that_was_not_taken_comes_again_after_a_restart(run: Run, tmp_pa
     runner.committed(2)
     await_(lambda: observer.calls > 3)
     runner.stop(DEADLINE_S)
-    assert cursor(tmp_path) == Cursor(0)
+    assert cursor(tmp_path) == LogCursor(0)
     again = Recorder()
     run(Log(1, 2), again, upto=2)
     await_(lambda: again.seen == [1, 2])
@@ -257,12 +257,12 @@ def test_a_snapshot_is_not_called_a_purge(run: Run, caplog) -> None:
 
 def test_a_cursor_of_another_history_is_not_used(run: Run, tmp_path: Path) -> None:
     run(Log(1, 2, 3), Recorder(), history="a").committed(3)
-    await_(lambda: cursor(tmp_path) == Cursor(3, "a"))
+    await_(lambda: cursor(tmp_path) == LogCursor(3, "a"))
     again = Recorder()
     run(Log(1, 2), again, upto=2, history="b")
     await_(lambda: again.seen == [1, 2])
     assert again.gaps == [(3, 0, "the server's history was replaced")]
-    await_(lambda: cursor(tmp_path) == Cursor(2, "b"))
+    await_(lambda: cursor(tmp_path) == LogCursor(2, "b"))
 
 
 def test_a_damaged_cursor_is_reported_and_replaced(run: Run, tmp_path: Path) -> None:
@@ -330,8 +330,8 @@ def test_the_cursor_file_is_replaced_as_a_whole(tmp_path: Path) -> None:
     file = CursorFile(tmp_path, "x")
     assert file.load() is None
     for zxid in (0, 5, 1 << 62):
-        file.save(Cursor(zxid, "h"))
-        assert file.load() == Cursor(zxid, "h")
+        file.save(LogCursor(zxid, "h"))
+        assert file.load() == LogCursor(zxid, "h")
     assert [path.name for path in tmp_path.iterdir()] == ["x.cursor"]
     file.path.write_text('{"zxid": 5}')
     with pytest.raises(ValueError, match="invalid cursor"):

@@ -31,7 +31,7 @@ if it can, other clients always the latter. The same twice for ASCII."""
 
 
 @dataclass(frozen=True, slots=True)
-class Service:
+class DigestService:
     """What both sides take for granted: the protocol's name, and a fixed name as host and realm."""
 
     protocol: str
@@ -42,8 +42,8 @@ class Service:
         return f"{self.protocol}/{self.realm}"
 
 
-CLIENTS: Final = Service("zookeeper", "zk-sasl-md5")
-SERVERS: Final = Service("zookeeper-quorum", "zk-quorum-sasl-md5")
+CLIENTS: Final = DigestService("zookeeper", "zk-sasl-md5")
+SERVERS: Final = DigestService("zookeeper-quorum", "zk-quorum-sasl-md5")
 
 _DIRECTIVE: Final = re.compile(
     rb"""[\s,]*+ ([A-Za-z0-9-]++) \s*+ = \s*+
@@ -106,7 +106,7 @@ class DigestServer:
     """The server's side. `keys_of` answers None for an unknown user; that takes the same way and
     the same time as a wrong password."""
 
-    def __init__(self, service: Service, keys_of: Callable[[str], Keys | None]) -> None:
+    def __init__(self, service: DigestService, keys_of: Callable[[str], Keys | None]) -> None:
         self.done = False
         self.who = self.wanted = ""
         self._service = service
@@ -154,7 +154,7 @@ class DigestServer:
 class DigestClient:
     """The client's side, of one server towards another."""
 
-    def __init__(self, service: Service, user: str, user_keys: Keys) -> None:
+    def __init__(self, service: DigestService, user: str, user_keys: Keys) -> None:
         self.done = False
         self._service = service
         self._user = user.encode()

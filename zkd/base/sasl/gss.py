@@ -30,7 +30,7 @@ CACHE: Final = "MEMORY:zkd"
 
 
 @dataclass(frozen=True, slots=True)
-class Login:
+class KerberosLogin:
     """`keytab`: None is the system's (KRB5_KTNAME, /etc/krb5.keytab), or the user's tickets for the
     side that connects. `principal`: whose key it is; empty: any."""
 
@@ -62,7 +62,7 @@ def default_realm() -> str:
     return str(name).partition("@")[2]
 
 
-def credentials(login: Login, *, accept: bool) -> gssapi.Credentials:
+def credentials(login: KerberosLogin, *, accept: bool) -> gssapi.Credentials:
     """What a login is made with. OperatorError if the keytab has no such key."""
     gss = library()
     name = gss.Name(login.principal, gss.NameType.kerberos_principal) if login.principal else None
@@ -115,7 +115,7 @@ class _Side(ABC):
 class GssServer(_Side):
     """The server's side."""
 
-    def __init__(self, login: Login) -> None:
+    def __init__(self, login: KerberosLogin) -> None:
         self.done = False
         self.who = self.wanted = ""
         self._gss = gss = library()
@@ -146,7 +146,7 @@ class GssServer(_Side):
 class GssClient(_Side):
     """The client's side, of one server towards another, whose principal is `target`."""
 
-    def __init__(self, login: Login, target: str) -> None:
+    def __init__(self, login: KerberosLogin, target: str) -> None:
         self.done = False
         self._gss = gss = library()
         own = credentials(login, accept=False)

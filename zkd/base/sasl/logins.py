@@ -17,8 +17,8 @@ from typing import Final, Generic, TypeVar
 
 from zkd.base.errors import OperatorError
 from zkd.base.sasl import digest, jaas, users
-from zkd.base.sasl.digest import Keys, Service
-from zkd.base.sasl.gss import Login
+from zkd.base.sasl.digest import DigestService, Keys
+from zkd.base.sasl.gss import KerberosLogin
 from zkd.base.sasl.java_properties import JAAS_FILE
 
 T = TypeVar("T")
@@ -34,7 +34,7 @@ class KnownLogins:
 
     users: Mapping[str, Keys] = field(default_factory=dict)
     own: tuple[str, Keys] | None = None
-    kerberos: Login | None = None
+    kerberos: KerberosLogin | None = None
 
     def __bool__(self) -> bool:
         """Whether there is any login at all."""
@@ -74,12 +74,12 @@ class WatchedFile(Generic[T]):
             return self._value
 
 
-def of_context(modules: tuple[jaas.Module, ...], service: Service) -> KnownLogins:
+def of_context(modules: tuple[jaas.Module, ...], service: DigestService) -> KnownLogins:
     """What a login context of a JAAS file amounts to (server/ServerCnxnFactory.java,
     quorum/auth/SaslQuorumServerCallbackHandler.java, server/auth/DigestLoginModule.java)."""
     known: dict[str, Keys] = {}
     own: tuple[str, Keys] | None = None
-    kerberos: Login | None = None
+    kerberos: KerberosLogin | None = None
     for module in modules:
         options = module.options
         for option, value in options.items():
@@ -92,13 +92,13 @@ def of_context(modules: tuple[jaas.Module, ...], service: Service) -> KnownLogin
         if module.name == jaas.KERBEROS:
             keytab = _KEYTAB_TYPE.sub("", options.get("keyTab", ""))
             principal = options.get("principal", "*")  # a star is any principal of the keytab
-            kerberos = Login(
+            kerberos = KerberosLogin(
                 Path(keytab) if keytab else None, "" if principal == "*" else principal
             )
     return KnownLogins(known, own, kerberos)
 
 
-class Logins:
+class SaslLogins:
     """The logins of one purpose, as the files have them at each moment."""
 
     def __init__(self, settings: Mapping[str, str], group: str, context: str) -> None:
@@ -112,14 +112,14 @@ class Logins:
         """A sentence for messages, if the JAAS file lacks the section."""
         self._users: WatchedFile[users.Users] | None = None
         self._jaas: WatchedFile[KnownLogins] | None = None
-        self._kerberos: Login | None = None
+        self._kerberos: KerberosLogin | None = None
         if path := settings.get("sasl.users"):
             self._users = WatchedFile(Path(path), users.read)
         if path := settings.get(JAAS_FILE):
             self._jaas = WatchedFile(Path(path), self._read_jaas)
         if path := settings.get("sasl.keytab"):
             principal = settings.get("sasl.principal", "") if group == "clients" else ""
-            self._kerberos = Login(Path(path), principal)
+            self._kerberos = KerberosLogin(Path(path), principal)
 
     def _read_jaas(self, file: Path) -> KnownLogins:
         sections = jaas.read(file, self._settings)

@@ -18,7 +18,7 @@ from time import monotonic
 from typing import Final
 
 from zkd.base.system import network
-from zkd.base.system.network import Place
+from zkd.base.system.network import SocketAddress
 
 PATIENCE_S: Final = 0.5
 """How long a lookup may take before the last addresses are used."""
@@ -30,16 +30,16 @@ NAMES_MAX: Final = 256
 class _Lookup:
     began: float = field(default_factory=monotonic)
     waiting: set[asyncio.Future[None]] = field(default_factory=set)
-    places: list[Place] = field(default_factory=list)
+    places: list[SocketAddress] = field(default_factory=list)
     error: tuple[object, ...] = (socket.EAI_AGAIN, "DNS does not answer")
 
 
 _lock: Final = threading.Lock()
 _running: Final[dict[str, _Lookup]] = {}
-_last: Final[dict[str, list[Place]]] = {}
+_last: Final[dict[str, list[SocketAddress]]] = {}
 
 
-async def resolve(host: str, port: int = 0, *, fresh: bool = False) -> list[Place]:
+async def resolve(host: str, port: int = 0, *, fresh: bool = False) -> list[SocketAddress]:
     """Return the addresses of a host, as `network.resolve` does. With `fresh`, the last addresses
     are never used. Raises OSError."""
     with suppress(socket.gaierror):

@@ -29,7 +29,7 @@ _IP_FREEBIND: Final = 15
 _FREE_PORT_TRIES: Final = 10
 
 
-class Place(NamedTuple):
+class SocketAddress(NamedTuple):
     """A numeric address with its port, as the socket calls take it."""
 
     family: socket.AddressFamily
@@ -39,9 +39,9 @@ class Place(NamedTuple):
     def host(self) -> str:
         return str(self.address[0])
 
-    def at(self, port: int) -> Place:
+    def at(self, port: int) -> SocketAddress:
         """Return the same address with another port."""
-        return Place(self.family, (self.address[0], port, *self.address[2:]))
+        return SocketAddress(self.family, (self.address[0], port, *self.address[2:]))
 
 
 def show(address: object) -> str:
@@ -52,7 +52,7 @@ def show(address: object) -> str:
     return str(address or "unknown")
 
 
-def resolve(host: str, port: int = 0, *, numeric: bool = False) -> list[Place]:
+def resolve(host: str, port: int = 0, *, numeric: bool = False) -> list[SocketAddress]:
     """Return the addresses of a host, IPv4 first. An empty host is a wildcard. With `numeric`, a
     name is an error. Raises OSError."""
     name, flags = without_brackets(host) or "::", socket.AI_NUMERICHOST if numeric else 0
@@ -64,15 +64,18 @@ def resolve(host: str, port: int = 0, *, numeric: bool = False) -> list[Place]:
     for family, _, _, _, address in answers:
         ip = parse_ip(str(address[0]))
         if ip is not None and ip.is_unspecified:
-            return [Place(socket.AF_INET, ("0.0.0.0", port)), Place(socket.AF_INET6, ("::", port))]
+            return [
+                SocketAddress(socket.AF_INET, ("0.0.0.0", port)),
+                SocketAddress(socket.AF_INET6, ("::", port)),
+            ]
         if ip is not None and ip.version == 4:
-            found.append(Place(socket.AF_INET, (str(ip), port)))
+            found.append(SocketAddress(socket.AF_INET, (str(ip), port)))
         else:
-            found.append(Place(family, address).at(port))
+            found.append(SocketAddress(family, address).at(port))
     return sorted(dict.fromkeys(found), key=lambda place: place.family != socket.AF_INET)
 
 
-def is_local(place: Place, *, later: bool = False) -> bool:
+def is_local(place: SocketAddress, *, later: bool = False) -> bool:
     """Return whether this machine has the address. With `later`, it only needs the family."""
     try:
         _bound(place.at(0), later=later).close()
@@ -83,14 +86,14 @@ def is_local(place: Place, *, later: bool = False) -> bool:
     return True
 
 
-def local(places: Iterable[Place]) -> list[Place]:
+def local(places: Iterable[SocketAddress]) -> list[SocketAddress]:
     """Return the addresses that this machine has. Raises OSError if it has none."""
     if found := list(filter(is_local, places)):
         return found
     raise OSError(errno.EADDRNOTAVAIL, "this machine does not have the address")
 
 
-def places_to_bind(host: str, port: int, key: str) -> list[Place]:
+def places_to_bind(host: str, port: int, key: str) -> list[SocketAddress]:
     """Return the addresses on which a server listens for `host`, the value of `key`. The port is
     not bound, so it may be in use. Raises OperatorError if no server could listen."""
     try:
@@ -105,11 +108,11 @@ def places_to_bind(host: str, port: int, key: str) -> list[Place]:
 
 
 def listen(
-    places: Sequence[Place],
+    places: Sequence[SocketAddress],
     backlog: int = BACKLOG,
     *,
     shared: bool = False,
-    later: Collection[Place] = (),
+    later: Collection[SocketAddress] = (),
 ) -> list[socket.socket]:
     """Return a non-blocking listening socket for each address.
 
@@ -129,15 +132,18 @@ def listen(
     return sockets
 
 
-def unused(places: Sequence[Place]) -> list[Place]:
+def unused(places: Sequence[SocketAddress]) -> list[SocketAddress]:
     """Return the addresses, with a free port in place of 0. Raises OSError as `listen` does."""
     with ExitStack() as closing:
         sockets = [closing.enter_context(sock) for sock in _all_bound(places, False, ())]
-        return [Place(sock.family, sock.getsockname()) for sock in sockets]
+        return [SocketAddress(sock.family, sock.getsockname()) for sock in sockets]
 
 
 def _all_bound(
-    places: Sequence[Place], shared: bool, later: Collection[Place], tries: int = _FREE_PORT_TRIES
+    places: Sequence[SocketAddress],
+    shared: bool,
+    later: Collection[SocketAddress],
+    tries: int = _FREE_PORT_TRIES,
 ) -> list[socket.socket]:
     sockets: list[socket.socket] = []
     for place in places:
@@ -154,7 +160,7 @@ def _all_bound(
     return sockets
 
 
-def _bound(place: Place, *, shared: bool = False, later: bool = False) -> socket.socket:
+def _bound(place: SocketAddress, *, shared: bool = False, later: bool = False) -> socket.socket:
     with ExitStack() as closing:
         sock = closing.enter_context(socket.socket(place.family, socket.SOCK_STREAM))
         sock.setblocking(False)
@@ -170,14 +176,14 @@ def _bound(place: Place, *, shared: bool = False, later: bool = False) -> socket
     return sock
 
 
-def destinations(host: str, port: int) -> list[Place]:
+def destinations(host: str, port: int) -> list[SocketAddress]:
     """Return the addresses of a host to which this machine has a route, IPv4 first. If there is no
     route, return all, so that the attempt reports the reason. Raises OSError."""
     places = resolve(host, port)
     return places if len(places) == 1 else list(filter(_has_route, places)) or places
 
 
-def _has_route(place: Place) -> bool:
+def _has_route(place: SocketAddress) -> bool:
     try:
         with socket.socket(place.family, socket.SOCK_DGRAM) as sock:
             sock.connect(place.address)  # sends nothing
@@ -196,7 +202,7 @@ def connect(host: str, port: int, timeout_s: float) -> socket.socket:
     return _connected(last, timeout_s)
 
 
-def _connected(place: Place, timeout_s: float) -> socket.socket:
+def _connected(place: SocketAddress, timeout_s: float) -> socket.socket:
     with ExitStack() as closing:
         sock = closing.enter_context(socket.socket(place.family, socket.SOCK_STREAM))
         sock.settimeout(timeout_s)

@@ -33,7 +33,7 @@ class Denial:
 
 
 @dataclass(frozen=True, slots=True)
-class User:
+class ServiceUser:
     """A user with the primary group and the supplementary groups."""
 
     uid: int
@@ -99,7 +99,7 @@ class User:
         return f"chmod o+x {name}"
 
 
-def user_of(data_dir: Path, configuration: Path | None) -> User | None:
+def user_of(data_dir: Path, configuration: Path | None) -> ServiceUser | None:
     """The user who will run a server, if root asks and that user is another one.
 
     It is the owner of dataDir, or of the directory in which dataDir will be created. If that is
@@ -114,5 +114,7 @@ def user_of(data_dir: Path, configuration: Path | None) -> User | None:
     try:
         entry = pwd.getpwuid(owner.st_uid) if owner.st_uid else pwd.getpwnam(SERVICE_NAME)
     except KeyError:
-        return User(owner.st_uid, owner.st_gid) if owner.st_uid else None
-    return User(entry.pw_uid, entry.pw_gid, tuple(os.getgrouplist(entry.pw_name, entry.pw_gid)))
+        return ServiceUser(owner.st_uid, owner.st_gid) if owner.st_uid else None
+    return ServiceUser(
+        entry.pw_uid, entry.pw_gid, tuple(os.getgrouplist(entry.pw_name, entry.pw_gid))
+    )

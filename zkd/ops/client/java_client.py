@@ -115,7 +115,9 @@ class JavaClient:
                 raise OperatorError(what, keys.PREFIX + key, "use Apache ZooKeeper's zkCli.sh")
         keytab = options.get("keyTab", "").removeprefix("file:")
         if keytab and options.get("useKeyTab", "").lower() == "true":
-            gss.credentials(gss.Login(Path(keytab), options.get("principal", "")), accept=False)
+            gss.credentials(
+                gss.KerberosLogin(Path(keytab), options.get("principal", "")), accept=False
+            )
             os.environ |= {"KRB5CCNAME": gss.CACHE, "KRB5_CLIENT_KTNAME": keytab}
         elif "ticketCache" in options:
             os.environ["KRB5CCNAME"] = options["ticketCache"]

@@ -11,7 +11,7 @@ from zkd.base.jute.codec import Reader, buffer
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.records import AuthPacket, ConnectRequest, ReplyHeader, SASLToken
 from zkd.base.sasl.digest import CLIENTS, DigestClient, keys
-from zkd.base.sasl.gss import GssClient, Login
+from zkd.base.sasl.gss import GssClient, KerberosLogin
 from zkd.base.sasl.mechanism import Mechanism, SaslFailed
 from zkd.ops.client.requests import WireRequest
 
@@ -64,7 +64,7 @@ def _mechanism(credential: str, host: str) -> Mechanism:
     user, colon, password = credential.partition(":")
     if colon:
         return DigestClient(CLIENTS, user, keys(user, CLIENTS.realm, password))
-    return GssClient(Login(), f"{SERVICE}/{host}")
+    return GssClient(KerberosLogin(), f"{SERVICE}/{host}")
 
 
 def _by_sasl(login: Mechanism) -> Exchange:

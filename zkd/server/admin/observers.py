@@ -39,12 +39,12 @@ from zkd.storage.txnlog.log import LogReader
 from zkd.telemetry import logs
 
 # -- the cursor: the position of an observer in the log, in a file of its own ----------------------
-# All transactions up to `Cursor.zxid` have been handled. `history` identifies the history that the
+# All transactions up to `zxid` have been handled. `history` identifies the history that the
 # zxid belongs to: after a restore, the same zxid can be a different transaction.
 
 
 @dataclass(frozen=True, slots=True)
-class Cursor:
+class LogCursor:
     zxid: int
     history: str = ""
 
@@ -55,7 +55,7 @@ class CursorFile:
     def __init__(self, directory: Path, name: str) -> None:
         self.path = directory / f"{name}.cursor"
 
-    def load(self) -> Cursor | None:
+    def load(self) -> LogCursor | None:
         """Return the cursor; None if the file does not exist. Raises OSError, and ValueError for an
         invalid file."""
         try:
@@ -64,11 +64,11 @@ class CursorFile:
             return None
         try:
             fields = json.loads(text)
-            return Cursor(int(fields["zxid"], 16), str(fields["history"]))
+            return LogCursor(int(fields["zxid"], 16), str(fields["history"]))
         except (TypeError, KeyError, ValueError) as error:
             raise ValueError(f"{self.path}: invalid cursor: {text[:80]!r}") from error
 
-    def save(self, cursor: Cursor) -> None:
+    def save(self, cursor: LogCursor) -> None:
         """Raises OSError; the old cursor then still stands."""
         text = json.dumps({"zxid": f"{cursor.zxid:#x}", "history": cursor.history})
         replace_bytes(self.path, f"{text}\n".encode(), sync="content and name")
@@ -208,7 +208,7 @@ class _Task:
         self._for_good = True
         self._thread: threading.Thread | None = None
         self.zxid = 0
-        self._saved: Cursor | None = None
+        self._saved: LogCursor | None = None
         self._saved_at = 0.0
         self._metrics_at = 0.0
         self._lags = False
@@ -388,7 +388,7 @@ class _Task:
             return not self._wake.wait_for(lambda: self._stopping, seconds)
 
     def _save(self) -> None:
-        cursor = Cursor(self.zxid, self._history)
+        cursor = LogCursor(self.zxid, self._history)
         if cursor != self._saved:
             try:
                 self._file.save(cursor)

@@ -9,7 +9,7 @@ from typing import Final
 from zkd.base.addresses import WILDCARDS
 from zkd.base.errors import OperatorError
 from zkd.base.system import network
-from zkd.base.system.network import Place
+from zkd.base.system.network import SocketAddress
 from zkd.config import Config
 from zkd.config.derived import listen_backlog
 
@@ -24,7 +24,7 @@ def places(config: Config) -> tuple[str | int, ...]:
     return tuple("" if place in WILDCARDS else place for place in found)
 
 
-def resolve(config: Config) -> dict[str, list[Place]]:
+def resolve(config: Config) -> dict[str, list[SocketAddress]]:
     """The addresses to bind for the plain port and the port for TLS, by the port's key. Raises
     OperatorError."""
     return {
@@ -37,7 +37,7 @@ def resolve(config: Config) -> dict[str, list[Place]]:
 
 
 def listen(
-    config: Config, ports: dict[str, list[Place]]
+    config: Config, ports: dict[str, list[SocketAddress]]
 ) -> list[tuple[list[socket.socket], list[socket.socket]]]:
     """Return each front-end's sockets for the plain port and for the TLS port. Raises an
     OperatorError that names the process that has a port."""
@@ -58,7 +58,7 @@ def listen_for_admin(config: Config) -> list[socket.socket]:
         return []
 
 
-def _port(config: Config, wanted: list[Place], key: str) -> list[list[socket.socket]]:
+def _port(config: Config, wanted: list[SocketAddress], key: str) -> list[list[socket.socket]]:
     """The sockets of each front-end, all on one port.
 
     The port is first bound without SO_REUSEPORT: otherwise a second server of the same user would

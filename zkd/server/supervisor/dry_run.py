@@ -18,8 +18,8 @@ from pathlib import Path
 from zkd.base.addresses import WILDCARDS
 from zkd.base.errors import OperatorError
 from zkd.base.system import network, rights, service_user
-from zkd.base.system.network import Place
-from zkd.base.system.service_user import User
+from zkd.base.system.network import SocketAddress
+from zkd.base.system.service_user import ServiceUser
 from zkd.config import Config, Finding, Level, runtime
 from zkd.config.derived import own_addresses, serves_tls, storage_settings
 from zkd.config.tls.contexts import Stores, admin_context, server_context
@@ -92,7 +92,7 @@ def _is_left_to_systemd(error: OperatorError) -> bool:
     return made is not None and (not made.exists() or made.stat().st_uid == 0)
 
 
-def _service_user(config: Config) -> User | None:
+def _service_user(config: Config) -> ServiceUser | None:
     return service_user.user_of(config.data_dir, config.source)
 
 
@@ -144,11 +144,11 @@ def _low_ports(config: Config) -> None:
             continue
 
 
-def _member_ports(config: Config) -> dict[str, list[Place]]:
+def _member_ports(config: Config) -> dict[str, list[SocketAddress]]:
     """A member with several addresses starts if the machine has one of them."""
     key = f"server.{config.my_id}"
-    quorum: list[Place] = []
-    election: list[Place] = []
+    quorum: list[SocketAddress] = []
+    election: list[SocketAddress] = []
     refusals = []
     for address in own_addresses(config):
         host = "" if config.quorum_listen_on_all_ips else address.host
@@ -164,7 +164,7 @@ def _member_ports(config: Config) -> dict[str, list[Place]]:
     return {f"the quorum port of {key}": quorum, f"the election port of {key}": election}
 
 
-def _overlap(one: Place, other: Place) -> bool:
+def _overlap(one: SocketAddress, other: SocketAddress) -> bool:
     if one.family != other.family or not 0 < one.address[1] == other.address[1]:
         return False
     return one.host == other.host or one.host in WILDCARDS or other.host in WILDCARDS

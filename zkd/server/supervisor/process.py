@@ -36,7 +36,7 @@ from zkd.base.system.heap import (
     keep_objects_in_heap,
     share_one_heap,
 )
-from zkd.base.system.network import Place
+from zkd.base.system.network import SocketAddress
 from zkd.base.system.ownership import give_to_owner
 from zkd.base.system.parent import SupervisorGone, die_with_parent
 from zkd.config import memory
@@ -116,7 +116,7 @@ class Supervisor:
         self.began = time.monotonic()
         self._wake_r, self._wake_w = socket.socketpair()
         self._signals: list[int] = []
-        self._ports: dict[str, list[Place]] = {}
+        self._ports: dict[str, list[SocketAddress]] = {}
         self._events = event_file.Queue()
 
     # -- starting ------------------------------------------------------------------------------

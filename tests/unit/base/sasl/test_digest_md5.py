@@ -15,8 +15,8 @@ from zkd.base.sasl.digest import (
     SERVERS,
     DigestClient,
     DigestServer,
+    DigestService,
     Keys,
-    Service,
     keys,
     parse,
 )
@@ -26,7 +26,7 @@ VECTORS = Path(__file__).parents[3] / "vectors" / "quorum-packets.json"
 ALICE = keys("alice", CLIENTS.realm, "secret")
 
 
-def server(service: Service = CLIENTS, **users: Keys) -> DigestServer:
+def server(service: DigestService = CLIENTS, **users: Keys) -> DigestServer:
     return DigestServer(service, ({"alice": ALICE} | users).get)
 
 

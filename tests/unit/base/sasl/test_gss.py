@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from tests.harness import kerberos
 from tests.harness.kerberos import REALM, Realm, environment
 from zkd.base.errors import OperatorError
-from zkd.base.sasl.gss import GssClient, GssServer, Login, default_realm
+from zkd.base.sasl.gss import GssClient, GssServer, KerberosLogin, default_realm
 from zkd.base.sasl.mechanism import SaslFailed
 
 pytestmark = pytest.mark.heavy
@@ -28,13 +28,13 @@ def realm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Realm]:
 
 
 @pytest.fixture(scope="module")
-def service(realm: Realm) -> Login:
-    return Login(realm.keytab(SERVICE))
+def service(realm: Realm) -> KerberosLogin:
+    return KerberosLogin(realm.keytab(SERVICE))
 
 
 @pytest.fixture(scope="module")
-def ann(realm: Realm) -> Login:
-    return Login(realm.keytab("ann"), "ann")
+def ann(realm: Realm) -> KerberosLogin:
+    return KerberosLogin(realm.keytab("ann"), "ann")
 
 
 def talk(one: GssClient, other: GssServer) -> None:
@@ -47,37 +47,37 @@ def talk(one: GssClient, other: GssServer) -> None:
     assert one.done
 
 
-def test_the_server_finds_out_who_it_is(service: Login, ann: Login) -> None:
+def test_the_server_finds_out_who_it_is(service: KerberosLogin, ann: KerberosLogin) -> None:
     other = GssServer(service)
     talk(GssClient(ann, SERVICE), other)
     assert (other.who, other.wanted) == (f"ann@{REALM}", f"ann@{REALM}")
     assert default_realm() == REALM
 
 
-def test_a_ticket_for_another_service_is_refused(realm: Realm, ann: Login) -> None:
+def test_a_ticket_for_another_service_is_refused(realm: Realm, ann: KerberosLogin) -> None:
     realm.keytab("HTTP/localhost")
     token = GssClient(ann, "HTTP/localhost").step(b"")
     assert token
     with pytest.raises(SaslFailed):
-        GssServer(Login(realm.folder / "zkquorum-localhost.keytab")).step(token)
+        GssServer(KerberosLogin(realm.folder / "zkquorum-localhost.keytab")).step(token)
 
 
-def test_a_service_that_the_realm_does_not_know(ann: Login) -> None:
+def test_a_service_that_the_realm_does_not_know(ann: KerberosLogin) -> None:
     with pytest.raises(SaslFailed, match="not found"):
         GssClient(ann, "nobody/localhost").step(b"")
 
 
-def test_a_key_table_without_the_key_is_told(realm: Realm, ann: Login) -> None:
+def test_a_key_table_without_the_key_is_told(realm: Realm, ann: KerberosLogin) -> None:
     with pytest.raises(OperatorError, match="no Kerberos credentials for eve"):
-        GssServer(Login(ann.keytab, "eve"))
+        GssServer(KerberosLogin(ann.keytab, "eve"))
     with pytest.raises(OperatorError, match="any principal"):
-        GssServer(Login(Path(realm.folder / "missing")))
+        GssServer(KerberosLogin(Path(realm.folder / "missing")))
 
 
 @settings(max_examples=200, deadline=None)
 @given(st.lists(st.binary(max_size=200), min_size=1, max_size=3), st.integers(0, 2))
 def test_a_server_takes_no_harm_from_rubbish(
-    service: Login, ann: Login, tokens: list[bytes], right: int
+    service: KerberosLogin, ann: KerberosLogin, tokens: list[bytes], right: int
 ) -> None:
     """Also behind so many right tokens."""
     one, other = GssClient(ann, SERVICE), GssServer(service)

@@ -14,8 +14,8 @@ from click.testing import CliRunner
 from zkd.base.errors import OperatorError
 from zkd.base.sasl import jaas, users
 from zkd.base.sasl.digest import CLIENTS, SERVERS, keys
-from zkd.base.sasl.gss import Login
-from zkd.base.sasl.logins import Logins, WatchedFile
+from zkd.base.sasl.gss import KerberosLogin
+from zkd.base.sasl.logins import SaslLogins, WatchedFile
 from zkd.cli.commands import zkd as command
 
 JAAS = """\
@@ -57,17 +57,17 @@ def run(*arguments: object, said: str = "", status: int = 0) -> str:
 
 def test_a_jaas_file(jaas_file: Path) -> None:
     settings = {"java.security.auth.login.config": str(jaas_file)}
-    clients = Logins(settings, "clients", "Server").get()
+    clients = SaslLogins(settings, "clients", "Server").get()
     assert clients.users == {
         "super": keys("super", CLIENTS.realm, "adminsecret"),
         "bob": keys("bob", CLIENTS.realm, 'b"ob;'),
     }
-    assert Logins(settings, "servers", "QuorumServer").get().users.keys() == {"test"}
+    assert SaslLogins(settings, "servers", "QuorumServer").get().users.keys() == {"test"}
     own = keys("test", SERVERS.realm, "test")
-    assert Logins(settings, "servers", "QuorumLearner").get().own == ("test", own)
-    kerberos = Logins(settings, "clients", "Kerberos one").get().kerberos
-    assert kerberos == Login(Path("/etc/zk.keytab"), "zookeeper/h@REALM")
-    assert not Logins(settings, "clients", "Nobody").get()
+    assert SaslLogins(settings, "servers", "QuorumLearner").get().own == ("test", own)
+    kerberos = SaslLogins(settings, "clients", "Kerberos one").get().kerberos
+    assert kerberos == KerberosLogin(Path("/etc/zk.keytab"), "zookeeper/h@REALM")
+    assert not SaslLogins(settings, "clients", "Nobody").get()
 
 
 @pytest.mark.parametrize(
@@ -143,7 +143,7 @@ def test_the_users_file_wins_and_is_read_again(tmp_path: Path, jaas_file: Path) 
     path = tmp_path / "users.yaml"
     users.write(path, {"clients": {"ann": {"password": "one"}}})
     settings = {"java.security.auth.login.config": str(jaas_file), "sasl.users": str(path)}
-    logins = Logins(settings, "clients", "Server")
+    logins = SaslLogins(settings, "clients", "Server")
     assert logins.get().users == {"ann": keys("ann", CLIENTS.realm, "one")}
     users.write(path, {"clients": {"eve": {"password": "two"}}})
     assert logins.get().users.keys() == {"eve"}

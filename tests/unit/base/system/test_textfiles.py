@@ -13,7 +13,7 @@ from zkd import config
 from zkd.base.errors import OperatorError
 from zkd.base.sasl import jaas, users
 from zkd.base.sasl.java_properties import JAAS_FILE
-from zkd.base.sasl.logins import Logins
+from zkd.base.sasl.logins import SaslLogins
 from zkd.base.system import textfiles
 from zkd.config.tls import stores
 from zkd.ops.apache.folders import read_number
@@ -69,7 +69,7 @@ def test_a_jaas_file(saved):
 def test_a_jaas_file_without_the_section_is_reported(tmp_path, caplog):
     (tmp_path / "jaas").write_text(JAAS.replace("Server", "server"))
     with caplog.at_level(logging.WARNING, "zkd.sasl"):
-        assert not Logins({JAAS_FILE: str(tmp_path / "jaas")}, "clients", "Server").get()
+        assert not SaslLogins({JAAS_FILE: str(tmp_path / "jaas")}, "clients", "Server").get()
     assert "has no section Server; its sections are: server" in caplog.text
 
 

@@ -18,7 +18,7 @@ from zkd.server.admin.console.samples import (
     FILE_NAME,
     MINUTE_MS,
     PEAKS_MAX,
-    Sample,
+    ChartSample,
     SampleFile,
     SampleStore,
 )
@@ -145,5 +145,5 @@ def test_what_could_not_be_written_is_written_later(
 
 
 def test_a_sample_names_its_fields() -> None:
-    found = Sample(5, True, tuple(range(len(FIELDS)))).as_object()
+    found = ChartSample(5, True, tuple(range(len(FIELDS)))).as_object()
     assert (found["time_ms"], found["after_gap"], found["writes_per_s"]) == (5, True, 1)

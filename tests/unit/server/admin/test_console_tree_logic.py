@@ -12,20 +12,20 @@ from zkd.base.jute.records import CreateTxn
 from zkd.base.jute.txn import TxnHeader
 from zkd.ops.archive.changes import PAUSE_MS, HistoryEntry
 from zkd.server.admin.console import acl_edits, values
-from zkd.server.admin.console.change_runs import Entry, Page, Position
+from zkd.server.admin.console.change_runs import Position, RunEntry, RunPage
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.tree_routes import Child, Order
+from zkd.server.admin.console.tree_routes import ListedChild, Order
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree import stat as stats
 
 ONE, TWO = "A" * 27 + "=", "B" * 27 + "="
 CHILDREN = [
-    Child("n10", stats.of_new(1, 500, 0, 7)),
-    Child("n9", stats.of_new(3, 500, 0, 7)),
-    Child("n09", stats.of_new(4, 100, 0, 900)),
-    Child("a", stats.of_new(2, 500, 0, 0)),
-    Child("h10", None),
-    Child("h2", None),
+    ListedChild("n10", stats.of_new(1, 500, 0, 7)),
+    ListedChild("n9", stats.of_new(3, 500, 0, 7)),
+    ListedChild("n09", stats.of_new(4, 100, 0, 900)),
+    ListedChild("a", stats.of_new(2, 500, 0, 0)),
+    ListedChild("h10", None),
+    ListedChild("h2", None),
 ]
 
 
@@ -54,7 +54,7 @@ def test_the_pages_of_an_order_have_each_child_once(sort: str, names: str, limit
 
 def test_a_number_may_have_more_digits_than_python_converts() -> None:
     names = ["9", "9" * 5000, "1" + "0" * 5000]
-    page, _ = Order("number").page([Child(name, None) for name in reversed(names)], "", 3)
+    page, _ = Order("number").page([ListedChild(name, None) for name in reversed(names)], "", 3)
     assert [child.name for child in page] == names
 
 
@@ -128,11 +128,11 @@ def history(script: str) -> list[HistoryEntry]:
     return found[::-1]
 
 
-def pages(changes: list[HistoryEntry], limit: int, *, deletions: bool = False) -> list[Entry]:
-    entries: list[Entry] = []
+def pages(changes: list[HistoryEntry], limit: int, *, deletions: bool = False) -> list[RunEntry]:
+    entries: list[RunEntry] = []
     position: Position | None = Position(MAX_ZXID, {})
     while position is not None:
-        page = Page(position, limit, only_deletions=deletions)
+        page = RunPage(position, limit, only_deletions=deletions)
         page.add([one for one in changes if one.zxid <= position.upto], 0)
         entries, position = entries + page.entries, page.following()
     return entries
@@ -161,7 +161,7 @@ def test_ephemeral_znodes_are_left_out() -> None:
 
 
 def test_a_deletion_whose_beginning_was_not_reached_says_so() -> None:
-    page = Page(Position(MAX_ZXID, {}), 10, only_deletions=False)
+    page = RunPage(Position(MAX_ZXID, {}), 10, only_deletions=False)
     page.add(history("2-/old . 1-/a/1 1-/a"), 0)
     page.give_up(0)
     assert [one.is_complete for one in page.entries] == [True, False]

@@ -23,7 +23,7 @@ from zkd.server.admin.web import logins
 from zkd.server.admin.web.answers import IndexHandler
 from zkd.server.admin.web.guesses import GUESS_EVERY_S, GUESSES_MAX, Guesses
 from zkd.server.admin.web.handlers import Route, Site
-from zkd.server.admin.web.logins import Logins
+from zkd.server.admin.web.logins import AdminLogins
 from zkd.server.admin.web.routes import Paths, routes
 from zkd.server.admin.web.schemes import Credentials, Schemes
 from zkd.tree import acl as acls
@@ -268,7 +268,7 @@ def test_a_script_with_an_old_password_is_limited_and_keeps_nobody_else_out():
 
 def test_a_login_without_a_password_is_no_guess():
     async def run():
-        kept = Logins(load(None), Schemes(load(None)))
+        kept = AdminLogins(load(None), Schemes(load(None)))
         for number in range(GUESSES_MAX):
             await kept.log_in(Credentials("digest", b"ann:%d" % number), HERE)
         assert (await kept.log_in(Credentials("ip", b""), HERE)).identities
@@ -282,7 +282,7 @@ def test_an_expired_password_is_a_guess():
             raise Expired
 
     async def run():
-        kept, codes = Logins(load(None), Expiring()), set()
+        kept, codes = AdminLogins(load(None), Expiring()), set()
         for number in range(2 * GUESSES_MAX):
             with pytest.raises(Denied) as denied:
                 await kept.log_in(Credentials("Bearer", b"ann:%d" % number), HERE)
@@ -331,7 +331,7 @@ class Directory:
 def test_a_sign_in_follows_the_plugin_and_keeps_no_password_in_clear(monkeypatch):
     async def run():
         directory, shown = Directory(), Credentials("ldap", b"ann:hunter2")
-        kept = Logins(load(None), directory)
+        kept = AdminLogins(load(None), directory)
         login = await kept.log_in(shown, HERE)
         token = kept.sign_in(login, shown)
         assert b"hunter2" not in pickle.dumps(login)
@@ -357,8 +357,8 @@ def test_a_missed_recheck_is_made_once_and_only_if_it_was_due_before_the_end(end
     async def run():
         directory = Directory()
         granted = Login(directory.groups, time.time() - ended_s_ago, 10)
-        login = logins.Login("ldap", HERE, granted, time.monotonic() - 100)
-        kept = Logins(load(None), directory)
+        login = logins.AdminLogin("ldap", HERE, granted, time.monotonic() - 100)
+        kept = AdminLogins(load(None), directory)
         assert await asyncio.gather(kept.holds(login, None), kept.holds(login, None)) == [holds] * 2
         assert directory.rechecks == holds
 
@@ -378,7 +378,7 @@ def test_an_attempt_that_was_taken_back_counts_when_it_is_repeated():
 def test_a_lowered_timeout_ends_earlier_sign_ins():
     async def run():
         config, shown = load(None), Credentials("ldap", b"ann:hunter2")
-        kept = Logins(config, Directory())
+        kept = AdminLogins(config, Directory())
         login = await kept.log_in(shown, HERE)
         token = kept.sign_in(login, shown)
         login.began_ms -= 60_000

@@ -77,7 +77,7 @@ def _removed(old: Sequence[AclEntry], given: dict[_Key, int]) -> list[AclEntry]:
     return kept
 
 
-class Step(NamedTuple):
+class AclStep(NamedTuple):
     """The stored ACL of a znode before and after its write."""
 
     path: str
@@ -86,20 +86,20 @@ class Step(NamedTuple):
 
 
 @dataclass(slots=True)
-class Plan:
+class AclPlan:
     """`skipped`: paths by reason. `locked_out`: the paths at which the caller loses one of KEPT.
     `size`: the bytes of the different new ACLs."""
 
-    steps: list[Step] = field(default_factory=list)
+    steps: list[AclStep] = field(default_factory=list)
     unchanged: int = 0
     skipped: dict[str, list[str]] = field(default_factory=dict)
     locked_out: list[str] = field(default_factory=list)
     size: int = 0
 
-    def levels(self) -> list[list[Step]]:
+    def levels(self) -> list[list[AclStep]]:
         """The steps by depth, the deepest first. A caller who loses READ then still finds every
         znode that remains to be changed."""
-        by_depth: dict[int, list[Step]] = {}
+        by_depth: dict[int, list[AclStep]] = {}
         for step in self.steps:
             by_depth.setdefault(step.path.rstrip("/").count("/"), []).append(step)
         return [by_depth[depth] for depth in sorted(by_depth, reverse=True)]
@@ -114,7 +114,7 @@ class Plan:
         return gained, lost
 
 
-def fingerprint(steps: Iterable[Step]) -> str:
+def fingerprint(steps: Iterable[AclStep]) -> str:
     """A text that is equal for plans that turn the same ACLs into the same ACLs. Locks and other
     znodes may therefore come and go between a plan and its writes."""
     digest = hashlib.sha256()
@@ -124,7 +124,7 @@ def fingerprint(steps: Iterable[Step]) -> str:
 
 
 class Planner:
-    """Makes one `Plan`. `may`: whether an ACL grants the caller a permission for a path. `stored`:
+    """Makes one plan. `may`: whether an ACL grants the caller a permission for a path. `stored`:
     the form in which the leader stores entries; it raises ClientRefusal as `acl.fix_up` does."""
 
     def __init__(
@@ -134,7 +134,7 @@ class Planner:
         may: Callable[[Acl, int, str], bool],
         stored: Callable[[list[AclEntry]], Acl],
     ) -> None:
-        self.plan = Plan()
+        self.plan = AclPlan()
         self._edit = edit
         self._defaults = defaults
         self._may = may
@@ -157,7 +157,7 @@ class Planner:
         elif isinstance(new, str):
             self.skip(path, new)
         else:
-            self.plan.steps.append(Step(path, old, new))
+            self.plan.steps.append(AclStep(path, old, new))
             if not all(self._may(new, perm, path) for perm in KEPT):
                 self.plan.locked_out.append(path)
 

@@ -29,7 +29,7 @@ from zkd.ops.restore.consequences import Gain
 from zkd.plugins.api import AuthFailed
 from zkd.plugins.logins import as_identities
 from zkd.server.admin.console import acl_edits, acl_plans, subtree_routes, values, write_routes
-from zkd.server.admin.console.acl_plans import MODES, REMOVE, Edit, Plan, Planner, Step
+from zkd.server.admin.console.acl_plans import MODES, REMOVE, AclPlan, AclStep, Edit, Planner
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.subtree_routes import BYTES_MAX, NAMED_MAX
@@ -177,7 +177,7 @@ def set_subtree(call: Call) -> Json:
         raise ApiError("lockout", text)
     left = {step.path: step for step in planned.steps}
     deadline, changed = time.monotonic() + WRITING_S, 0
-    with write_routes.Session(call) as session:
+    with write_routes.CallerSession(call) as session:
         try:
             for batch in _batches(call, planned):
                 for _ in _send(call, session, batch):
@@ -217,7 +217,7 @@ def _edit(call: Call) -> Edit:
     return Edit(mode, acls.parse(given_acl(call, present, None)))
 
 
-def _planned(call: Call) -> Plan:
+def _planned(call: Call) -> AclPlan:
     edit, deadline = _edit(call), time.monotonic() + PLAN_WITHIN_S
     subtree = subtree_routes.without_data(call, COMMAND)
     defaults = DefaultAcls(call.config.default_acls)
@@ -233,11 +233,11 @@ def _planned(call: Call) -> Plan:
     return planner.plan
 
 
-def _request(step: Step, aversion: bytes) -> rq.WireRequest:
+def _request(step: AclStep, aversion: bytes) -> rq.WireRequest:
     return rq.WireRequest(Op.SET_ACL, string(step.path) + acls.expand(step.new) + aversion)
 
 
-def _batches(call: Call, planned: Plan) -> Iterator[list[Step]]:
+def _batches(call: Call, planned: AclPlan) -> Iterator[list[AclStep]]:
     """A batch has one depth, so a refusal leaves the znodes above it as they are."""
     for level in planned.levels():
         by_path = {step.path: step for step in level}
@@ -246,7 +246,7 @@ def _batches(call: Call, planned: Plan) -> Iterator[list[Step]]:
             yield [by_path[path] for path, _ in batch]
 
 
-def _send(call: Call, session: write_routes.Session, batch: list[Step]) -> Iterator[str]:
+def _send(call: Call, session: write_routes.CallerSession, batch: list[AclStep]) -> Iterator[str]:
     """Write a batch, and yield the paths that were changed. A znode that is gone is left out."""
     call.confirm_login()
     session.begin()

@@ -38,12 +38,12 @@ def outdated(path: str, verb: str) -> ApiError:
     return ApiError("bad_version", f"{path} was {verb} after the plan was made.")
 
 
-class Writer:
+class BatchWriter:
     """Sends writes in their order. `seen`: the raw stat, at the time of the plan, of each existing
     znode that is written. The methods raise ApiError and Denied."""
 
     def __init__(
-        self, call: Call, session: write_routes.Session, writes: Sequence[Write],
+        self, call: Call, session: write_routes.CallerSession, writes: Sequence[Write],
         seen: Mapping[str, bytes],
     ) -> None:  # fmt: skip
         self.done = 0
@@ -117,11 +117,11 @@ def writer(
     writes: Sequence[Write],
     seen: Mapping[str, bytes],
     counters: Sequence[bytes] = (),
-) -> Iterator[Writer]:
+) -> Iterator[BatchWriter]:
     """A writer with its session. An error says how far the work, which `noun` names, has come.
     `counters`: parts (zkd/tree/rewrite.py) that set sequence counters after the writes."""
-    with write_routes.Session(call) as session, ExitStack() as stack:
-        own = Writer(call, session, writes, seen)
+    with write_routes.CallerSession(call) as session, ExitStack() as stack:
+        own = BatchWriter(call, session, writes, seen)
         if counters:
             stack.enter_context(_setting_counters(call, own, counters))
         try:
@@ -134,7 +134,7 @@ def writer(
 
 
 @contextmanager
-def _setting_counters(call: Call, own: Writer, counters: Sequence[bytes]) -> Iterator[None]:
+def _setting_counters(call: Call, own: BatchWriter, counters: Sequence[bytes]) -> Iterator[None]:
     """Set counters at the end, also after a refusal, but only where the leader has accepted a write
     of the caller. No client request can do that. A leader that cannot is noticed first."""
 

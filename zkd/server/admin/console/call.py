@@ -15,7 +15,7 @@ from zkd.ops.local import views
 from zkd.ops.local.members import Replies
 from zkd.plugins.api import Identity, Origin
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.frontends import Znode
+from zkd.server.admin.console.frontends import RawZnode
 from zkd.server.admin.console.members import ask_members
 from zkd.server.admin.console.state import Console
 from zkd.server.admin.console.values import Json
@@ -98,13 +98,13 @@ class Call:
         if set(self.admit_again().identities) != set(self.caller.identities):
             raise Denied("no_auth", "Your identities have changed. Try again.")
 
-    def znode(self, path: str, perms: int = Perm.READ, data_bytes: int = 0) -> Znode:
+    def znode(self, path: str, perms: int = Perm.READ, data_bytes: int = 0) -> RawZnode:
         """The znode at a path, on which the caller must have all of `perms`."""
         node = self.console.frontends.znode(path, data_bytes)
         self.caller.demand(node.acl, perms, path)
         return node
 
-    def parent(self, child: str, perms: int) -> Znode:
+    def parent(self, child: str, perms: int) -> RawZnode:
         """The parent of a path that is to be created or deleted, which must grant `perms`."""
         path = parent_and_name(child)[0]
         node = self.console.frontends.znode(path)

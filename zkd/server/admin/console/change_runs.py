@@ -30,7 +30,7 @@ class Position(NamedTuple):
 
 
 @dataclass(slots=True)
-class Entry:
+class RunEntry:
     """Changes with one operation. `newest` and `oldest` have no data. `zxids`: the newest change
     of each znode, by its path."""
 
@@ -56,10 +56,10 @@ class _Run:
     ops: frozenset[str]
     time_ms: int
     """The time of its oldest transaction so far."""
-    entries: dict[str, Entry] = field(default_factory=dict)
+    entries: dict[str, RunEntry] = field(default_factory=dict)
 
 
-class Page:
+class RunPage:
     """Collects the entries of one page from changes that come the newest first.
 
     After `close`, or with `limit` entries, it only follows the deletions that it has begun to their
@@ -67,7 +67,7 @@ class Page:
     """
 
     def __init__(self, position: Position, limit: int, *, only_deletions: bool) -> None:
-        self.entries: list[Entry] = []
+        self.entries: list[RunEntry] = []
         self.count = 0
         """The changes in the entries."""
         self._listed = dict(position.listed)
@@ -133,7 +133,7 @@ class Page:
     def _add_change(self, run: _Run, change: HistoryEntry) -> None:
         bare = HistoryEntry(change.header, change.type, change.path, None, change.caller)
         if (entry := run.entries.get(change.op)) is None:
-            entry = run.entries[change.op] = Entry(bare, bare)
+            entry = run.entries[change.op] = RunEntry(bare, bare)
             self.entries.append(entry)
         entry.oldest = bare
         entry.count += 1

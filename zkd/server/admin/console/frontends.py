@@ -11,7 +11,7 @@ from zkd.config.gate import Requester
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.visibility import Homes, Visibility, above
-from zkd.server.admin.console.visibility import Znode as Znode
+from zkd.server.admin.console.visibility import RawZnode as RawZnode
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.tree.paths import ROOT, is_valid
 
@@ -59,14 +59,14 @@ class FrontEnds:
                 raise
         return self.ask(self.names[-1:], query)[0]
 
-    def znodes(self, paths: Iterable[str], data_bytes: int = 0) -> dict[str, Znode]:
+    def znodes(self, paths: Iterable[str], data_bytes: int = 0) -> dict[str, RawZnode]:
         """The znodes that exist at these paths, each with at most `data_bytes` of its data."""
         wanted, rows = list(paths), {}
         for at in range(0, len(wanted), LOOKUPS_MAX):
             rows.update(self.ask_one(Znodes(wanted[at : at + LOOKUPS_MAX], data_bytes)))
-        return {path: Znode(*row) for path, row in rows.items()}
+        return {path: RawZnode(*row) for path, row in rows.items()}
 
-    def znode(self, path: str, data_bytes: int = 0) -> Znode:
+    def znode(self, path: str, data_bytes: int = 0) -> RawZnode:
         """The znode at a path, which must exist."""
         node = self.znodes([path], data_bytes).get(path)
         if node is None:
@@ -102,10 +102,10 @@ class FrontEnds:
         known = (path for path in asked if seen.is_visible(path, since_ms))
         return {path for path in known if not readable or seen.is_readable(path)}
 
-    def children(self, path: str, after: str, limit: int) -> tuple[dict[str, Znode], bool]:
+    def children(self, path: str, after: str, limit: int) -> tuple[dict[str, RawZnode], bool]:
         """At most `limit` children with names above `after`, by name, and whether more follow."""
         rows, more = self.ask_one(Children(path, after, limit))
-        return {child.rpartition("/")[2]: Znode(*row) for child, row in rows.items()}, more
+        return {child.rpartition("/")[2]: RawZnode(*row) for child, row in rows.items()}, more
 
     def sessions(self, sessions: Iterable[int]) -> dict[int, dict[str, Any]]:
         """The connections of the given sessions that are connected to this server."""

@@ -28,7 +28,7 @@ from zkd.server.admin.console.routes import LOGIN, LOGOUT, PREFIX, REDIRECT, Api
 from zkd.server.admin.console.state import THREADS, Console
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.web.handlers import Handler, json_of
-from zkd.server.admin.web.logins import Cookies, Login
+from zkd.server.admin.web.logins import AdminLogin, Cookies
 from zkd.server.admin.web.redirects import (
     BEGIN_PATH,
     CONSOLE_FROM_RETURN,
@@ -330,7 +330,7 @@ class ApiHandler(CookieHandler):
 
     # -- the caller ----------------------------------------------------------------------------
 
-    async def identify(self) -> Login | None:
+    async def identify(self) -> AdminLogin | None:
         """A sign-in ignores the header and the cookie that it replaces."""
         return None if self._route in (LOGIN, REDIRECT) else await super().identify()
 

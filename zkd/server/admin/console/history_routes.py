@@ -25,9 +25,9 @@ from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.authors import with_authors
 from zkd.server.admin.console import past, past_acls, values
 from zkd.server.admin.console.call import Call
-from zkd.server.admin.console.change_runs import DELETE, Entry, Page, Position
+from zkd.server.admin.console.change_runs import DELETE, Position, RunEntry, RunPage
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.frontends import DEPTH_MAX, Znode
+from zkd.server.admin.console.frontends import DEPTH_MAX, RawZnode
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.visibility import above
 from zkd.storage.txnlog.log import MAX_ZXID
@@ -80,7 +80,7 @@ def _readable(
     call: Call,
     timeline: ServerTimeline,
     entries: list[HistoryEntry],
-    node: Znode | None,
+    node: RawZnode | None,
     *,
     is_newest: bool,
 ) -> list[HistoryEntry]:
@@ -105,7 +105,7 @@ def _readable(
 
 
 def _acls_of(
-    timeline: ServerTimeline, life: list[HistoryEntry], node: Znode | None, *, is_newest: bool
+    timeline: ServerTimeline, life: list[HistoryEntry], node: RawZnode | None, *, is_newest: bool
 ) -> tuple[bytes | None, bytes | None]:
     """The ACL at the first of these changes of one znode, and its last ACL. The history is searched
     only if neither the changes nor the present znode have them."""
@@ -243,7 +243,7 @@ def _state(
     }
 
 
-def allowed(call: Call, path: str, data_bytes: int = 0) -> tuple[Znode | None, int]:
+def allowed(call: Call, path: str, data_bytes: int = 0) -> tuple[RawZnode | None, int]:
     """The znode as it is now, and the zxid above which the caller may see its changes."""
     node = call.console.frontends.znodes([path], data_bytes).get(path)
     if node is not None:
@@ -318,7 +318,7 @@ def subtree_changes(call: Call) -> Json:
     cursors, cursor = call.console.change_cursors, call.text("cursor")
     position = cursors.place(cursor) if cursor else Position(MAX_ZXID, {})
     _, after = allowed(call, path)
-    page = Page(position, limit, only_deletions=bool(call.text("op")))
+    page = RunPage(position, limit, only_deletions=bool(call.text("op")))
     with past.opened(call.config, committed(call)) as timeline:
         _fill(timeline, page, path, after, position.upto)
         earlier = past.earlier_changes(timeline)
@@ -337,7 +337,7 @@ def subtree_changes(call: Call) -> Json:
     }
 
 
-def _fill(timeline: ServerTimeline, page: Page, path: str, after: int, upto: int) -> None:
+def _fill(timeline: ServerTimeline, page: RunPage, path: str, after: int, upto: int) -> None:
     began = time.monotonic()
     for part in past.parts(timeline, after, upto):
         page.add(list(ChangeFinder(path, recursive=True).changes(part))[::-1], part.first_ms)
@@ -351,7 +351,7 @@ def _fill(timeline: ServerTimeline, page: Page, path: str, after: int, upto: int
 
 
 def _names(
-    call: Call, top: str, entries: list[Entry], *, shows_deleted: bool
+    call: Call, top: str, entries: list[RunEntry], *, shows_deleted: bool
 ) -> tuple[list[list[str]], bool]:
     """For each entry, the paths among its first tops that the caller may see; and whether an ACL
     that was needed for this is unknown."""
@@ -370,7 +370,7 @@ def _names(
             then = acls.then(path, zxid, node)
             return call.caller.may_read(then, acls.last(path, zxid, then), path=path)
 
-        def may_see(entry: Entry, path: str) -> bool:
+        def may_see(entry: RunEntry, path: str) -> bool:
             zxid = entry.zxids[path] - (entry.newest.op == DELETE)
             return all(may_read(place, zxid) for place in _up_to(top, path))
 
@@ -388,7 +388,7 @@ def _up_to(top: str, path: str) -> Iterator[str]:
         yield path
 
 
-def _fields(entry: Entry, names: list[str]) -> Json:
+def _fields(entry: RunEntry, names: list[str]) -> Json:
     newest, oldest = entry.newest, entry.oldest
     return {
         "op": newest.op,

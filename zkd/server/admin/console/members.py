@@ -1,4 +1,4 @@
-"""The state of all members, from four-letter commands (`Members`) and questions (`Reports`)."""
+"""The state of all members, from four-letter commands and from questions."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.system.known_names import Known
-from zkd.base.system.network import Place, destinations
+from zkd.base.system.network import SocketAddress, destinations
 from zkd.config.servers import Endpoint, ServerLine
 from zkd.ops.client.words import NOT_SERVING, REFUSED, ask, knows_info, parse_feed, values_in
 from zkd.ops.local import members
@@ -62,12 +62,12 @@ def _finite(text: str) -> float | None:
     return number if 0 <= number < float("inf") else None
 
 
-class Members:
+class MemberProbes:
     """Asks other members, each at most once in SRVR_EVERY_S. It is safe for threads."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._places: dict[Endpoint, Known[list[Place]]] = {}
+        self._places: dict[Endpoint, Known[list[SocketAddress]]] = {}
         self._answers: dict[tuple[Endpoint, str], Cached[tuple[float, str | None]]] = {}
 
     def facts(self, lines: list[ServerLine], *, feeds: bool = False) -> dict[int, dict[str, Any]]:
@@ -108,7 +108,7 @@ class Members:
         return cached.get(age_s)
 
 
-def _timed_answer(places: Known[list[Place]], word: str) -> tuple[float, str | None]:
+def _timed_answer(places: Known[list[SocketAddress]], word: str) -> tuple[float, str | None]:
     """Return the time of asking and the answer, which is None if none has come in time."""
     asked = time.monotonic()
     for place in places.get(ANSWER_WITHIN_S) or ():

@@ -13,7 +13,7 @@ from typing import Any, Final
 from zkd.base.bus.queries import Statistics
 from zkd.server.admin.console import samples
 from zkd.server.admin.console.cached import Cached
-from zkd.server.admin.console.samples import RECENT_MAX, Sample, SampleFile, SampleStore
+from zkd.server.admin.console.samples import RECENT_MAX, ChartSample, SampleFile, SampleStore
 from zkd.server.admin.web.handlers import Site
 from zkd.telemetry.metrics.registry import Dump, resident_bytes
 from zkd.telemetry.status.answers import Gathered
@@ -32,7 +32,7 @@ class Monitor:
         self._file = SampleFile(site.config.data_dir, site.config.my_id or 0)
         self._store = SampleStore()
         self._store_lock = threading.Lock()
-        self._unsaved: deque[Sample] = deque(maxlen=RECENT_MAX)
+        self._unsaved: deque[ChartSample] = deque(maxlen=RECENT_MAX)
         self._before: tuple[float, samples.ByProcess] | None = None
         self._series = Cached(self._take_sample)
         self._ending = threading.Event()
@@ -75,7 +75,7 @@ class Monitor:
         if new := [self._unsaved.popleft() for _ in range(len(self._unsaved))]:
             self._file.write(new, self._peaks)
 
-    def _peaks(self) -> list[Sample]:
+    def _peaks(self) -> list[ChartSample]:
         with self._store_lock:
             self._unsaved.clear()  # the peaks include them
             return self._store.peaks()

@@ -26,7 +26,7 @@ from zkd.ops.archive.packing import unpacked
 from zkd.ops.archive.segment import Segment
 from zkd.ops.archive.server import ServerTimeline
 from zkd.server.admin.console import past
-from zkd.server.admin.console.frontends import Znode
+from zkd.server.admin.console.frontends import RawZnode
 from zkd.storage.treefile.reader import TreeReader
 from zkd.tree import acl as acls
 
@@ -47,7 +47,7 @@ def set_by(change: HistoryEntry) -> bytes:
 
 
 def then_and_last(
-    timeline: ServerTimeline, path: str, zxid: int, now: Znode | None
+    timeline: ServerTimeline, path: str, zxid: int, now: RawZnode | None
 ) -> tuple[bytes, bytes]:
     """Two ACLs of the znode that existed just after `zxid`: its ACL then, and its ACL when it was
     deleted or now. `now`: the znode at this path, read before `timeline` was opened."""
@@ -151,7 +151,7 @@ class SubtreeAcls:
         self._parts = past.parts(timeline, 0, timeline.committed)
         self._trees: dict[SnapshotFile, TreeReader | None] = {}
 
-    def then(self, path: str, zxid: int, now: Znode | None) -> bytes:
+    def then(self, path: str, zxid: int, now: RawZnode | None) -> bytes:
         """The ACL just after `zxid`. `now`: the znode at this path, read before the history."""
         events = self._events[path]
         if not self._search_to(zxid):

@@ -36,7 +36,7 @@ GAP_MS: Final = 15_000
 """Nothing is known about the time between two samples that are further apart."""
 
 
-class Sample(NamedTuple):
+class ChartSample(NamedTuple):
     """The values of FIELDS at a time. `after_gap`: the time before it was not measured."""
 
     time_ms: int
@@ -53,35 +53,35 @@ class SampleStore:
     """Samples in the order of their times. The store is limited by number and not by age, so a
     clock that is wrong for a moment does not empty it. It is for one thread at a time."""
 
-    def __init__(self, earlier: Iterable[Sample] = ()) -> None:
+    def __init__(self, earlier: Iterable[ChartSample] = ()) -> None:
         """`earlier`: the samples of earlier runs of the server."""
-        self._recent: deque[Sample] = deque(maxlen=RECENT_MAX)
-        self._peaks: deque[Sample] = deque(maxlen=PEAKS_MAX)
+        self._recent: deque[ChartSample] = deque(maxlen=RECENT_MAX)
+        self._peaks: deque[ChartSample] = deque(maxlen=PEAKS_MAX)
         self._last_ms: int | None = None
         """The time of the last measurement in this run."""
         for sample in earlier:
             self._add(sample)
 
-    def record(self, time_ms: int, values: Mapping[str, float | None]) -> Sample:
+    def record(self, time_ms: int, values: Mapping[str, float | None]) -> ChartSample:
         """Add a measurement, and return its sample."""
         follows = self._last_ms is not None and 0 < time_ms - self._last_ms <= GAP_MS
-        sample = Sample(time_ms, not follows, tuple(values[name] for name in FIELDS))
+        sample = ChartSample(time_ms, not follows, tuple(values[name] for name in FIELDS))
         self._last_ms = time_ms
         self._add(sample)
         return sample
 
-    def last(self, minutes: int, now_ms: int) -> list[Sample]:
+    def last(self, minutes: int, now_ms: int) -> list[ChartSample]:
         """Return the samples of the last minutes; beyond RECENT_MINUTES, only the peaks."""
         samples = self._recent if minutes <= RECENT_MINUTES else self._peaks
         return [
             sample for sample in samples if now_ms - minutes * MINUTE_MS <= sample.time_ms <= now_ms
         ]
 
-    def peaks(self) -> list[Sample]:
+    def peaks(self) -> list[ChartSample]:
         """Return the highest values of each minute, with the time of the minute's last sample."""
         return list(self._peaks)
 
-    def _add(self, sample: Sample) -> None:
+    def _add(self, sample: ChartSample) -> None:
         for samples in (self._recent, self._peaks):
             while samples and samples[-1].time_ms >= sample.time_ms:  # the clock was set back
                 samples.pop()
@@ -90,7 +90,7 @@ class SampleStore:
         if not sample.after_gap and sample.time_ms // MINUTE_MS == minute:
             before = self._peaks.pop()
             highest = tuple(map(_higher, before.values, sample.values))
-            sample = Sample(sample.time_ms, before.after_gap, highest)
+            sample = ChartSample(sample.time_ms, before.after_gap, highest)
         self._peaks.append(sample)
 
 
@@ -173,7 +173,7 @@ class SampleFile:
         self._size: int | None = None
         """The size of the file after the last read or write; None if it must be replaced."""
 
-    def read(self) -> list[Sample]:
+    def read(self) -> list[ChartSample]:
         """Return the samples in the file. A sample behind a damaged line follows a gap."""
         try:
             with open_descriptor(self._path, os.O_RDONLY | _PLAIN_FILE) as descriptor:
@@ -191,7 +191,7 @@ class SampleFile:
             if sample
         ]
 
-    def write(self, new: Sequence[Sample], peaks: Callable[[], Iterable[Sample]]) -> None:
+    def write(self, new: Sequence[ChartSample], peaks: Callable[[], Iterable[ChartSample]]) -> None:
         """Append new samples. If that is not possible, replace the file by `peaks()`."""
         size, self._size = self._size, None
         with suppress(OSError):
@@ -215,18 +215,18 @@ class SampleFile:
         return False
 
 
-def _lines(samples: Iterable[Sample]) -> bytes:
+def _lines(samples: Iterable[ChartSample]) -> bytes:
     """Encode samples. Each line begins with a line feed, which ends a torn line before it."""
     rows = ([sample.time_ms, int(sample.after_gap), *sample.values] for sample in samples)
     return "".join(f"\n{json.dumps(row, separators=(',', ':'))}" for row in rows).encode()
 
 
-def _parse(line: bytes) -> Sample | None:
+def _parse(line: bytes) -> ChartSample | None:
     try:
         time_ms, after_gap, *values = json.loads(line)
         numbers = [time_ms, *(value for value in values if value is not None)]
         if len(values) == len(FIELDS) and all(abs(number) < VALUE_MAX for number in numbers):
-            return Sample(int(time_ms), bool(after_gap), tuple(values))
+            return ChartSample(int(time_ms), bool(after_gap), tuple(values))
     except (ValueError, TypeError, RecursionError):
         pass
     return None

@@ -17,7 +17,7 @@ from zkd.config.gate import Requester, letters
 from zkd.server.admin.console import acl_edits, scans, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.frontends import DEPTH_MAX, Znode
+from zkd.server.admin.console.frontends import DEPTH_MAX, RawZnode
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.visibility import Homes
 from zkd.storage.treefile.reader import Node, TreeReader
@@ -52,7 +52,7 @@ def homes(call: Call) -> Json:
     }
 
 
-def _homes(call: Call) -> tuple[dict[str, Znode], bool]:
+def _homes(call: Call) -> tuple[dict[str, RawZnode], bool]:
     """The homes that no listing from another home reaches, sorted; and whether these are all."""
     caller, frontends, cached = call.caller, call.console.frontends, call.console.borders
     if not caller.signed or caller.may_read_everything():
@@ -78,7 +78,7 @@ def children(call: Call) -> Json:
     below = path.rstrip("/") + "/"
     with closing(_candidates(call, path, order, total, limit)) as rows:
         listed = (
-            Child(name, stat if call.caller.may_read(acl, path=below + name) else None)
+            ListedChild(name, stat if call.caller.may_read(acl, path=below + name) else None)
             for name, stat, acl in rows
         )
         page, cursor = order.page(listed, call.text("cursor"), limit)
@@ -284,7 +284,7 @@ _DIGITS: Final = re.compile(r"[0-9]+")
 _CURSOR: Final = re.compile(r"(-?[0-9]{1,40})?/(.+)", re.DOTALL)
 
 
-class Child(NamedTuple):
+class ListedChild(NamedTuple):
     """A child with its raw stat, which is None if the caller may not read the child."""
 
     name: str
@@ -317,8 +317,8 @@ class Order(NamedTuple):
         return cls(field, text.startswith("-"))
 
     def page(
-        self, children: Iterable[Child], cursor: str, limit: int
-    ) -> tuple[list[Child], str | None]:
+        self, children: Iterable[ListedChild], cursor: str, limit: int
+    ) -> tuple[list[ListedChild], str | None]:
         """The children that follow a cursor, and the next cursor. Raises ApiError."""
         keyed = ((self._key(self._rank(child), child.name), child) for child in children)
         if cursor:
@@ -332,7 +332,7 @@ class Order(NamedTuple):
             selected
         ) > limit else None
 
-    def _rank(self, child: Child) -> int | None:
+    def _rank(self, child: ListedChild) -> int | None:
         rank = RANKS.get(self.field)
         return None if rank is None or child.stat is None else rank(child.stat)
 
@@ -340,7 +340,7 @@ class Order(NamedTuple):
         text = name if self.field == "name" else natural(name)
         return (rank is None) != self.descending, rank or 0, text, name
 
-    def _cursor(self, child: Child) -> str:
+    def _cursor(self, child: ListedChild) -> str:
         if self.field not in RANKS:
             return child.name
         rank = self._rank(child)

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from zkd.config import Config
 
 
-class Znode(NamedTuple):
+class RawZnode(NamedTuple):
     """A znode with its raw stat and its stored ACL. `data` may be cut."""
 
     stat: bytes
@@ -42,7 +42,7 @@ def above(path: str) -> list[str]:
 class Visibility:
     """`znodes` must have the existing znodes at and above each path that is asked about."""
 
-    def __init__(self, caller: Requester, homes: Homes, znodes: Mapping[str, Znode]) -> None:
+    def __init__(self, caller: Requester, homes: Homes, znodes: Mapping[str, RawZnode]) -> None:
         self._caller = caller
         self._homes = homes
         self.znodes = znodes

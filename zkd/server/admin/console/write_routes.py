@@ -96,11 +96,11 @@ def refusal(err: int) -> ApiError:
 
 def write(call: Call, op: int, body: bytes) -> Reader:
     """Send one request as the caller, and return a reader of its reply. Raises ApiError."""
-    with Session(call) as session:
+    with CallerSession(call) as session:
         return session.write(op, body)
 
 
-class Session(ExitStack):
+class CallerSession(ExitStack):
     """A session that acts for the caller. It begins with its first request."""
 
     def __init__(self, call: Call) -> None:

@@ -59,7 +59,7 @@ class Limiter:
         self._last = None
 
 
-class Action(AnyCommandHandler):
+class ActionHandler(AnyCommandHandler):
     """`command`: its first name."""
 
     command = ""
@@ -88,7 +88,7 @@ class Action(AnyCommandHandler):
         self.reply(status, commands.answer(self.command, fields, error))
 
 
-class Shed(Action):
+class ShedHandler(ActionHandler):
     """Close about the given percentage of the client connections."""
 
     command = "shed_connections"
@@ -138,7 +138,7 @@ LOOK_EVERY_S: Final = 0.1
 BODY: Final = "the request body"
 
 
-class Snapshot(Action):
+class SnapshotHandler(ActionHandler):
     """Take a snapshot in Apache ZooKeeper's format, and send it (`?streaming=false`: do not)."""
 
     command = "snapshot"
@@ -195,7 +195,7 @@ class Snapshot(Action):
 
 
 @stream_request_body
-class Restore(Action):
+class RestoreHandler(ActionHandler):
     """Replace the tree with the snapshot in the request. A standalone server restarts its
     processes, and storage makes its files from the snapshot. An ensemble keeps serving while
     zkd/ops/local/rewriting.py writes the differences as ordinary transactions."""

@@ -10,8 +10,8 @@ from zkd.base.bus.queries import Statistics
 from zkd.config.gate import Denied, Need, is_open
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.web import commands, openapi
-from zkd.server.admin.web.commands import COMMANDS, Command
-from zkd.server.admin.web.fields import CommandInput, Refused, everything
+from zkd.server.admin.web.commands import COMMANDS, AdminCommand
+from zkd.server.admin.web.fields import CommandFailed, CommandInput, everything
 from zkd.server.admin.web.handlers import Handler
 from zkd.telemetry.status import health
 
@@ -36,11 +36,11 @@ class CommandHandler(AnyCommandHandler):
     """A command that is answered from the statistics of the processes."""
 
     async def get(self) -> None:
-        command: Command = self.route.target
+        command: AdminCommand = self.route.target
         arguments = {key: self.get_query_argument(key) for key in self.request.query_arguments}
         try:
             query = command.query(arguments)
-        except Refused as refused:
+        except CommandFailed as refused:
             self.reply(200, commands.answer(command.names[0], error=str(refused)))
             return
         config = self.site.config
@@ -78,7 +78,7 @@ class CommandHandler(AnyCommandHandler):
         try:
             return self.site.frontends.visible(self.caller, paths, readable=readable)
         except ApiError as error:
-            raise Refused(str(error)) from None
+            raise CommandFailed(str(error)) from None
 
 
 class UnknownHandler(Handler):

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from zkd.base.bus.queries import Order, Part, Query, Reset, SetTraceMask, Statistics
 from zkd.config.gate import Need
 from zkd.server.admin.web import fields
-from zkd.server.admin.web.fields import CommandInput, Fields, Refused
+from zkd.server.admin.web.fields import CommandFailed, CommandInput, Fields
 
 if TYPE_CHECKING:
     from zkd.telemetry.status.answers import Gathered
@@ -32,7 +32,7 @@ class Parameter(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Command:
+class AdminCommand:
     """An admin command. The first of `names` is its name, and the others are aliases."""
 
     names: tuple[str, ...]
@@ -74,26 +74,26 @@ DENIED: Final = {
     403: "The ACL of / does not grant the user all permissions, and the user lacks the role.",
 }
 COMMANDS: Final = (
-    Command(
+    AdminCommand(
         ("configuration", "conf", "config"),
         "The settings that affect clients.",
         Need.NUMBERS,
         fields.configuration,
     ),
-    Command(
+    AdminCommand(
         ("connection_stat_reset", "crst"),
         "Reset the statistics of all connections.",
         Need.RESET,
         order=Reset("connections"),
     ),
-    Command(
+    AdminCommand(
         ("connections", "cons"),
         "Every client connection with its statistics.",
         Need.STATUS,
         fields.connections,
         ("connections",),
     ),
-    Command(
+    AdminCommand(
         ("dirs",),
         "The size of the data and of the log, in bytes.",
         Need.NUMBERS,
@@ -101,62 +101,62 @@ COMMANDS: Final = (
         ("sizes",),
         harmless=True,
     ),
-    Command(
+    AdminCommand(
         ("dump",),
         "The sessions by expiry time, and their ephemeral znodes.",
         Need.STATUS,
         fields.dump,
         ("sessions", "ephemerals"),
     ),
-    Command(
+    AdminCommand(
         ("environment", "env", "envi"),
         "Versions, host, user and memory.",
         Need.STATUS,
         fields.environment_of,
         serving=False,
     ),
-    Command(
+    AdminCommand(
         ("get_trace_mask", "gtmk"),
         "The trace mask.",
         Need.NUMBERS,
         fields.trace_mask,
         serving=False,
     ),
-    Command(
+    AdminCommand(
         ("hash",),
         "Digests of the tree at selected zxids.",
         Need.STATUS,
         fields.hashes,
         ("digests",),
     ),
-    Command(
+    AdminCommand(
         ("initial_configuration", "icfg"),
         "The text of the configuration file, without secrets.",
         Need.STATUS,
         fields.initial_configuration,
     ),
-    Command(
+    AdminCommand(
         ("is_read_only", "isro"),
         "Whether the server is in read-only mode.",
         Need.NUMBERS,
         fields.is_read_only,
         harmless=True,
     ),
-    Command(
+    AdminCommand(
         ("last_snapshot", "lsnp"),
         "The zxid and time of the latest snapshot.",
         Need.NUMBERS,
         fields.last_snapshot,
         harmless=True,
     ),
-    Command(
+    AdminCommand(
         ("leader", "lead"),
         "The leader of the ensemble.",
         Need.NUMBERS,
         fields.leader,
         harmless=True,
     ),
-    Command(
+    AdminCommand(
         ("monitor", "mntr"),
         "All metrics.",
         Need.NUMBERS,
@@ -165,20 +165,20 @@ COMMANDS: Final = (
         serving=False,
         harmless=True,
     ),
-    Command(
+    AdminCommand(
         ("observer_connection_stat_reset", "orst"),
         "Reset the statistics of observer connections.",
         Need.RESET,
         order=Reset("observers"),
     ),
-    Command(
+    AdminCommand(
         ("observers", "obsr"),
         "The observers that are connected to this server.",
         Need.NUMBERS,
         fields.observers,
         ("ensemble",),
     ),
-    Command(
+    AdminCommand(
         ("restore", "rest"),
         "Replace the tree with a snapshot. A standalone server restarts; an ensemble is restored "
         "as a whole while it keeps serving. Requires all permissions on /, or role.admin.",
@@ -205,10 +205,10 @@ COMMANDS: Final = (
             503: "admin.restore.enabled is false.",
         },
     ),
-    Command(
+    AdminCommand(
         ("ruok",), "Succeeds while the server is serving clients.", Need.NUMBERS, harmless=True
     ),
-    Command(
+    AdminCommand(
         ("server_stats", "srvr"),
         "Version, role, latencies, request counts and znode count.",
         Need.NUMBERS,
@@ -216,7 +216,7 @@ COMMANDS: Final = (
         ("metrics", "sizes"),
         harmless=True,
     ),
-    Command(
+    AdminCommand(
         (SET_TRACE_MASK, "stmk"),
         "Set the trace mask.",
         Need.RESET,
@@ -224,7 +224,7 @@ COMMANDS: Final = (
         serving=False,
         parameters=(Parameter("traceMask", True, "integer", "The mask, a signed number."),),
     ),
-    Command(
+    AdminCommand(
         ("shed_connections", "shed"),
         "Close about this percentage of the client connections. Requires all permissions on /, or "
         "role.admin.",
@@ -241,7 +241,7 @@ COMMANDS: Final = (
         ),
         errors=DENIED | {400: "The request has no body, or the body has no percentage."},
     ),
-    Command(
+    AdminCommand(
         ("snapshot", "snap"),
         "Take a snapshot in Apache ZooKeeper's format and return it. Requires all permissions on "
         "/, or role.backup.",
@@ -261,55 +261,55 @@ COMMANDS: Final = (
         },
         streams=True,
     ),
-    Command(
+    AdminCommand(
         ("stat_reset", "srst"),
         "Reset the server's statistics.",
         Need.RESET,
         order=Reset("server"),
     ),
-    Command(
+    AdminCommand(
         ("stats", "stat"),
         "server_stats, and a line for each connection.",
         Need.STATUS,
         fields.stats,
         ("metrics", "sizes", "connections"),
     ),
-    Command(
+    AdminCommand(
         ("system_properties", "sysp"),
         "The configuration keys that are set, without secrets.",
         Need.STATUS,
         fields.system_properties,
         serving=False,
     ),
-    Command(
+    AdminCommand(
         ("voting_view",),
         "The voters and their addresses.",
         Need.NUMBERS,
         fields.voting_view,
         ("ensemble",),
     ),
-    Command(
+    AdminCommand(
         ("watch_summary", "wchs"),
         "The number of watches.",
         Need.NUMBERS,
         fields.watch_summary,
         harmless=True,
     ),
-    Command(
+    AdminCommand(
         ("watches", "wchc"),
         "The watched paths of each session.",
         Need.STATUS,
         fields.watches,
         ("watches",),
     ),
-    Command(
+    AdminCommand(
         ("watches_by_path", "wchp"),
         "The sessions that watch each path.",
         Need.STATUS,
         fields.watches_by_path,
         ("watches",),
     ),
-    Command(
+    AdminCommand(
         ("zabstate",),
         "The state of this server in the Zab protocol.",
         Need.NUMBERS,
@@ -327,14 +327,14 @@ def answer(name: str, made: Fields | None = None, error: str | None = None) -> F
     return {**(made or {}), "command": name, "error": error}
 
 
-def run(command: Command, seen: CommandInput) -> Fields:
+def run(command: AdminCommand, seen: CommandInput) -> Fields:
     """Return the JSON object of a command, made from the answers of the processes."""
     name, gathered = command.names[0], seen.gathered
     if command.serving and not is_serving(gathered):
         return answer(name, error=NOT_SERVING)
     try:
         made = command.make(seen)
-    except Refused as refused:
+    except CommandFailed as refused:
         return answer(name, error=str(refused))
     if gathered.missing:
         made["missing_processes"] = gathered.missing

@@ -65,7 +65,7 @@ class CommandInput:
         return self.gathered.peer
 
 
-class Refused(Exception):
+class CommandFailed(Exception):
     """The command's answer is an error; its text stands in `error`."""
 
 
@@ -164,11 +164,11 @@ def asked_mask(arguments: Mapping[str, str]) -> int:
     text = arguments.get("traceMask")
     what = "setTraceMask requires long traceMask argument"
     if text is None:
-        raise Refused(what)
+        raise CommandFailed(what)
     with suppress(ValueError):
         if -LONG <= (mask := int(text)) < LONG:
             return mask
-    raise Refused(f"{what}, got {text}")
+    raise CommandFailed(f"{what}, got {text}")
 
 
 def initial_configuration(seen: CommandInput) -> Fields:
@@ -177,7 +177,7 @@ def initial_configuration(seen: CommandInput) -> Fields:
     try:
         text = textfiles.decode(source.read_bytes()) if source is not None else None
     except OSError as error:
-        raise Refused(f"{source} cannot be read: {error.strerror}") from None
+        raise CommandFailed(f"{source} cannot be read: {error.strerror}") from None
     return {"initial_configuration": text and shown_file(text)}
 
 
@@ -314,7 +314,7 @@ def _membership(seen: CommandInput) -> Membership:
 
 def leader(seen: CommandInput) -> Fields:
     if not seen.config.distributed:
-        raise Refused("server is not initialized")
+        raise CommandFailed("server is not initialized")
     peer = seen.peer
     return {
         "is_leader": peer["mode"] == "leader",

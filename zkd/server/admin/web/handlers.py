@@ -31,7 +31,7 @@ from zkd.server.admin.questions import SLACK_S, ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.web.commands import NOT_SERVING
 from zkd.server.admin.web.guesses import GUESS_EVERY_S
-from zkd.server.admin.web.logins import Login, Logins
+from zkd.server.admin.web.logins import AdminLogin, AdminLogins
 from zkd.server.admin.web.schemes import Credentials, Schemes
 from zkd.server.admin.web.trail import Done, Trail
 from zkd.telemetry.status.answers import Gathered
@@ -85,12 +85,12 @@ class Site:
     runtime_dir: Callable[[], Path] = Path
     """Returns the present directory of the server's sockets."""
     views: OwnViews = field(kw_only=True)
-    logins: Logins = field(init=False)
+    logins: AdminLogins = field(init=False)
     frontends: FrontEnds = field(init=False)
     gate_threads: ThreadPoolExecutor = field(init=False)
 
     def __post_init__(self) -> None:
-        self.logins = Logins(self.config, self.schemes)
+        self.logins = AdminLogins(self.config, self.schemes)
         self.frontends = FrontEnds(self.config, self.questions)
         self.gate_threads = ThreadPoolExecutor(GATE_THREADS, thread_name_prefix="gate")
 
@@ -118,7 +118,7 @@ class Handler(RequestHandler):
     route: Route
     shown: Credentials | None = None
     """The credentials of the Authorization header or of a sign-in form."""
-    login: Login | None = None
+    login: AdminLogin | None = None
     caller: Requester | None = None
     """The admitted caller; None if the route is open and has not asked who calls."""
     needs_caller = False
@@ -161,7 +161,7 @@ class Handler(RequestHandler):
         port = self.request.host.rpartition(":")[2]
         return f"zkd_console_{port}" if port.isascii() and port.isdigit() else "zkd_console"
 
-    async def identify(self) -> Login | None:
+    async def identify(self) -> AdminLogin | None:
         """The login of the Authorization header, or else of the cookie. A further call checks
         whether that login still holds. Raises Denied."""
         logins, header = self.site.logins, self.request.headers.get("Authorization")

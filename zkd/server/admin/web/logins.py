@@ -56,7 +56,7 @@ class Cookies:
 
 
 @dataclass(slots=True)
-class Login:
+class AdminLogin:
     """A login that was accepted. `granted`: the provider's last answer, without identities after a
     revocation. `checked`: when the provider was last asked, by the monotonic clock. The sign-in of
     a cookie also has `began_ms`, `lasts_ms` and, unless it was by redirect, `sealed`: its
@@ -96,7 +96,7 @@ class Login:
         return late_s >= 0 and not self.is_over(late_s)
 
 
-class Logins:
+class AdminLogins:
     """Checks credentials, and keeps the sign-ins by the hash of their cookie. It is for the thread
     of the event loop."""
 
@@ -104,10 +104,10 @@ class Logins:
         self._config = config
         self._schemes = schemes
         self._guesses = Guesses()
-        self._signed_in: OrderedDict[bytes, Login] = OrderedDict()
+        self._signed_in: OrderedDict[bytes, AdminLogin] = OrderedDict()
         self._redirects = Redirects()
 
-    async def log_in(self, shown: Credentials, origin: Origin) -> Login:
+    async def log_in(self, shown: Credentials, origin: Origin) -> AdminLogin:
         """Check credentials that a caller has sent. Raises Denied."""
         attempt, take_back = (origin.address, shown.scheme, shown.data), None
         if not (shown.scheme == "ip" or (shown.scheme == "x509" and origin.certificate)):
@@ -131,9 +131,9 @@ class Logins:
             await asyncio.sleep(FAILURE_DELAY_S)
             raise Denied("login_failed", "Wrong scheme, user or password.") from None
         self._guesses.end(*attempt, accepted=True)
-        return Login(scheme, origin, granted, asked)
+        return AdminLogin(scheme, origin, granted, asked)
 
-    async def holds(self, login: Login, data: bytes | None) -> bool:
+    async def holds(self, login: AdminLogin, data: bytes | None) -> bool:
         """Whether a login is still valid; its identities are renewed. `data`: its credentials, if
         it has any. Raises Denied if the credentials cannot be judged."""
         if login.needs_recheck():
@@ -144,7 +144,7 @@ class Logins:
             await self._repeat(login, Credentials(login.scheme, data))
         return not login.is_over()
 
-    async def _recheck(self, login: Login) -> None:
+    async def _recheck(self, login: AdminLogin) -> None:
         asked = time.monotonic()
         try:
             login.granted = await self._schemes.recheck(login.scheme, login.granted)
@@ -155,7 +155,7 @@ class Logins:
         finally:
             login.checked, login.rechecking = asked, None
 
-    async def _repeat(self, login: Login, shown: Credentials) -> None:
+    async def _repeat(self, login: AdminLogin, shown: Credentials) -> None:
         if login.scheme != SASL and time.monotonic() - login.checked < CHECK_EVERY_S:
             return
         try:
@@ -193,18 +193,20 @@ class Logins:
 
     async def finish_redirect(
         self, begun: Begun, query: Mapping[str, str], origin: Origin
-    ) -> Login:
+    ) -> AdminLogin:
         """The login of a sign-in by redirect, which ends the earlier sign-in. Raises Denied."""
         schemes, asked = self._schemes, time.monotonic()
         with _explained():
             finish = partial(schemes.finish_sign_in, begun, query, origin)
-            login = Login(begun.scheme, origin, await schemes.call(begun.scheme, finish), asked)
+            login = AdminLogin(
+                begun.scheme, origin, await schemes.call(begun.scheme, finish), asked
+            )
             if not login.identities:
                 raise AuthFailed("the login has no identity")
         self._signed_in.pop(begun.replaces, None)
         return login
 
-    def sign_in(self, login: Login, shown: Credentials | None) -> str:
+    def sign_in(self, login: AdminLogin, shown: Credentials | None) -> str:
         """Keep a login, and return the value of its cookie."""
         token, kept = secrets.token_urlsafe(32), self._signed_in
         login.began_ms, login.lasts_ms = int(time.time() * 1000), self._config.console_login_timeout
@@ -215,7 +217,7 @@ class Logins:
         remember(kept, _hashed(token), login)
         return token
 
-    async def signed_in(self, token: str, origin: Origin) -> Login | None:
+    async def signed_in(self, token: str, origin: Origin) -> AdminLogin | None:
         """The sign-in of a cookie; None if it is unknown, has ended, or is bound to another origin.
         Raises Denied as `holds` does."""
         login = self._signed_in.get(_hashed(token))

@@ -13,7 +13,7 @@ from zkd import __version__
 from zkd.config.gate import CONSOLE_WRITES, Need
 from zkd.server.admin.console.routes import PREFIX, RETURN, ROUTES, ApiRoute
 from zkd.server.admin.console.values import Json
-from zkd.server.admin.web.commands import COMMANDS, Command
+from zkd.server.admin.web.commands import COMMANDS, AdminCommand
 from zkd.telemetry.status.health import CHECKS
 
 JSON: Final = "application/json"
@@ -117,7 +117,7 @@ def _health() -> Json:
     return {"/livez": {"get": liveness}, "/readyz": {"get": readiness}}
 
 
-def _command(command: Command) -> Json:
+def _command(command: AdminCommand) -> Json:
     """Return the operations of a command by their methods."""
     name, *aliases = command.names
     ok = "The fields of the command. `error` is null on success and contains the reason on failure."

@@ -37,7 +37,8 @@ if TYPE_CHECKING:
     from zkd.config import Config
 
 ACTIONS: Final = {
-    action.command: action for action in (actions.Shed, actions.Snapshot, actions.Restore)
+    action.command: action
+    for action in (actions.ShedHandler, actions.SnapshotHandler, actions.RestoreHandler)
 }
 
 
@@ -139,8 +140,8 @@ class AdminApplication(Application):
             return interval_s() / 1000
 
         self._arguments: dict[type[Handler], dict[str, Any]] = {
-            actions.Snapshot: {"limiter": Limiter(snapshot_interval_s)},
-            actions.Restore: {"limiter": Limiter(interval_s)},
+            actions.SnapshotHandler: {"limiter": Limiter(snapshot_interval_s)},
+            actions.RestoreHandler: {"limiter": Limiter(interval_s)},
             PageHandler: {"threads": ThreadPoolExecutor(PAGES_MAX, thread_name_prefix="page")},
             ApiHandler: {"console": console},
         }

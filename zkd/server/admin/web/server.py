@@ -74,7 +74,7 @@ class WebServer:
         self._loop = asyncio.get_running_loop()
         config = self._config
         console = Console(self._site)
-        port = Port(
+        port = AdminPort(
             AdminApplication(self._site, console),
             log=self._log,
             tls=self._tls(),
@@ -147,7 +147,7 @@ PLAIN_REFUSED: Final = (
 )
 
 
-class Port(HTTPServer):
+class AdminPort(HTTPServer):
     """An HTTP server whose connections may be under TLS."""
 
     def initialize(  # type: ignore[override]

@@ -27,7 +27,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.base.sasl import gss
 from zkd.base.sasl.digest import SERVERS, DigestClient, DigestServer
-from zkd.base.sasl.logins import Logins
+from zkd.base.sasl.logins import SaslLogins
 from zkd.base.sasl.mechanism import Mechanism, SaslFailed, ServerSide
 from zkd.base.system.known_names import Known
 from zkd.config.derived import own_line
@@ -247,8 +247,8 @@ class QuorumLogins:
         self._loop = loop
         self._names: dict[str, Known[str]] = {}
         raw = config.raw
-        self._servers = Logins(raw, "servers", config.quorum_auth_server_sasl_login_context)
-        self._learner = Logins(raw, "servers", config.quorum_auth_learner_sasl_login_context)
+        self._servers = SaslLogins(raw, "servers", config.quorum_auth_server_sasl_login_context)
+        self._learner = SaslLogins(raw, "servers", config.quorum_auth_learner_sasl_login_context)
         known, own = self._servers.get(), self._learner.get()
         if not known.users and known.kerberos is None:
             what = "no other server would be able to authenticate to this server"
@@ -324,7 +324,7 @@ class QuorumLogins:
             return gss.GssClient(own.kerberos, target)
         host = own_line(self._config).addresses[0].host
         name = _for_host(service, self._canonical(host))
-        return gss.GssClient(gss.Login(own.kerberos.keytab, name), target)
+        return gss.GssClient(gss.KerberosLogin(own.kerberos.keytab, name), target)
 
 
 def canonical_name(host: str) -> str:
@@ -344,7 +344,7 @@ def _for_host(principal: str, host: str) -> str:
     return f"{service}/{host.lower()}" if slash and pattern == "_HOST" else principal
 
 
-def _because(what: str, logins: Logins) -> str:
+def _because(what: str, logins: SaslLogins) -> str:
     return f"{what} ({logins.missing_section})" if logins.missing_section else what
 
 

@@ -21,7 +21,7 @@ from typing import Any, Protocol
 import uvloop
 
 from zkd.base.system import lookups, network
-from zkd.base.system.network import Place, show
+from zkd.base.system.network import SocketAddress, show
 from zkd.base.units import WAIT_MAX_S
 from zkd.server.peer.wire.admission import Allows, Gate
 from zkd.telemetry import logs
@@ -245,7 +245,7 @@ async def _dial_host(
 
 
 async def _dial_place(
-    loop: asyncio.AbstractEventLoop, place: Place, options: SocketOptions
+    loop: asyncio.AbstractEventLoop, place: SocketAddress, options: SocketOptions
 ) -> socket.socket:
     sock = socket.socket(place.family, socket.SOCK_STREAM)
     try:
@@ -342,11 +342,11 @@ async def bind(addresses: Sequence[Address], *, everywhere: bool = False) -> lis
 
     An address whose network is absent is logged and tolerated if another address exists. Any other
     failure raises OSError."""
-    present: list[Place] = []
-    missing: dict[Address, list[Place]] = {}
+    present: list[SocketAddress] = []
+    missing: dict[Address, list[SocketAddress]] = {}
     failure = OSError(errno.EADDRNOTAVAIL, "there is no address")
     for host, port in addresses:
-        places: list[Place] = []
+        places: list[SocketAddress] = []
         try:
             places = await lookups.resolve("" if everywhere else host, port)
             present += network.local(places)
@@ -354,7 +354,7 @@ async def bind(addresses: Sequence[Address], *, everywhere: bool = False) -> lis
             missing[host, port], failure = places, OSError(*e.args)
     if not present:
         raise failure
-    later: list[Place] = []
+    later: list[SocketAddress] = []
     for address, places in missing.items():
         log.warning("quorum.address_absent", per=address, address=show(address))
         later += [place for place in places if network.is_local(place, later=True)]
