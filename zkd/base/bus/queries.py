@@ -61,7 +61,7 @@ class MoveLeader(NamedTuple):
 # -- the console's queries, which zkd/server/frontend/reporting/console.py answers -------
 
 
-class AppliedZxid(NamedTuple):
+class LastApplied(NamedTuple):
     """Ask for the last zxid that the front-end has applied."""
 
 
@@ -138,7 +138,7 @@ class AskMembers(NamedTuple):
 
 Order = Reset | SetTraceMask | ShedConnections | MoveLeader
 ConsoleQuery = (
-    AppliedZxid | Znodes | Children | ListSessions | SessionConnections | SessionCount
+    LastApplied | Znodes | Children | ListSessions | SessionConnections | SessionCount
     | WatchPaths | Ephemerals | SlowRequests | CloseSession
 )  # fmt: skip
 Query = Statistics | Order | ConsoleQuery | AskMembers
@@ -147,7 +147,7 @@ _ORDERS: Final[dict[str, type[Order]]] = {
     "reset": Reset, "trace_mask": SetTraceMask, "shed": ShedConnections, "move_leader": MoveLeader,
 }  # fmt: skip
 _CONSOLE: Final[dict[str, type[ConsoleQuery]]] = {
-    "applied": AppliedZxid, "znodes": Znodes, "children": Children, "session_page": ListSessions,
+    "applied": LastApplied, "znodes": Znodes, "children": Children, "session_page": ListSessions,
     "sessions": SessionConnections, "session_count": SessionCount, "watch_paths": WatchPaths,
     "ephemerals": Ephemerals, "slow_requests": SlowRequests, "close_session": CloseSession,
 }  # fmt: skip

@@ -25,7 +25,7 @@ RELEASED = [
     (q.ShedConnections(5), {"parts": [], "shed": 5}),
     (q.MoveLeader(0), {"parts": [], "move_leader": 0}),
     (q.AskMembers(b"body", 2.0, [2]), {"parts": [], "members": (b"body", 2.0, [2])}),
-    (q.AppliedZxid(), {"console": ("applied", ())}),
+    (q.LastApplied(), {"console": ("applied", ())}),
     (q.Znodes(["/a"], 9), {"console": ("znodes", (["/a"], 9))}),
     (q.Children("/a", "b", 9), {"console": ("children", ("/a", "b", 9))}),
     (q.ListSessions(1, 9), {"console": ("session_page", (1, 9))}),

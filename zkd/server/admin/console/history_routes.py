@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
-from zkd.base.bus.queries import AppliedZxid
+from zkd.base.bus.queries import LastApplied
 from zkd.base.jute.protocol import Perm
 from zkd.base.jute.records import Stat
 from zkd.base.omitted import is_omitted, placeholder, size_of
@@ -293,7 +293,7 @@ def _deleted_hidden(call: Call) -> Denied:
 
 def committed(call: Call) -> int:
     """The last zxid that clients of this server can see."""
-    return int(max(call.console.frontends.ask_all(AppliedZxid())))
+    return int(max(call.console.frontends.ask_all(LastApplied())))
 
 
 # -- the changes of a subtree ----------------------------------------------------------------------

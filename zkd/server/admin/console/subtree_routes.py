@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from zkd.base.bus.queries import AppliedZxid
+from zkd.base.bus.queries import LastApplied
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import int_at, long_at, wrap_int
 from zkd.base.jute.protocol import Perm
@@ -234,7 +234,7 @@ def _paths(reader: TreeReader, top: str, most: int, too_many: ApiError) -> Itera
 
 def _catch_up(call: Call, reader: TreeReader) -> None:
     """Wait until the reader has all changes that clients of this server have seen."""
-    applied = max(call.console.frontends.ask_all(AppliedZxid()))
+    applied = max(call.console.frontends.ask_all(LastApplied()))
     deadline = time.monotonic() + FLUSHED_WITHIN_S
     while counter_of(applied) and reader.refresh() < applied:
         if time.monotonic() > deadline:
@@ -262,7 +262,7 @@ def _doomed(call: Call, top: str) -> tuple[Subtree, list[str]]:
     """A subtree that is to be deleted, and the paths that the caller cannot read or delete."""
     if top == ROOT or is_below(top, SYSTEM):
         raise ApiError("refused", f"The console deletes no subtree at / or in {SYSTEM}.")
-    applied, node = max(call.console.frontends.ask_all(AppliedZxid())), call.znode(top)
+    applied, node = max(call.console.frontends.ask_all(LastApplied())), call.znode(top)
     subtree = Subtree(applied, [SnapshotNode(top, None, node.stat, node.acl)])
     if stats.num_children(node.stat):  # the plan for one znode does not wait for the tree file
         subtree = _read(call, top, ZNODES_MAX, "zkd shell deleteall", with_data=False)

@@ -59,7 +59,7 @@ class ConsoleQueries:
         self._replica = replica
         self._writes = writes
         self._handlers: dict[type, Callable[..., Any]] = {
-            queries.AppliedZxid: lambda: replica.applied,
+            queries.LastApplied: lambda: replica.applied,
             queries.Znodes: self._znodes,
             queries.Children: self._children,
             queries.ListSessions: self._session_page,
