@@ -1,6 +1,6 @@
 """The plugins of one server process over its launch: loading, reloads, metrics and closing.
 
-A reload has two steps (docs/development/architecture.md). The supervisor first offers the new
+A reload has two steps (zkd/server/supervisor/reloading.py). The supervisor first offers the new
 settings (`offer`), and each process answers what its plugins did with them. The supervisor then
 announces the settings in force (`follow`). A provider that has other settings by then is reloaded
 again, which undoes a reload that has failed elsewhere.

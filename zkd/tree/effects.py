@@ -10,7 +10,7 @@ are, so they hold nothing but ints, str, bytes and None.
 
 `stat` is a raw stat (68 bytes), `acl` the encoded list or None for world:anyone:31, `owner` the raw
 ephemeralOwner that the node had. `digest` is the tree's after the closing, 0 if it is not
-paths_seen: a closeSession without its list carries none itself. The first three numbers are also
+known: a closeSession without its list carries none itself. The first three numbers are also
 the types of the watch events that these effects fire.
 
 The STAT of a parent follows the effect on its child. CLOSED follows the deletions of the session's
