@@ -294,8 +294,7 @@ def empty_wal(db: apsw.Connection) -> None:
 
 
 def is_full(error: BaseException) -> bool:
-    """Whether an error means that the disk is full. Such a write was rolled back and may be
-    retried."""
+    """Whether an error means a full disk. Such a write was rolled back and may be retried."""
     if isinstance(error, OSError):
         return error.errno in (errno.ENOSPC, errno.EDQUOT)
     if isinstance(error, apsw.FullError):

@@ -24,21 +24,8 @@ from zkd.base import failpoints
 from zkd.base.bus.txns import BODY, body_bytes
 from zkd.base.errors import OperatorError
 from zkd.storage import database
-from zkd.storage.errors import (
-    DiskFull,
-    FilesLost,
-    LogFailed,
-    LogFull,
-    TreeDamaged,
-)
-from zkd.storage.files import (
-    LOG_NAME,
-    TREES,
-    DirectoryLock,
-    DiskReserve,
-    find_log,
-    tree_path,
-)
+from zkd.storage.errors import DiskFull, FilesLost, LogFailed, LogFull, TreeDamaged
+from zkd.storage.files import LOG_NAME, TREES, DirectoryLock, DiskReserve, find_log, tree_path
 from zkd.storage.repair.recovery import (
     Opened,
     Progress,
@@ -85,8 +72,7 @@ class Engine:
         self.needed_above = MAX_ZXID
         """The history has not copied the rows above this zxid yet, so the purge spares them."""
         self.learners_need_above = MAX_ZXID
-        """The peer has yet to send the rows above this zxid to learners, so the purge spares
-        them."""
+        """Learners still need the rows above this zxid, so the purge spares them."""
         self.owns_next_tree = False
         """Whether the peer has passed the next generation's file to storage. If `switch_generation`
         does not install the file, `open_incarnation` removes it."""
@@ -221,8 +207,7 @@ class Engine:
 
     @property
     def tree_version(self) -> int:
-        """A number that grows whenever readers of the tree should refresh, even if T is the
-        same."""
+        """A number that grows whenever readers of the tree should refresh, even at the same T."""
         return self.tree.version
 
     @property
@@ -243,8 +228,7 @@ class Engine:
     # -- the log -------------------------------------------------------------------------------
 
     def reconfigure(self, settings: StorageSettings) -> None:
-        """Apply new limits for flushing and purging. Other settings take effect at the next
-        start."""
+        """Apply new limits for flushing and purging. Other settings need a restart."""
         self.settings = self.tree.settings = self.keeper.settings = settings
 
     def open_incarnation(self) -> int:

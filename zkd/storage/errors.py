@@ -73,8 +73,7 @@ class DiskFull(OperatorError):
 
 
 class TreeDamaged(OperatorError):
-    """tree-N.db is unreadable, is older than it was known to be, or needs rows that the log no
-    longer has."""
+    """tree-N.db is unreadable, has gone back in time, or needs rows that were purged."""
 
 
 class RowDamaged(TreeDamaged, ClientRefusal):

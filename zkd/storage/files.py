@@ -42,8 +42,7 @@ IDENTITY_NAME = "identity.json"
 PERMIT_NAME = "initialize"
 """In dataDir: lets a server with db.autocreate=false start without data, once."""
 END_SESSIONS_NAME = "end-sessions"
-"""In dataDir: tells the next process that opens the data to end all sessions, and then to remove
-this file."""
+"""In dataDir: makes the next process that opens the data end all sessions, once."""
 SMALL_FILES: tuple[str, ...] = ("myid", "session.key", MEMBERS_NAME, IDENTITY_NAME)
 """In dataDir: files that the next start needs, a few bytes each."""
 LIVE_FILES = (
@@ -138,8 +137,7 @@ class DirectoryLock:
         self._fd = fd
 
     def release(self) -> None:
-        """Release the lock. The file stays, because removing it would let two servers lock two
-        different files."""
+        """Release the lock. The file stays, or two servers could lock two different files."""
         for fd in (self._fd, self._folder_fd):
             if fd >= 0:
                 os.close(fd)
@@ -156,8 +154,7 @@ def _lock_file(fd: int) -> None:
 
 
 def is_locked(directory: Path) -> bool:
-    """Whether any process, even in another container, holds the lock of a data directory. Raises
-    PermissionError."""
+    """Whether a data directory is locked, even from another container. Raises PermissionError."""
     try:
         with (directory / LOCK_NAME).open("rb") as file:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -177,8 +174,7 @@ os.register_at_fork(after_in_child=_forget_locks)
 
 
 class DiskReserve:
-    """A file that reserves disk space. It is released when the disk is full, and recreated
-    later."""
+    """A file that reserves disk space. It is released on a full disk, and recreated later."""
 
     def __init__(self, folder: Path, size: int) -> None:
         self.path = folder / RESERVE_NAME

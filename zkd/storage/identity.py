@@ -59,8 +59,7 @@ def write(data_dir: Path, identity: EnsembleIdentity) -> None:
 
 
 def settle(data_dir: Path) -> EnsembleIdentity:
-    """Give a standalone server's data an ID if it has none, and return its identity. Raises
-    OperatorError."""
+    """Give a standalone server's data an ID if it has none. Raises OperatorError."""
     identity = read(data_dir)
     if not identity.settled:
         identity = identity.named(new_id(), settled=True)

@@ -28,18 +28,15 @@ class StorageSettings:
     trust_empty: bool = False
     """Whether a missing tree is rebuilt from a log that was never purged (snapshot.trust.empty)."""
     force_sync: bool = True
-    """Whether `append` syncs the log (forceSync). If False, a power failure can lose acknowledged
-    writes."""
+    """Whether `append` syncs the log (forceSync). If not, a power failure can lose writes."""
     accept_log_end: bool = False
     """Whether the operator accepts the loss of the log's end (`zkd check --accept-log-end`)."""
     before_giving_up: Callable[[int, int], None] | None = field(
         default=None, compare=False, repr=False
     )
-    """Called with `GivenUp.end` and `GivenUp.promised` just before the loss of the log's end is
-    made permanent."""
+    """Called with `GivenUp.end` and `GivenUp.promised` just before the log is shortened."""
     configuration: str = ""
-    """The text of the ensemble's configuration, for /zookeeper/config. "" leaves that znode
-    unchanged."""
+    """The ensemble's configuration, for /zookeeper/config. "" leaves that znode unchanged."""
     configuration_version: int = 0
     """The version of `configuration`."""
     rank: Callable[[], tuple[int, int]] | None = field(default=None, compare=False, repr=False)
@@ -74,8 +71,7 @@ class StorageSettings:
 
     @classmethod
     def of(cls, config: object) -> StorageSettings:
-        """Return the settings from a server's configuration. A missing attribute keeps its
-        default."""
+        """Return the settings from a configuration. A missing attribute keeps its default."""
         names = {
             "commit_on_append": "standalone",
             "create_folders": "datadir_autocreate",

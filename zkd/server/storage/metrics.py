@@ -55,8 +55,7 @@ class StorageMetrics(Metrics):
         transactions, the age of the first one in ms, the last zxid, and the monotonic end time."""
         self._marks = {"append": Marks(), "durable": Marks()}
         self._took_ms = 0
-        """The duration of the previous commit, which is the longest that a batch can have
-        queued."""
+        """The duration of the previous commit, the longest that a batch can have queued."""
         self.stalls = Stalls(self, config, log)
         self._flushes = 0
         self._free: dict[Path, deque[tuple[float, int]]] = {path: deque() for path in self._folders}
@@ -120,8 +119,7 @@ class StorageMetrics(Metrics):
         self._top_log.look(now)
 
     def _sample(self, batch: list[tuple[Any, ...]], now: float) -> None:
-        """Pick a few transactions of a batch to represent all transactions since the last
-        sample."""
+        """Pick a few transactions of a batch to represent all since the last sample."""
         picks, offset = self._pace.picks(len(batch)), random()
         places = [min(int((n + offset) * len(batch) / picks), len(batch) - 1) for n in range(picks)]
         self._shares.picked([self._pick(batch[place]) for place in places])

@@ -126,8 +126,7 @@ class StorageProcess:
         """The last zxid from COMMITTED, until `_commit` passes it to the engine; otherwise 0."""
         self.slow_commits = 0
         self.delay_s = self.poll_s = 0.0
-        """The longest wait to fill a batch (flushDelay), and the longest wait for one more
-        message."""
+        """The longest wait to fill a batch (flushDelay), and for one more message."""
         self.slow_commit_s = 0.0
         self.batch_max = 1
         self._configure()
@@ -241,8 +240,7 @@ class StorageProcess:
         return more
 
     def _upkeep(self, now: float) -> None:
-        """Do the periodic tasks: read the control channel, check the files, and log early
-        warnings."""
+        """Read the control channel, check the files, and log early warnings, as each is due."""
         child, engine = self.child, self.engine
         child.read_control()
         child.alive(now)
@@ -333,8 +331,7 @@ class StorageProcess:
         self.engine.commit(zxid)
 
     def _refuse(self, reason: str) -> None:
-        """Report a full disk to the peer, and accept nothing until it opens the next
-        incarnation."""
+        """Report a full disk to the peer, and accept nothing until the next incarnation."""
         self.accepting = False
         engine, peer = self.engine, self.subscribers.peer
         self.log.error("log.full", reason=reason, durable=hex(engine.durable))
@@ -392,8 +389,7 @@ class StorageProcess:
             self.subscribers.announce()
 
     def _rescue(self, reason: str) -> None:
-        """Keep a copy of the data that the leader's snapshot is about to replace, and log its
-        path."""
+        """Keep a copy of the data that the leader's snapshot will replace, and log its path."""
         kept = self.engine.rescue(self.child.alive)
         config = self.child.config.source or "CONFIG"
         self.log.error(

@@ -51,8 +51,7 @@ class Subscribers:
     # -- subscriptions -------------------------------------------------------------------------
 
     def connect_peer(self, launch: int) -> Outbox:
-        """Return the outbox to this launch of the peer, and close the outbox to any other
-        launch."""
+        """Return the outbox to this launch of the peer, and close any other."""
         if self.peer is None or self.peer.launch != launch:
             if self.peer is not None:
                 self.peer.close()
@@ -96,8 +95,7 @@ class Subscribers:
         self.announce()
 
     def announce(self) -> None:
-        """Announce the durable zxid. Call this after each commit of the log, and when the tree has
-        a new version."""
+        """Announce the durable zxid. Call this after each append and each new tree version."""
         engine = self._engine
         self._sequence += 1
         tree_changed = self.tree_version != engine.tree_version
@@ -126,8 +124,7 @@ class Subscribers:
             self.peer.send_frame(self._durable(self._engine.durable))
 
     def notify_admin(self, now: float) -> None:
-        """Send the committed zxid to the admin process, if it has changed and ADMIN_EVERY_S has
-        passed."""
+        """Send a new committed zxid to the admin process, at most every ADMIN_EVERY_S."""
         committed = self._engine.committed
         if self._admin is None or self._admin_zxid == committed or now < self._admin_at:
             return

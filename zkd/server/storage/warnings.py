@@ -116,8 +116,7 @@ class ExposedFiles:
         self._log = log
         self._config = config
         self._known: dict[str, exposures.Exposure] = {}
-        """The exposures by the command that corrects them, so the files of a directory count
-        once."""
+        """The exposures by their correcting command, so the files of a directory count once."""
         self._next = 0.0
 
     def counts(self) -> dict[str, int]:

@@ -132,8 +132,7 @@ def read_txn_log(file: BinaryIO, name: str = "log") -> Iterator[LogRecord]:
 
 
 def has_record(content: bytes, zxid: int) -> bool:
-    """Whether `content`, any part of a log file, contains an intact record of transaction
-    `zxid`."""
+    """Whether `content`, any part of a log file, has an intact record of transaction `zxid`."""
     wanted = _LONG.pack(zxid)
     at = content.find(wanted, _RECORD.size + _ZXID_AT)
     while at >= 0:
@@ -228,8 +227,7 @@ def logged_above(
 
 
 def _require_next(zxid: int, last: int, path: Path) -> None:
-    """Raise LogDamaged unless `zxid` follows `last`, or is the first transaction of a later
-    epoch."""
+    """Raise LogDamaged unless `zxid` follows `last` or is the first of a later epoch."""
     if zxid != last + 1 and not (zxid >> 32 > last >> 32 and zxid & 0xFFFFFFFF <= 1):
         raise LogDamaged(
             f"the transactions between 0x{last:x} and 0x{zxid:x} are missing",

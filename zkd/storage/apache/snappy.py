@@ -134,8 +134,7 @@ class SnappyReader(io.RawIOBase):
         return len(piece)
 
     def _read(self, size: int) -> bytes:
-        """Read up to `size` bytes in pieces, because `read` allocates the requested size, which may
-        be wrong."""
+        """Read up to `size` bytes in pieces, so that a wrong size does not exhaust the memory."""
         parts = []
         while size and (part := self._source.read(min(size, READ_BYTES))):
             parts.append(part)

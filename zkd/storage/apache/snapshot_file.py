@@ -102,8 +102,7 @@ class SummingReader:
         return self._sum
 
     def has(self, size: int) -> bool:
-        """Buffer `size` more bytes without consuming them. Returns False if the file ends before
-        that."""
+        """Buffer `size` more bytes without consuming them. Returns False if the file is shorter."""
         if len(self._buffer) - self._at >= size:
             return True
         self.adler()
@@ -251,8 +250,7 @@ class SnapshotReader:
         not ended."""
 
     def nodes(self) -> Iterator[NodeRow]:
-        """Yield the znodes as `read_nodes` does, then read the rest of the file. Call this only
-        once."""
+        """Yield the znodes as `read_nodes` does, then read the rest of the file. Call only once."""
         source = self._source
         yield from read_nodes(source, self._acls, self._unknown_acl)
         self._seal()
@@ -299,15 +297,13 @@ def is_snapshot(path: Path) -> bool:
 
 
 def zxid_of(name: str) -> int:
-    """Return the zxid in a snapshot's file name, as Apache ZooKeeper parses it; -1 for any other
-    name."""
+    """Return the zxid in a snapshot's file name, as Apache ZooKeeper parses it, or -1."""
     match = re.match(r"snapshot\.([0-9a-f]{1,16})(?![0-9a-zA-Z])", name)
     return int(match[1], 16) if match else -1
 
 
 class SummingWriter:
-    """A buffered writer that keeps the Adler-32 of all written bytes. The caller must call `flush`
-    at the end."""
+    """A buffered writer that keeps the Adler-32 of all bytes. Call `flush` at the end."""
 
     def __init__(self, file: Writable) -> None:
         self._file = file
@@ -340,8 +336,7 @@ def write_tree(
     sessions: Mapping[int, int],
     acl_lists: Iterable[bytes | None],
 ) -> int:
-    """Write sessions, ACLs and znodes, which are as in `write_snapshot`. Returns the number of
-    znodes."""
+    """Write sessions, ACLs and znodes (see `write_snapshot`). Returns the number of znodes."""
     sink.put(_INT.pack(len(sessions)))
     for session, timeout in sessions.items():
         sink.put(_SESSION.pack(session, timeout))

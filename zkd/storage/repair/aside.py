@@ -56,8 +56,7 @@ class Folders:
         return [names[key] for key in sorted(names, reverse=True)]
 
     def new_set(self, kind: str) -> str:
-        """Return the name for a new set. It is later than all others, even if the clock was set
-        back."""
+        """Return a name for a new set that is later than all others, whatever the clock says."""
         matches = [_NAME.fullmatch(path.name) for path in self._asides()]
         last = max(((match[2], int(match[3] or 1)) for match in matches if match), default=("", 0))
         stamp = time.strftime("%Y%m%d-%H%M%S")
@@ -127,8 +126,7 @@ def move(folders: Folders, moves: Sequence[Move], common_zxid: int | None = None
 
 
 def common_zxid(folder: Path) -> int | None:
-    """Return the `common_zxid` with which `move` created this directory, or None if it is
-    unknown."""
+    """Return the `common_zxid` with which `move` created this directory, or None if unknown."""
     try:
         return int(json.loads((folder / ABOUT).read_text())["common_zxid"], 16)
     except (OSError, ValueError, KeyError, TypeError):

@@ -175,8 +175,7 @@ def _check_agreement(
 def _check_live_log(
     log: LogReader, meta: LogMeta, tree_zxid: int | None, progress: Progress
 ) -> list[FileFinding]:
-    """Check the log's structure and rows. Starts again if a running server purges the rows that are
-    being read."""
+    """Check the log's structure and rows. Starts again if the server's purge overtakes it."""
     findings = [FileFinding(str(log.path), text, MEND_LOG) for text in _structure(log.db)]
     meta = log.meta()  # that took a while
     while True:
@@ -279,8 +278,7 @@ def wrong_types(db: apsw.Connection, *, values: bool = True) -> list[str]:
 
 
 def _all_rows(reader: TreeReader) -> Iterator[tuple[str, Any, Any, Any, bool]]:
-    """Yield the unverified path, data, stat and ACL of every znode, and whether they match their
-    checksums."""
+    """Yield path, data, stat and ACL of every znode, and whether they match their checksums."""
     root = reader.unchecked("/")
     if root is not None:
         yield ("/", *root)

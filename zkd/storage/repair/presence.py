@@ -18,8 +18,7 @@ from zkd.storage.files import LIVE_FILES
 
 OPEN_FILES: Final = Path("/proc/self/fd")
 YOUNG_S: Final = 3600.0
-"""The age at which `touch_live_files` updates a file's time. Cleanup jobs remove files that are
-days old."""
+"""The age at which `touch_live_files` touches a file. Cleanup jobs wait for days."""
 
 Identity = tuple[int, int]
 """A file's device and inode."""

@@ -21,13 +21,7 @@ from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_folder
 from zkd.storage import database, identity
-from zkd.storage.errors import (
-    LogBehind,
-    LogCorrupt,
-    LogMissing,
-    TreeDamaged,
-    inaccessible,
-)
+from zkd.storage.errors import LogBehind, LogCorrupt, LogMissing, TreeDamaged, inaccessible
 from zkd.storage.files import (
     END_SESSIONS_NAME,
     IDENTITY_NAME,
@@ -79,8 +73,7 @@ GIVEN_UP_ROWS = 1000
 
 @dataclass(frozen=True)
 class GivenUp:
-    """The data that was discarded because the operator accepted the log's end
-    (`accept_log_end`)."""
+    """The data that was discarded because the operator accepted the log's end."""
 
     reason: str
     end: int

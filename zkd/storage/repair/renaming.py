@@ -29,8 +29,7 @@ COMPANIONS = (
 
 
 def rename_old_files(folder: Path) -> None:
-    """Rename the log in dataLogDir if it has its old name. Raises OperatorError if both names
-    exist."""
+    """Rename the log in dataLogDir if it has its old name. Raises OperatorError for two logs."""
     old, new = folder / OLD_LOG_NAME, folder / LOG_NAME
     if not old.exists():
         if new.exists():

@@ -50,8 +50,7 @@ _NODE_STAT: Final = 1
 """The indexes into a Node."""
 
 Leaves = Callable[[Row | None, Row | None], bool]
-"""Returns whether to leave a znode unchanged, given its live row and its wanted row. Either may be
-None."""
+"""Returns whether to skip a znode, given its live and its wanted row. Either may be None."""
 END: Final[Row] = ("\U0010ffff", "", None, b"", None)
 """A row whose key is above all others. It marks the end of a tree during the walk."""
 
@@ -281,8 +280,7 @@ class Difference:
             parent = split(parent)[0]
 
     def _recreate(self, top: str) -> Iterator[bytes]:
-        """Yield the writes that create the wanted subtree at `top`, after a znode of another kind
-        was deleted there."""
+        """Yield the writes that create the wanted subtree at `top`, a replaced znode."""
         for row in subtree(self._wanted, top):
             if not self._is_ephemeral(row):
                 self.differing += 1

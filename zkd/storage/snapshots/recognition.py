@@ -86,8 +86,7 @@ def recognize(head: bytes, where: str) -> SnapshotKind:
 
 
 def recognize_file(path: Path) -> SnapshotKind:
-    """Return the kind of a snapshot file. Raises NoSnapshot for any other file, and for a truncated
-    SQLite file."""
+    """Return the kind of a snapshot file. Raises NoSnapshot, also for a truncated SQLite file."""
     with path.open("rb") as file:
         head = file.read(HEAD_BYTES)
     kind = recognize(head, str(path))
@@ -97,8 +96,7 @@ def recognize_file(path: Path) -> SnapshotKind:
 
 
 def refuse_cut_off(head: bytes, size: int, where: str) -> None:
-    """Raise NoSnapshot if an SQLite file of `size` bytes is shorter than its header says. The file
-    must have no WAL."""
+    """Raise NoSnapshot if `size` is less than the header of a WAL-less SQLite file says."""
     if len(head) < 100:
         raise _cut_off(size, None, where)
     page_bytes, changes, pages, valid_for = _PAGES(head)
@@ -115,8 +113,7 @@ def _cut_off(size: int, wanted: int | None, where: str) -> NoSnapshot:
 
 
 def _unpacked(head: bytes, where: str) -> tuple[bytes, str]:
-    """Return the first decompressed bytes, and a phrase that names the compression ("" for
-    none)."""
+    """Return the first decompressed bytes, and a phrase that names the compression, if any."""
     if head.startswith(GZIP_MAGIC):
         try:
             return zlib.decompressobj(_GZIP_WINDOW).decompress(head, HEAD_BYTES), " (inside gzip)"

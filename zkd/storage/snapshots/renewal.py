@@ -62,8 +62,7 @@ class Renewal:
     keep_sessions: bool = False
 
     def source_of(self, in_snapshot: EnsembleIdentity) -> EnsembleIdentity:
-        """Return the identity of the restored data: `source` if it is set, otherwise
-        `in_snapshot`."""
+        """Return the identity of the restored data: `source` if set, otherwise `in_snapshot`."""
         return in_snapshot if self.source == EnsembleIdentity() else self.source
 
     def of_restore(self, source: EnsembleIdentity, folders: Folders, zxid: int) -> EnsembleIdentity:

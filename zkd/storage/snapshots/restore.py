@@ -208,8 +208,7 @@ def require_restorable(job: RestoreJob, name: str, existing: ExistingData) -> No
 
 
 def is_in_apache_folder(snapshot: Path) -> bool:
-    """Whether a snapshot comes with the log of Apache ZooKeeper. Its restore is a migration, as by
-    `zkd import`."""
+    """Whether a snapshot has Apache ZooKeeper's log beside it, so that it is imported."""
     in_folder = snapshot.parent.name == log_file.FOLDER and zxid_of(snapshot.name) >= 0
     return in_folder and is_snapshot(snapshot)
 
@@ -285,8 +284,7 @@ def _rows_above(snapshot: Path, reader: TreeReader, log_dir: Path) -> Iterator[t
 
 
 def roll_back_interrupted(data_dir: Path, log_dir: Path) -> None:
-    """Undo the moves of a restore that was killed. Raises OperatorError if another process is using
-    the directories."""
+    """Undo the moves of a killed restore. Raises OperatorError if a directory is in use."""
     with locked(data_dir, log_dir):
         roll_back(Folders(data_dir, log_dir))
 
@@ -315,8 +313,7 @@ def writing(data_dir: Path) -> Iterator[None]:
 
 
 def _refuse(data_dir: Path, log_dir: Path, existing: ExistingData) -> None:
-    """Raise OperatorError if a directory has Apache ZooKeeper's data, or has zkd's data and
-    `existing` is REFUSE."""
+    """Raise OperatorError for data of Apache ZooKeeper, and with REFUSE for data of zkd."""
     for folder in (data_dir, log_dir):
         old = folder / "version-2"
         if old.is_dir() and any(old.iterdir()):
@@ -352,8 +349,7 @@ def _check(
 
 
 class RestoreJob:
-    """Writes the files of one restore. The caller must have locked the directories and checked the
-    snapshot."""
+    """Writes the files of one restore. The caller locks the directories and checks the snapshot."""
 
     def __init__(
         self,
@@ -372,8 +368,7 @@ class RestoreJob:
         self.folders = Folders(data_dir, log_dir)
         self.moved: tuple[Path, ...] = ()
         self.unrelated: Path | None = None
-        """The snapshot's path if it belongs to another ensemble than the data that it replaces;
-        otherwise None."""
+        """The snapshot's path if it belongs to another ensemble than the server, or None."""
         self.node_count = reader.node_count
         self.epochs = (0, 0)
         """The accepted and the current epoch of a new log."""
@@ -619,8 +614,7 @@ def _unidentified(log: LogReader) -> OperatorError:
 
 
 def _digest_in(log: LogReader, zxid: int) -> int | None:
-    """Return the digest in transaction `zxid`; None if it has none, or its row is missing or
-    damaged."""
+    """Return the digest in transaction `zxid`, or None if it is missing or unreadable."""
     with suppress(OperatorError, apsw.CorruptError, Malformed):
         for logged, body in log.read(zxid - 1) if zxid > log.meta().purged_to else ():
             return txn.decode(body).digest if logged == zxid else None

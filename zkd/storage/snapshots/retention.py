@@ -29,8 +29,7 @@ come from a clock that was set forward."""
 
 @dataclass(frozen=True, slots=True)
 class KeptSnapshot:
-    """A complete snapshot file. `taken_s` is its Unix time, and `by_hand` means that a person took
-    it."""
+    """A complete snapshot file, taken at the Unix time `taken_s`, by a person if `by_hand`."""
 
     path: Path
     zxid: int
@@ -108,8 +107,7 @@ def _thinned(
     sizes: Sequence[int],
     room: float,
 ) -> set[int]:
-    """Return `staying` without the least useful indexes of `removable`, so that the rest fits in
-    `room` if possible."""
+    """Drop the least useful indexes of `removable` from `staying` until the rest fits in `room`."""
     left = sorted(staying)
     used = sum(sizes[number] for number in left)
 

@@ -202,8 +202,7 @@ def _keep_promise(log_dir: Path, path: Path, settings: StorageSettings) -> None:
 
 
 def _with_reserve(log_dir: Path, action: Callable[[], tuple[Path, ...]]) -> tuple[Path, ...]:
-    """Run `action`. If the disk is full, release the reserve and run it again; the server recreates
-    the reserve."""
+    """Run `action`. If the disk is full, release the reserve and run it once more."""
     try:
         return action()
     except (OSError, apsw.Error) as error:

@@ -37,8 +37,7 @@ class TopCounters:
     def __init__(self, stored: object) -> None:
         """`stored` is the result of `store`. Any other value starts a scan of the tree."""
         self.floor = LOWEST
-        """Only a counter above this value needs to be passed to `note`. Counters are 4 bytes,
-        big-endian."""
+        """Only a counter (4 bytes, big-endian) above this value needs to be passed to `note`."""
         self._top: dict[str, bytes] = {}
         self._place: tuple[str, str] | None = ("", "")
         if isinstance(stored, str):
@@ -90,8 +89,7 @@ class TopCounters:
         return self._place is not None
 
     def scan(self, db: apsw.Connection) -> None:
-        """Scan the next slice of the tree. Counters that change during the scan arrive by
-        `note`."""
+        """Scan the next slice of the tree. Counters that change meanwhile arrive by `note`."""
         assert self._place is not None
         rows: list[Any] = db.execute(SCAN, (*self._place, SCAN_ROWS)).fetchall()
         if self._place == ("", ""):

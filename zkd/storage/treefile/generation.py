@@ -77,8 +77,8 @@ class GenerationWriter:
             self.abandon()
 
     def nodes(self, nodes: Iterable[NodeRow]) -> int:
-        """Write znodes in any order, and return their number. Raises OperatorError if a path occurs
-        twice."""
+        """Write znodes in any order, and return their number. Raises OperatorError for
+        duplicates."""
         rest = iter(nodes)
         count = 0
         while batch := list(islice(rest, BATCH)):
@@ -121,8 +121,7 @@ class GenerationWriter:
         self.db.executemany(PUT_SESSION, (session_row(*session) for session in sessions))
 
     def finish(self, zxid: int) -> int:
-        """Complete the tree at `zxid`, sync the file and its directory, and return the tree's
-        digest."""
+        """Complete the tree at `zxid`, sync the file and its directory, and return the digest."""
         self._fresh_system_nodes()
         self._count_children()
         put_tree_meta(
@@ -153,8 +152,7 @@ class GenerationWriter:
         self.nodes(missing)
 
     def _count_children(self) -> None:
-        """Set numChildren in the stat of every parent. Raises OperatorError if a parent is
-        missing."""
+        """Set numChildren in the stat of every parent. Raises OperatorError if one is missing."""
         count = "SELECT parent, count(*) FROM node WHERE parent {} ? AND name <> ''"
         count += " GROUP BY parent LIMIT ?"
         find = "SELECT stat FROM node WHERE parent = ? AND name = ?"

@@ -38,8 +38,7 @@ from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.log import LogWriter
 
 Progress = Callable[[int, int], None]
-"""Called with (steps done, all steps) after each slice. Each znode takes two steps: it is written,
-and read back."""
+"""Called with (steps done, all steps). Each znode takes two steps: writing and reading back."""
 
 SLICE: Final = 1000
 CACHE_BYTES: Final = 32 << 20
@@ -193,8 +192,7 @@ class _Copy:
         return {k: v for k, v in schema.read_meta(self.tree.db).items() if k not in own}
 
     def _compare(self) -> None:
-        """Compare the old file with the new one as it is on the disk. Raises OperatorError if they
-        differ."""
+        """Raise OperatorError if the new file, as it is on the disk, differs from the old one."""
         drop_cached(self.path)
         with closing(database.open_reader(self.path, CACHE_BYTES, self.vfs)) as new:
             for table, columns in TABLES.items():

@@ -26,8 +26,7 @@ OLD: Final = (
 """Takes (parent, name, count, size) for several znodes. Over those that have a row, returns the sum
 of `count`, and the sum of `size` minus the length of the stored data."""
 ROWS_AT_ONCE: Final = 32
-"""The maximum number of znodes in one INSERT, which saves a quarter of the time of single
-inserts."""
+"""The maximum number of znodes in one INSERT, which takes a quarter less time than single ones."""
 MORE_VALUES: Final = "," + PUT_NODE[PUT_NODE.rindex("(") :]
 PUT: Final = PUT_NODE.replace("INSERT", "INSERT OR REPLACE")
 CHILDREN: Final = "FROM node WHERE parent = ? AND name IN "
@@ -114,8 +113,7 @@ class NodeRows:
             self.size -= count * (len(parent) + 1) + int(size)
 
     def _insert(self, fresh: list[Effect]) -> list[Effect]:
-        """Insert new znodes. Returns the entries that were skipped because their path already has a
-        row."""
+        """Insert new znodes, and return the skipped entries, whose path already has a row."""
         left: list[Effect] = []
         for at in range(0, len(fresh), ROWS_AT_ONCE):
             batch = fresh[at : at + ROWS_AT_ONCE]

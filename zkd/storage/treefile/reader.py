@@ -105,8 +105,7 @@ class TreeReader:
         self.fuzzy_upto = meta.fuzzy_upto
 
     def refresh(self) -> int:
-        """Move to the newest state of the file, and return its zxid. Earlier results remain
-        valid."""
+        """Move to the newest state of the file, and return its zxid. Earlier results stay valid."""
         self._cursor.close()
         self.db.execute("ROLLBACK")  # COMMIT would fail after a page could not be read
         self._cursor = self.db.cursor()
@@ -118,8 +117,7 @@ class TreeReader:
     # -- single nodes --------------------------------------------------------------------------
 
     def node(self, path: str) -> Node | None:
-        """Return the data, raw stat and ACL of a znode, or None if it does not exist. "" also
-        denotes the root."""
+        """Return the data, raw stat and ACL of a znode, or None. "" also denotes the root."""
         parent, _, name = path.rpartition("/")
         try:
             row: Any = self._execute(NODE, (parent, name)).fetchone()
@@ -200,8 +198,7 @@ class TreeReader:
         return names, more
 
     def last_child(self, path: str) -> str:
-        """Return the name of the last child in the order of UTF-8 bytes, or "" if the znode has no
-        children."""
+        """Return the name of the last child in the order of UTF-8 bytes; "" without children."""
         try:
             row: Any = self._execute(LAST_CHILD, ("" if path == "/" else path,)).fetchone()
         except (apsw.CorruptError, UnicodeDecodeError) as e:

@@ -102,8 +102,7 @@ def require(db: apsw.Connection, tables: str, path: Path) -> None:
 
 @dataclass(frozen=True)
 class TreeMeta:
-    """The values in a tree's `meta` table, which are written in the same transaction as its
-    znodes."""
+    """The values in a tree's `meta` table, which change in one transaction with its znodes."""
 
     id: bytes
     generation: int

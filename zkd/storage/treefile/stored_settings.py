@@ -28,8 +28,7 @@ _EMULATED: Final = "emulate_353"
 
 
 def store(db: apsw.Connection, data_dir: Path, log_dir: Path, settings: StorageSettings) -> None:
-    """Write the settings that differ from the stored ones. The tree `db` must have no other
-    writer."""
+    """Write the settings that differ from the stored ones. `db` must be the tree's only writer."""
     settle_owners(db, settings.tree)
     folder = log_dir.resolve()
     is_apart = folder != data_dir.resolve()

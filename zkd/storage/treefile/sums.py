@@ -44,8 +44,7 @@ def row(
 
 
 def intact(path: str, values: tuple[object, ...]) -> bool:
-    """Whether a row's (data, stat, acl, data_sum, stat_sum, acl_sum) match. Damaged values may have
-    any type."""
+    """Whether a row's data, stat and ACL match its three checksums. Values may have any type."""
     data, stat, acl, data_sum, stat_sum, acl_sum = values
     try:
         return (

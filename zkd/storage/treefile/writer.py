@@ -138,8 +138,7 @@ class TreeWriter:
         self.counters = TopCounters(values.get("counters"))
         self._rows = NodeRows(self.db, self.counters)
         self._trash: dict[str, Effect] = {}
-        """Flushed entries that are freed in slices, because freeing many objects at once is
-        slow."""
+        """Flushed entries, which are freed in slices because freeing many at once is slow."""
         self._counts = (self.node_count, self.data_bytes, self.digest)
         self._job: Future[Any] | None = None
         self._after: Callable[[Any], None] = _nothing
@@ -158,8 +157,7 @@ class TreeWriter:
     # -- folding -- -----------------------------------------------------------------------------
 
     def accumulate(self, txns: Iterable[tuple[Any, ...]]) -> None:
-        """Fold committed, durable transactions for the next flush. Pass each one once, in zxid
-        order."""
+        """Fold committed, durable transactions for the next flush, each once and in zxid order."""
         new = self._new
         if not new.txns:
             self._since = time.monotonic()
@@ -176,8 +174,7 @@ class TreeWriter:
         self.digest = digest
 
     def set_fuzzy(self, upto: int) -> None:
-        """Record that znodes may contain changes up to the zxid `upto`. Nothing may have been
-        folded yet."""
+        """Record that znodes may contain changes up to the zxid `upto`. Call before any folding."""
         with self.db:
             put_tree_meta(self.db, {"fuzzy_upto": upto})
         self._fuzzy_upto = upto
@@ -286,7 +283,7 @@ class TreeWriter:
         return False
 
     def _scan_counters(self, deadline: float) -> bool:
-        """Continue a scan for the highest counters until `deadline`. Returns True if it is
+        """Scan for the highest counters until `deadline`. Returns True if the scan is
         unfinished."""
         while self.counters.scanning:
             self.counters.scan(self.db)
@@ -342,8 +339,7 @@ class TreeWriter:
         self._after(result)
 
     def _job_failed(self, error: apsw.Error | OSError) -> None:
-        """Roll back a failed job. Schedule a retry if the disk is full; otherwise raise the
-        error."""
+        """Roll back a failed job. Schedule a retry on a full disk; otherwise raise the error."""
         if self.db.in_transaction:
             self.db.execute("ROLLBACK")
         if not database.is_full(error):
@@ -363,8 +359,7 @@ class TreeWriter:
         failpoints.hit("tree.after-commit")
 
     def _write(self, changes: Changes) -> Iterator[None]:
-        """Run all statements of a flush except its COMMIT. Yields wherever the flush may be
-        halted."""
+        """Run all statements of a flush except its COMMIT. Yields wherever it may be halted."""
         self._counts = (self.node_count, self.data_bytes, self.digest)
         rows = self._rows
         rows.count, rows.size = self.node_count, self.data_bytes
@@ -442,8 +437,7 @@ class TreeWriter:
         return zxid
 
     def _patience(self) -> float:
-        """Return the `Patience` of a sync, which falls to 0 as changes accumulate for the next
-        flush."""
+        """Return the `Patience` of a sync, which falls to 0 as the next flush's changes grow."""
         return 0.0 if self._hurried else 1.0 - self._new.bytes / (2 * self.settings.flush_bytes)
 
     def _synced(self, zxid: int) -> None:
@@ -476,8 +470,7 @@ class TreeWriter:
             self._checkpoint_at = time.monotonic() + 1.0
 
     def halt(self) -> None:
-        """Stop the thread and roll back a running flush. Unflushed transactions remain in the
-        log."""
+        """Stop the thread and roll back a running flush. The log still has those transactions."""
         self._hurried = self._halted = True
         self._worker.shutdown()
         self._discard_job()
@@ -521,7 +514,6 @@ def _nothing(_: object) -> None:
 
 
 def configuration_stat(raw: bytes, version: int, time_ms: int, size: int) -> bytes:
-    """Return the stat of /zookeeper/config after a configuration of `size` bytes is written to
-    it."""
+    """Return the stat of /zookeeper/config for a new configuration of `size` bytes."""
     head, tail = (raw, version, raw[16:24], time_ms), (-1, raw[36:52], size, raw[56:])
     return CONFIG_STAT.pack(*head, *tail)

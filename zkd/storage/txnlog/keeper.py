@@ -58,8 +58,7 @@ WAL_STEP_BYTES = 1 << 20
 RETRY_S = 1.0
 """The pause between a full disk and the next checkpoint."""
 SLOT_S = 0.15
-"""The length of a member's slot for a checkpoint step. It is short because a busy WAL fills within
-seconds."""
+"""The length of a member's slot for a checkpoint step: short, as a busy WAL fills in seconds."""
 
 
 class LogKeeper:
@@ -127,7 +126,7 @@ class LogKeeper:
         return self._job is not None
 
     def checkpoint(self) -> None:
-        """Extend the WAL, collect the thread's finished step, and start the next step, as each is
+        """Extend the WAL, collect the thread's finished step, and start the next, as each is
         due."""
         frames = self.log.wal_frames
         room = self._wal_bytes - frames * self._frame_bytes

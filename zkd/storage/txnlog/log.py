@@ -57,8 +57,7 @@ JOINED_ROW_BYTES = 4096
 JOINED_ROWS_FIRST = 64
 JOINED_BYTES = 96 << 10
 JOINED_BYTES_MAX = 4 << 20
-"""One JOINED query aims at JOINED_BYTES, and is limited to this size unless it reads a single
-row."""
+"""A JOINED query aims at JOINED_BYTES, and is limited to this size unless it reads one row."""
 BACKWARDS = "SELECT zxid, body, crc FROM txn WHERE zxid < ? ORDER BY zxid DESC LIMIT ?"
 UNCHECKED = "SELECT zxid, body FROM txn WHERE zxid > ? ORDER BY zxid LIMIT ?"
 SIZES = "SELECT length(body) FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid {} LIMIT ?"
@@ -211,7 +210,7 @@ class LogWriter:
     # -- appending -----------------------------------------------------------------------------
 
     def append(self, rows: Sequence[tuple[Any, ...]], body_index: int = 1) -> None:
-        """Commit rows durably, all or none. Each row has its zxid first and its body at
+        """Commit rows durably, all or none. Each has its zxid first and its body at
         `body_index`."""
         values = chained(rows, body_index, self.end, self._crc)
         failpoints.hit("log.before-insert")
@@ -266,8 +265,7 @@ class LogWriter:
     # -- shortening ------- ---------------------------------------------------------------------
 
     def crc_at(self, zxid: int) -> int:
-        """Return the checksum of the last row up to `zxid`, or `chain_base` if there is no such
-        row."""
+        """Return the checksum of the last row up to `zxid`, or else `chain_base`."""
         row: Any = self._execute(CRC_UP_TO, (zxid,)).fetchone()
         return int(row[1]) if row else self.meta.chain_base
 
@@ -311,8 +309,7 @@ class LogWriter:
         self.meta.incomplete_at = self.meta.cut
 
     def succeed(self, tree_id: bytes, generation: int, zxid: int, *, losses: int) -> None:
-        """Make this new log replace the lost log of the tree at `zxid`, and mark it as
-        incomplete."""
+        """Make this new log the incomplete replacement for the lost log of the tree at `zxid`."""
         with self.db:
             put_meta(self.db, {"id": tree_id, "losses": losses})
         self.replace(generation, zxid, (zxid >> 32, zxid >> 32))
@@ -418,8 +415,7 @@ class LogWriter:
         )
 
     def verify(self, after: int) -> Iterator[tuple[int, bytes]]:
-        """Yield (zxid, body) of the rows above `after`. Raises LogCorrupt at the first damaged
-        row."""
+        """Yield (zxid, body) of the rows above `after`. Raises LogCorrupt at a damaged row."""
         return _checked(self.db, self.path, after, MAX_ZXID, self.crc_at(after))
 
     def sync_main(self, pages: Iterable[int], patience: Patience) -> None:
@@ -523,8 +519,7 @@ class LogReader:
         return None if row is None else int(row[0])
 
     def row_bytes(self, after: int, upto: int) -> int:
-        """Estimate the mean size of the rows in (after, upto] from both ends of the range; 0 if it
-        is empty."""
+        """Estimate the mean size of the rows in (after, upto] from both ends; 0 without rows."""
         sizes = [
             size
             for order in ("", "DESC")
@@ -589,8 +584,7 @@ class LogReader:
         return row[0], row[1]
 
     def _joined_here(self, after: int, upto: int, size: int) -> tuple[int, bytes, list[int]]:
-        """Do the work of `joined` in Python, for large rows, which SQLite would read several
-        times."""
+        """Do the work of `joined` in Python, because SQLite would read large rows repeatedly."""
         bodies: list[bytes] = []
         with self.db:
             before, crc = self._chain_at(after)

@@ -41,8 +41,7 @@ class MarkClaims:
 
 
 class Mark:
-    """The mark file, open for writing. `claims` is its content at the time of opening, or None if
-    no slot was valid."""
+    """The mark file, open for writing. `claims` is its content when opened; None if invalid."""
 
     def __init__(self, folder: Path) -> None:
         self.path = folder / MARK_NAME

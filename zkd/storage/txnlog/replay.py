@@ -38,8 +38,7 @@ Txn = tuple[Any, ...]
 
 
 def replayer(settings: StorageSettings) -> EffectsOf:
-    """Return the `effects_of` for an `Engine`, which applies zkd/tree's rules to the tree on
-    disk."""
+    """Return the `effects_of` for an `Engine`: zkd/tree's rules, applied to the tree on disk."""
 
     def over(reader: TreeReader) -> Callable[[bytes], list[Effect]]:
         return TreeState(reader, cache_bytes=REPLAY_CACHE_BYTES, settings=settings.tree).apply

@@ -15,12 +15,7 @@ from typing import Any, Final, Protocol
 import apsw
 
 from zkd.base.jute.txn import HEADER_BYTES
-from zkd.storage.apache.log_file import (
-    LOG_HEADER_BYTES,
-    LOG_MAGIC,
-    Flaw,
-    read_records,
-)
+from zkd.storage.apache.log_file import LOG_HEADER_BYTES, LOG_MAGIC, Flaw, read_records
 from zkd.storage.txnlog.log import (
     CRC_UP_TO,
     READ_SLICE,
@@ -54,8 +49,7 @@ class ScannedLog(Protocol):
     """The log of a zkd or Apache ZooKeeper server, open for inspection."""
 
     def rows(self, after: int, upto: int, on_fault: OnFault) -> Iterator[Row]:
-        """Yield the intact transactions in (after, upto] in order, and pass each fault to
-        `on_fault`."""
+        """Yield the intact transactions in (after, upto], and pass each fault to `on_fault`."""
 
     def close(self) -> None:
         """Close the files."""
