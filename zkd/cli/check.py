@@ -15,7 +15,7 @@ from zkd.cli.progress import bar
 from zkd.config import Config
 from zkd.config.derived import storage_settings
 from zkd.ops.client.target import Target
-from zkd.ops.restore import stopped
+from zkd.ops.local.server_files import require_log
 from zkd.storage.repair.check import FileFinding
 from zkd.storage.repair.check import check as check_files
 from zkd.storage.repair.recovery import GivenUp
@@ -38,8 +38,12 @@ def check(target: Target, accept_log_end: bool, as_json: bool) -> None:
     Exit status: 1 if a problem is found.
     """
     server = target.files
-    stopped.require_log(server)
-    given_up = stopped.accept_log_end(server) if accept_log_end else None
+    require_log(server)
+    given_up = None
+    if accept_log_end:
+        from zkd.ops.restore import stopped  # slow to import
+
+        given_up = stopped.accept_log_end(server)
     with bar(as_json) as progress:
         findings = check_files(
             server.data_dir, server.data_log_dir, storage_settings(server).tree, progress

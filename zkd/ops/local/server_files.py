@@ -8,7 +8,7 @@ from typing import Final
 from zkd.base.errors import OperatorError
 from zkd.base.system import textfiles
 from zkd.config import Config
-from zkd.storage.files import TREES
+from zkd.storage.files import LOG_NAME, TREES, find_log
 from zkd.storage.treefile.stored_settings import log_dir_of
 
 HEAD_BYTES: Final = 64 << 10
@@ -59,3 +59,15 @@ def require_folders(config: Config) -> None:
                 str(folder),
                 "specify the server's CONFIG, or its dataDir with --data",
             )
+
+
+def require_log(server: Config) -> None:
+    """Raises OperatorError unless the server's directories and its log exist."""
+    require_folders(server)
+    if not find_log(server.data_log_dir).exists():
+        raise OperatorError(
+            f"{LOG_NAME} does not exist",
+            str(server.data_log_dir),
+            "if this is the server's dataLogDir, see docs/repair.md; otherwise specify the correct "
+            "directory",
+        )

@@ -22,7 +22,6 @@ from zkd.base.installation import shipped
 from zkd.base.system.files import make_durable
 from zkd.base.system.service_user import SERVICE_CONFIGS
 from zkd.config.loader import data_directories
-from zkd.ops.backup.destination import require_absolute
 from zkd.storage.apache.log_file import refuse_folders
 
 SHIPPED_PROGRAM = "/usr/bin/zkd"
@@ -150,6 +149,8 @@ def plan(config: Path, program: Path | None, root: Path) -> SystemdService:
     keys = configuration.examine(root / config.relative_to("/")).raw
     backup_folder = Path(keys["backup.to"]) if keys.get("backup.to") else None
     if backup_folder is not None:
+        from zkd.ops.backup.destination import require_absolute  # slow to import
+
         require_absolute(backup_folder)
         _refuse_hidden(
             backup_folder, "the backups", "set backup.to to a directory under /srv or /mnt"

@@ -26,14 +26,13 @@ from zkd.ops.archive.store import Store
 from zkd.ops.backup.destination import configured_store, is_configured
 from zkd.ops.local.histories import history_store
 from zkd.ops.local.processes import committed_of, folder_of_server, may_be_member
-from zkd.ops.local.server_files import require_folders
 from zkd.ops.restore.live import Plan, Preview, Request, first_plan, present_tree
 from zkd.ops.restore.past import PastTree, RestoreSource, require_same_ensemble
 from zkd.ops.snapshots.reading import native_file
 from zkd.storage import identity
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.engine import Engine
-from zkd.storage.files import END_SESSIONS_NAME, LOG_NAME, PENDING_RESTORES, find_log
+from zkd.storage.files import END_SESSIONS_NAME, PENDING_RESTORES, find_log
 from zkd.storage.repair.aside import Folders, put_aside
 from zkd.storage.repair.check import Progress, check, check_tree_readable
 from zkd.storage.repair.recovery import GivenUp
@@ -248,18 +247,6 @@ def _require_own(past: PastTree, server: Config) -> None:
                 require_related(past.ensemble, past.where, *folders, "--other-ensemble")
             return
         require_same_ensemble(past, server, present, present.node_count)
-
-
-def require_log(server: Config) -> None:
-    """Raises OperatorError unless the server's directories and its log exist."""
-    require_folders(server)
-    if not find_log(server.data_log_dir).exists():
-        raise OperatorError(
-            f"{LOG_NAME} does not exist",
-            str(server.data_log_dir),
-            "if this is the server's dataLogDir, see docs/repair.md; otherwise specify the correct "
-            "directory",
-        )
 
 
 def accept_log_end(server: Config) -> GivenUp:
