@@ -7,6 +7,9 @@ next to the code that handles them.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 INTERRUPTED = 130
 """The exit status of a program that was interrupted by Ctrl-C, as shells report it."""
 BAD_JSON = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
@@ -34,3 +37,12 @@ class OperatorError(Exception):
     def __str__(self) -> str:
         text = f"{self.where}: {self.what}" if self.where else self.what
         return f"{text}\n  to fix it: {self.mend}" if self.mend else text
+
+
+@contextmanager
+def os_errors_as(what: str, where: object, mend: str = "") -> Iterator[None]:
+    """Turn an OSError into an OperatorError that says `what`, followed by the system's reason."""
+    try:
+        yield
+    except OSError as error:
+        raise OperatorError(f"{what}: {error.strerror}", str(where), mend) from None

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import functools
 import os
 import time
 from collections.abc import Mapping
 from dataclasses import replace
-from functools import partial
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Final
 
@@ -46,7 +45,7 @@ def with_job(command: options.Command, *, reads: bool = False) -> options.Comman
     place, and runs with a umask that keeps its files private. If the command only `reads`, SERVER
     may be the directory of the backup."""
 
-    @functools.wraps(command)
+    @wraps(command)
     def run(target: Target, to: Path | None, settings: dict[str, str], **rest: Any) -> None:
         commands = {f"backup.{key}": rest.pop(key) for key in _COMMANDS}
         if to is not None and any(commands.values()):
@@ -73,7 +72,7 @@ def with_job(command: options.Command, *, reads: bool = False) -> options.Comman
     )(run)
 
 
-with_backup: Final = functools.partial(with_job, reads=True)
+with_backup: Final = partial(with_job, reads=True)
 
 
 # -- zkd backup, zkd backup list -------------------------------------------------------------------

@@ -23,7 +23,7 @@ def summary(plan: BenchPlan, result: Result) -> dict[str, Any]:
     """The result as a JSON object; times in microseconds."""
     p50, p90, p99, p999, top = result.quantiles_us(0.5, 0.9, 0.99, 0.999, 1.0)
     return {
-        "server": f"{plan.host}:{plan.port}",
+        "server": plan.server,
         "workload": plan.workload,
         "conns": plan.conns,
         "depth": plan.depth,

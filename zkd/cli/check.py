@@ -99,11 +99,7 @@ def _print(server: Config, findings: list[FileFinding], given_up: GivenUp | None
         if finding.mend:
             click.echo(f"  to fix it: {finding.mend}")
     where = ", ".join(dict.fromkeys(map(str, (server.data_dir, server.data_log_dir))))
-    click.echo(
-        f"{where}: {plural(len(findings), 'problem')} found"
-        if findings
-        else f"{where}: no problems found"
-    )
+    click.echo(f"{where}: {plural(len(findings), 'problem') if findings else 'no problems'} found")
 
 
 def _accepted(given_up: GivenUp) -> list[str]:

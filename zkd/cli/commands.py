@@ -26,70 +26,59 @@ from zkd.cli.serve import USAGE as SERVE_USAGE
 
 @dataclass(frozen=True, slots=True)
 class Subcommand:
-    """A subcommand: its module below zkd.cli, its name there, and the line that describes it."""
+    """A subcommand: its module below zkd.cli, and the line that describes it. `function` is its
+    name in that module, if that is not the last word of the command."""
 
     module: str
-    attribute: str
     help: str
+    function: str = ""
 
 
 TABLE = {
-    "serve": Subcommand("commands", "serve", "Run a server in the foreground."),
-    "init": Subcommand("init", "init", "Create a server's directories and myid file."),
-    "install-service": Subcommand(
-        "install_service", "install_service", "Install a systemd service for a server."
-    ),
-    "reload": Subcommand("reload", "reload", "Reload a server (used by systemctl reload)."),
-    "container": Subcommand(
-        "container", "container", "Run a server configured by environment variables."
-    ),
-    "config": Subcommand("config", "config", "Check and explain a configuration file."),
-    "status": Subcommand("status", "status", "Show the state of running servers."),
-    "top": Subcommand("top", "top", "Show a live view of a server."),
-    "timeline": Subcommand(
-        "timeline", "timeline", "Show elections, crashes, expirations and stalls."
-    ),
-    "locks": Subcommand("locks", "locks", "Show the holders and waiters of a lock."),
-    "shell": Subcommand("shell", "shell", "Read and change znodes, like zkCli."),
-    "subtree": Subcommand("subtree", "subtree", "Export a subtree to a file, or import one."),
-    "cp": Subcommand("subtree", "cp", "Copy znodes within an ensemble."),
-    "du": Subcommand("subtree", "du", "Show znode counts and data sizes by subtree."),
-    "sessions": Subcommand("sessions", "sessions", "List sessions and their ephemeral znodes."),
-    "tenants": Subcommand("tenants", "tenants", "Show each tenant's usage and limits."),
-    "requests": Subcommand("requests", "requests", "Show a server's recent requests."),
-    "log": Subcommand("log", "log", "Inspect a transaction log."),
-    "history": Subcommand("history", "history", "List who changed a znode, and when."),
-    "history callers": Subcommand(
-        "history", "callers", "Answer a `zkd history` query from another member."
-    ),
-    "show": Subcommand("past_trees", "show", "Show a znode as it was at a point in time."),
-    "diff": Subcommand("past_trees", "diff", "Compare the tree at two points in time."),
-    "sql": Subcommand("sql", "sql", "Query znodes, sessions and history with SQL."),
-    "shed": Subcommand("sessions", "shed", "Move some of a server's clients to other servers."),
-    "ensemble": Subcommand(
-        "ensemble.command", "ensemble", "Create, inspect, restart or change an ensemble."
-    ),
-    "leader": Subcommand("leader", "leader", "Transfer leadership to another member."),
-    "snapshot": Subcommand("snapshot", "snapshot", "Take a snapshot of a server's tree."),
-    "snapshot dump": Subcommand("snapshot_contents", "dump", "Print the znodes of a snapshot."),
-    "snapshot compare": Subcommand("snapshot_contents", "compare", "Compare two snapshots."),
-    "backup": Subcommand("backup", "backup", "Back up a server, once or continuously."),
-    "backup list": Subcommand("backup", "listing", "Show what a backup can restore."),
-    "backup verify": Subcommand("backup", "verify", "Verify a backup by restoring it."),
-    "restore": Subcommand(
-        "restore", "restore", "Restore the tree or a subtree to a point in time."
-    ),
-    "import": Subcommand("apache_import", "import_", "Import Apache ZooKeeper data directories."),
-    "export": Subcommand("apache_export", "export", "Export data in Apache ZooKeeper's format."),
-    "purge": Subcommand("snapshot", "purge", "Remove old snapshots."),
-    "check": Subcommand("check", "check", "Check a server's files for damage."),
-    "doctor": Subcommand("doctor", "doctor", "Diagnose problems of running servers."),
-    "tls": Subcommand("tls", "tls", "Create, check and renew certificates."),
-    "users": Subcommand("users", "users", "Manage SASL users and their passwords."),
-    "plugins": Subcommand("plugins", "plugins", "List the installed plugins."),
-    "bench": Subcommand("bench", "bench", "Benchmark a server."),
-    "version": Subcommand("version", "version", "Show the version of zkd."),
-    "help": Subcommand("commands", "help_", "Show help for zkd or for a command."),
+    "serve": Subcommand("commands", "Run a server in the foreground."),
+    "init": Subcommand("init", "Create a server's directories and myid file."),
+    "install-service": Subcommand("install_service", "Install a systemd service for a server."),
+    "reload": Subcommand("reload", "Reload a server (used by systemctl reload)."),
+    "container": Subcommand("container", "Run a server configured by environment variables."),
+    "config": Subcommand("config", "Check and explain a configuration file."),
+    "status": Subcommand("status", "Show the state of running servers."),
+    "top": Subcommand("top", "Show a live view of a server."),
+    "timeline": Subcommand("timeline", "Show elections, crashes, expirations and stalls."),
+    "locks": Subcommand("locks", "Show the holders and waiters of a lock."),
+    "shell": Subcommand("shell", "Read and change znodes, like zkCli."),
+    "subtree": Subcommand("subtree", "Export a subtree to a file, or import one."),
+    "cp": Subcommand("subtree", "Copy znodes within an ensemble."),
+    "du": Subcommand("subtree", "Show znode counts and data sizes by subtree."),
+    "sessions": Subcommand("sessions", "List sessions and their ephemeral znodes."),
+    "tenants": Subcommand("tenants", "Show each tenant's usage and limits."),
+    "requests": Subcommand("requests", "Show a server's recent requests."),
+    "log": Subcommand("log", "Inspect a transaction log."),
+    "history": Subcommand("history", "List who changed a znode, and when."),
+    "history callers": Subcommand("history", "Answer a `zkd history` query from another member."),
+    "show": Subcommand("past_trees", "Show a znode as it was at a point in time."),
+    "diff": Subcommand("past_trees", "Compare the tree at two points in time."),
+    "sql": Subcommand("sql", "Query znodes, sessions and history with SQL."),
+    "shed": Subcommand("sessions", "Move some of a server's clients to other servers."),
+    "ensemble": Subcommand("ensemble.command", "Create, inspect, restart or change an ensemble."),
+    "leader": Subcommand("leader", "Transfer leadership to another member."),
+    "snapshot": Subcommand("snapshot", "Take a snapshot of a server's tree."),
+    "snapshot dump": Subcommand("snapshot_contents", "Print the znodes of a snapshot."),
+    "snapshot compare": Subcommand("snapshot_contents", "Compare two snapshots."),
+    "backup": Subcommand("backup", "Back up a server, once or continuously."),
+    "backup list": Subcommand("backup", "Show what a backup can restore.", "listing"),
+    "backup verify": Subcommand("backup", "Verify a backup by restoring it."),
+    "restore": Subcommand("restore", "Restore the tree or a subtree to a point in time."),
+    "import": Subcommand("apache_import", "Import Apache ZooKeeper data directories.", "import_"),
+    "export": Subcommand("apache_export", "Export data in Apache ZooKeeper's format."),
+    "purge": Subcommand("snapshot", "Remove old snapshots."),
+    "check": Subcommand("check", "Check a server's files for damage."),
+    "doctor": Subcommand("doctor", "Diagnose problems of running servers."),
+    "tls": Subcommand("tls", "Create, check and renew certificates."),
+    "users": Subcommand("users", "Manage SASL users and their passwords."),
+    "plugins": Subcommand("plugins", "List the installed plugins."),
+    "bench": Subcommand("bench", "Benchmark a server."),
+    "version": Subcommand("version", "Show the version of zkd."),
+    "help": Subcommand("commands", "Show help for zkd or for a command.", "help_"),
 }
 
 GROUPS = {
@@ -153,8 +142,9 @@ class Subcommands(click.Group):
         entry = TABLE.get(cmd_name)
         if entry is None:
             return None
-        command = getattr(importlib.import_module(f"zkd.cli.{entry.module}"), entry.attribute)
-        assert isinstance(command, click.Command), f"{entry.module}.{entry.attribute}"
+        function = entry.function or cmd_name.split()[-1].replace("-", "_")
+        command = getattr(importlib.import_module(f"zkd.cli.{entry.module}"), function)
+        assert isinstance(command, click.Command), f"{entry.module}.{function}"
         return command
 
     def resolve_command(

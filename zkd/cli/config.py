@@ -74,7 +74,10 @@ def check(
         settings["dataLogDir"] = str(target.log_dir)
     examined = examine_here(file, settings, strict=strict, measured=measured)
     if examined.config is not None:
-        examined = replace(examined, findings=_with_dry_run(examined.config, examined))
+        from zkd.server.supervisor import dry_run  # imports most of the server
+
+        tried = dry_run.findings(examined.config, with_plugins=not examined.errors)
+        examined = replace(examined, findings=(*examined.findings, *tried))
     if connect and examined.config is not None and not examined.errors:
         probed = probe_back_ends(examined.config.raw)
         examined = replace(examined, findings=(*examined.findings, *probed))
@@ -101,12 +104,6 @@ def keys() -> None:
 def sample_() -> None:
     """Print a sample configuration file with the description and default of every key."""
     click.echo(sample(), nl=False)
-
-
-def _with_dry_run(config: Config, examined: Examination) -> tuple[Finding, ...]:
-    from zkd.server.supervisor import dry_run  # imports most of the server
-
-    return (*examined.findings, *dry_run.findings(config, with_plugins=not examined.errors))
 
 
 def _report(file: Path, examined: Examination, listed: Sequence[KeyRow]) -> dict[str, Any]:

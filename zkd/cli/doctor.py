@@ -11,7 +11,7 @@ from typing import Final
 import click
 
 from zkd.base.errors import OperatorError
-from zkd.cli import options, terminal
+from zkd.cli import options
 from zkd.cli.terminal import say, tell
 from zkd.config import Config
 from zkd.config.exposures import Exposure
@@ -247,9 +247,9 @@ def bundle(
     if as_json:
         options.print_json({"file": str(file), "parts": parts, "missing": missing})
         return
-    terminal.say(f"wrote {file}: {len(parts)} files, {file.stat().st_size} bytes")
+    say(f"wrote {file}: {len(parts)} files, {file.stat().st_size} bytes")
     for line in missing:
-        terminal.say(f"missing: {line}")
+        say(f"missing: {line}")
 
 
 def _file_and_server(paths: Sequence[Path]) -> tuple[Path | None, Path | None]:

@@ -26,6 +26,7 @@ NOTHING_CHANGED: Final = "nothing was changed"
 _PARTLY_DONE: Final = "the command may have made some of its changes"
 _MAY_TAKE_EFFECT: Final = "the change may still take effect; `zkd ensemble` shows the members"
 _OLD_OR_NEW: Final = "has either its previous data or all of the new data"
+_CHANGES_OF_MEMBERS: Final = ("add", "remove", "replace", "promote", "demote")
 _STATE: Final = {
     "backup": "the files that were sent remain valid; the next backup sends the rest",
     "cp": "the znodes that were copied remain; delete the copy before you repeat the command",
@@ -35,16 +36,9 @@ _STATE: Final = {
     "repeat the command with a zxid or a time, not an age or --undo",
     "snapshot": "no incomplete snapshot was kept",
     "leader move": _MAY_TAKE_EFFECT,
-    "ensemble add": _MAY_TAKE_EFFECT,
-    "ensemble remove": _MAY_TAKE_EFFECT,
-    "ensemble replace": _MAY_TAKE_EFFECT,
-    "ensemble promote": _MAY_TAKE_EFFECT,
-    "ensemble demote": _MAY_TAKE_EFFECT,
+    **{f"ensemble {verb}": _MAY_TAKE_EFFECT for verb in _CHANGES_OF_MEMBERS},
     # These commands add their own notes.
-    "bench": "",
-    "ensemble restart": "",
-    "ensemble upgrade": "",
-    "shell": "",
+    **dict.fromkeys(("bench", "ensemble restart", "ensemble upgrade", "shell"), ""),
 }
 
 

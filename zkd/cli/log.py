@@ -15,7 +15,7 @@ from zkd.base.jute.changes import TxnChange
 from zkd.base.jute.names import OP_LABELS
 from zkd.base.jute.protocol import Op
 from zkd.cli import options
-from zkd.cli.tables import RowPrinter
+from zkd.cli.tables import RowPrinter, show
 from zkd.cli.znodes import data_text
 from zkd.ops.archive.history import time_text
 from zkd.ops.client.target import Target
@@ -187,7 +187,6 @@ def stats(target: Target, as_json: bool, **which: Any) -> None:
 
 
 def _print_stats(shown: dict[str, Any]) -> None:
-    from zkd.cli.tables import show
 
     for name in ("first", "last"):
         if shown[name]:

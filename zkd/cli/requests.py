@@ -40,11 +40,8 @@ def _cells(row: RequestRow) -> tuple[object, ...]:
     more = len(row.operations) - 1
     path = f"{row.path} and {more} more" if more > 0 else row.path
     client = row.client or ("the server" if row.session == "0x0" else "unknown")
-    op = row.operation
-    part = next(
-        (operation["operation"] for operation in row.operations if operation["path"] == row.path),
-        op,
-    )
-    op = op if part == op else f"{op}: {part}"
+    parts = (part["operation"] for part in row.operations if part["path"] == row.path)
+    part = next(parts, row.operation)
+    op = part if part == row.operation else f"{row.operation}: {part}"
     head = (row.time, client, row.session, op, path, row.bytes, row.together)
     return (*head, row.ms or "", row.zxid, row.result)

@@ -7,6 +7,7 @@ import click
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.cli import options
+from zkd.cli.tables import show
 from zkd.ops.client.target import Target
 from zkd.ops.local.members import Replies
 from zkd.ops.local.sessions import SessionRow, sessions_at, shed_at
@@ -48,11 +49,8 @@ def _client(row: SessionRow, replies: Replies | None) -> str:
 
 
 def _print_one(row: SessionRow, replies: Replies | None) -> None:
-    expiry = (
-        ""
-        if row.expires_in_ms is None
-        else (f", expires in {row.expires_in_ms} ms without a heartbeat")
-    )
+    left_ms = row.expires_in_ms
+    expiry = "" if left_ms is None else f", expires in {left_ms} ms without a heartbeat"
     click.echo(f"session     {row.session}")
     click.echo(f"timeout     {row.timeout_ms} ms{expiry}")
     click.echo(f"client      {printable(_client(row, replies))}")
@@ -66,7 +64,6 @@ def _print_one(row: SessionRow, replies: Replies | None) -> None:
 
 
 def _print(rows: list[SessionRow], replies: Replies | None) -> None:
-    from zkd.cli.tables import show
 
     titles = ["Session", "Timeout ms", "Client", "Front-end", "Ephemerals"]
     titles += ["Server"] * (replies is not None)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import nullcontext
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 import click
 
@@ -25,6 +25,8 @@ from zkd.base.jute.records import ACL, WORLD_ALL, Stat
 from zkd.cli import streams
 from zkd.cli.shell_follow import FollowingShell, states
 from zkd.cli.shell_text import Arguments, ShellError, hex_dump, java_list, stat_lines
+from zkd.config import Config, properties
+from zkd.config.servers import parse_membership
 from zkd.ops.client import quotas, requests
 from zkd.ops.client.session import ZkError
 from zkd.ops.client.subtree.lines import TTL_MAX_MS
@@ -40,9 +42,6 @@ from zkd.ops.client.text import (
     some_of,
     stat_object,
 )
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 CONFIG_NODE = "/zookeeper/config"
 DELETE_BATCH = 1000
@@ -390,12 +389,10 @@ def _create_mode(a: Arguments) -> int:
         raise ShellError("TTLs cannot be used with Container znodes")
     if container:
         return CreateMode.CONTAINER
+    if ttl and sequential:
+        return CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL
     if ttl:
-        return (
-            CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL
-            if sequential
-            else CreateMode.PERSISTENT_WITH_TTL
-        )
+        return CreateMode.PERSISTENT_WITH_TTL
     return CreateMode.EPHEMERAL * ephemeral | CreateMode.PERSISTENT_SEQUENTIAL * sequential
 
 
@@ -549,9 +546,6 @@ def reconfig(shell: Surroundings, a: Arguments) -> None:
 
 def _members(file: str) -> str:
     """The membership in a dynamic configuration file, as reconfig sends it."""
-    from zkd.config import properties  # slow to import, and no other command needs it
-    from zkd.config.servers import parse_membership
-
     try:
         return parse_membership(properties.decode(Path(file).read_bytes())).text()
     except OSError as error:

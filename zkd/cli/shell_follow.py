@@ -15,7 +15,7 @@ from typing import Final, Protocol, TypeVar
 
 from zkd.base.jute.protocol import Err
 from zkd.base.jute.records import Stat
-from zkd.ops.client.session import Client, ZkError
+from zkd.ops.client.session import Client, ZkError, ignoring
 from zkd.ops.client.text import explain, json_line
 
 Value = TypeVar("Value")
@@ -82,10 +82,7 @@ def _watched(
 ) -> tuple[Value, Stat] | None:
     """Read a znode and watch it. If it is missing, watch for its creation and return None."""
     while True:
-        try:
+        with ignoring(Err.NO_NODE):
             return read(path, True)
-        except ZkError as error:
-            if error.code != Err.NO_NODE:
-                raise
         if shell.client.exists(path, watch=True) is None:
             return None

@@ -13,48 +13,35 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import KW_ONLY, dataclass
-from typing import TYPE_CHECKING
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.jute.protocol import Err
 from zkd.cli.shell_commands import COMMANDS, FILE, CommandSpec, Typist
 from zkd.cli.shell_text import Arguments, ShellError, harmless, split
+from zkd.config import Config
 from zkd.ops.client.connection import CLOSED
-from zkd.ops.client.server_status import DIAGNOSIS_S, wait_for
-from zkd.ops.client.server_status import reason as reasons
+from zkd.ops.client.server_status import DIAGNOSIS_S, reason, wait_for
 from zkd.ops.client.session import Client, WatchedEvent, ZkError
 from zkd.ops.client.text import NotSent, explain
 from zkd.ops.client.tls import Tls
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 HISTORY_SHOWN = 11
 NOT_FOUND = 127
 
 OWN_COMMANDS = {
-    "connect": "host:port",
-    "exit": "",
-    "help": "[command]",
-    "history": "",
-    "printwatches": "on|off",
-    "quit": "",
-    "redo": "cmdno",
+    "close": ("", "Close the session."),
+    "connect": ("host:port", "Open a new session, with another server if one is given."),
+    "exit": ("", "Exit the shell."),
+    "help": ("[command]", "List the commands, or describe one command."),
+    "history": ("", "List the recent commands with their numbers."),
+    "printwatches": ("on|off", "Turn the printing of watch events on or off."),
+    "quit": ("", "Exit the shell."),
+    "redo": ("cmdno", "Run the command with this number again."),
 }
-_DESCRIPTIONS = {
-    "close": "Close the session.",
-    "connect": "Open a new session, with another server if one is given.",
-    "exit": "Exit the shell.",
-    "help": "List the commands, or describe one command.",
-    "history": "List the recent commands with their numbers.",
-    "printwatches": "Turn the printing of watch events on or off.",
-    "quit": "Exit the shell.",
-    "redo": "Run the command with this number again.",
-}
-"""The help of the commands that are not in `COMMANDS`."""
+"""The arguments and the help of the commands that are not in `COMMANDS`."""
 
 
 class Quit(Exception):
@@ -168,8 +155,10 @@ class Shell:
         except ZkError as error:
             self.err(explain(error))
             self._login_refused = self._client is not None and not self._client.alive
-            if error.code == Err.CONNECTION_LOSS and (reason := self._hindrance()):
-                self.err(f"{self.hosts}: {reason}")
+            if error.code == Err.CONNECTION_LOSS:
+                hosts = self._client.hosts if self._client is not None else self.hosts
+                if why := reason(hosts, min(self.connect_timeout_s, DIAGNOSIS_S), self.tls):
+                    self.err(f"{self.hosts}: {why}")
             self.status = 1
         except NotSent as error:
             self.err(str(error))
@@ -181,9 +170,6 @@ class Shell:
         name, rest = words[0], words[1:]
         if name in OWN_COMMANDS:
             self._own(name, rest)
-            return
-        if name == "close":
-            self.client.close()
             return
         command = COMMANDS.get(name)
         if command is None:
@@ -219,10 +205,6 @@ class Shell:
             raise ShellError(what)
         self.err(f"ignored: {what}")
 
-    def _hindrance(self) -> str:
-        hosts = self._client.hosts if self._client is not None else self.hosts
-        return reasons(hosts, min(self.connect_timeout_s, DIAGNOSIS_S), self.tls)
-
     def _wait_connected(self) -> None:
         """Wait for a connection, and print what delays it. Raises ShellError."""
         within_s, began = self.connect_timeout_s, time.monotonic()
@@ -239,6 +221,8 @@ class Shell:
             raise Quit
         if name == "help":
             self.out(usage(rest[0] if rest else None))
+        elif name == "close":
+            self.client.close()
         elif name == "connect":
             try:
                 self.connect(rest[0] if rest else self.hosts)
@@ -272,7 +256,7 @@ class Shell:
 
 def names() -> list[str]:
     """All commands, in alphabetical order."""
-    return sorted([*COMMANDS, *OWN_COMMANDS, "close"])
+    return sorted([*COMMANDS, *OWN_COMMANDS])
 
 
 def _unknown(name: str) -> ShellError:
@@ -291,20 +275,18 @@ def usage(name: str | None = None) -> str:
         return "\n".join(rows + [f"\t{_usage_line(known)}" for known in names()])
     if name not in names():
         raise _unknown(name)
-    about = COMMANDS[name].run.__doc__ if name in COMMANDS else _DESCRIPTIONS[name]
+    about = COMMANDS[name].run.__doc__ if name in COMMANDS else OWN_COMMANDS[name][1]
     return _usage_line(name) + (f"\n\t{' '.join(about.split())}" if about else "")
 
 
 def _usage_line(name: str) -> str:
     command = COMMANDS.get(name)
-    return (command.usage_line if command else f"{name} {OWN_COMMANDS.get(name, '')}").rstrip()
+    return (command.usage_line if command else f"{name} {OWN_COMMANDS[name][0]}").rstrip()
 
 
 def run_lines(shell: Shell, lines: Iterable[str]) -> int:
     """Run lines that are not typed by a person; the status of the last command."""
-    try:
+    with suppress(Quit):
         for text in lines:
             shell.line(text.rstrip("\n"))
-    except Quit:
-        pass
     return shell.status

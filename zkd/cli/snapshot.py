@@ -60,7 +60,8 @@ def snapshot(
     Use `zkd snapshot dump` and `zkd snapshot compare` to inspect snapshots. If your configuration
     file is named `dump` or `compare`, run this command in its directory.
     """
-    scheduled = scheduled or _is_unit()
+    # A timer's unit without --scheduled: systemd has started this very process.
+    scheduled = scheduled or os.environ.get("SYSTEMD_EXEC_PID") == str(os.getpid())
     if scheduled and (target.is_named or "dataDir" not in settings):
         target.refuse_address()
     config = target.files_with(settings)
@@ -94,11 +95,6 @@ def _wait_for_slot(config: Config) -> None:
     if wait_s and os.isatty(2):
         click.echo(f"waiting {wait_s:.0f} s for this member's slot (snapshot.slot)", err=True)
     time.sleep(wait_s)
-
-
-def _is_unit() -> bool:
-    """Whether systemd has started this very process, as a timer's unit without --scheduled does."""
-    return os.environ.get("SYSTEMD_EXEC_PID") == str(os.getpid())
 
 
 @click.command()

@@ -13,7 +13,7 @@ import click
 
 from zkd.base.escape import printable
 from zkd.base.units import duration, size
-from zkd.cli import options, terminal
+from zkd.cli import options, tables, terminal
 from zkd.ops.client.server_status import ServerStatus
 from zkd.ops.client.target import Target
 from zkd.ops.diagnosis.checkup import awaited_statuses
@@ -88,7 +88,9 @@ def rows(statuses: list[ServerStatus]) -> list[list[str]]:
     table = [["Serving", *map(_serves, statuses)]]
     for name, (title, show) in FACTS.items():
         if any(name in s.facts for s in statuses):
-            table.append([title, *(_shown(s.facts, name, show) for s in statuses)])
+            table.append(
+                [title, *(show(s.facts[name]) if name in s.facts else "" for s in statuses)]
+            )
         if name == "mode":
             table.append(["Latency min/avg/max ms", *(_latency(s.facts) for s in statuses)])
     if any(s.facts.get("problems") for s in statuses):
@@ -96,10 +98,6 @@ def rows(statuses: list[ServerStatus]) -> list[list[str]]:
     for process in sorted({name for s in statuses for name in s.processes}):
         table.append([process, *(_process(s.processes.get(process, {})) for s in statuses)])
     return table
-
-
-def _shown(facts: Mapping[str, Any], name: str, show: Callable[[Any], str]) -> str:
-    return show(facts[name]) if name in facts else ""
 
 
 def _latency(facts: Mapping[str, Any]) -> str:
@@ -122,31 +120,19 @@ def _serves(status: ServerStatus) -> str:
     return "yes" if status.usable else f"no writes: {status.error}"
 
 
-def _overview(statuses: list[ServerStatus]) -> list[list[str]]:
-    """One line for each server, with the values in which servers should not differ much."""
-    table = []
-    for server in statuses:
-        serves = "yes" if server.usable else "no writes" if server.serving else "no"
-        names = ("mode", "zxid", "node_count", "connections")
-        table.append([server.server, serves, *(str(server.facts.get(name, "")) for name in names)])
-    return table
-
-
 def print_table(statuses: list[ServerStatus]) -> None:
     """Print what fits into the terminal; in a pipe or file the table is as wide as it has to be."""
     from rich.console import Console
     from rich.table import Table
 
-    from zkd.cli.tables import plain, width_of
-
     room = terminal.columns()
     console = Console(highlight=False)
     table = Table("", header_style="bold")
     for server in statuses:
-        table.add_column(plain(server.server), overflow="fold")
+        table.add_column(tables.plain(server.server), overflow="fold")
     for row in rows(statuses):
-        table.add_row(*map(plain, row))
-    console.width = width_of(console, table)
+        table.add_row(*map(tables.plain, row))
+    console.width = tables.width_of(console, table)
     if room is None or console.width <= room:
         console.print(table)
     elif lines := _narrow(statuses, room):
@@ -188,9 +174,13 @@ def _narrow(statuses: list[ServerStatus], room: int) -> list[str]:
 
 
 def _print_overview(statuses: list[ServerStatus]) -> None:
-    from zkd.cli.tables import show
-
-    show(("Server", "Serving", "Mode", "Zxid", "Znodes", "Connections"), _overview(statuses))
+    """Print one line for each server, with the values in which servers should not differ much."""
+    table = []
+    for server in statuses:
+        serves = "yes" if server.usable else "no writes" if server.serving else "no"
+        names = ("mode", "zxid", "node_count", "connections")
+        table.append([server.server, serves, *(server.facts.get(name, "") for name in names)])
+    tables.show(("Server", "Serving", "Mode", "Zxid", "Znodes", "Connections"), table)
     for server in statuses:
         for text in filter(None, (server.error, *server.facts.get("problems", ()))):
             terminal.say(f"{server.server}: {text}")

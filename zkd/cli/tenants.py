@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from zkd.cli import options
+from zkd.cli.tables import show
 from zkd.ops.client.target import Target
 from zkd.ops.local.tenants import TenantRow, tenants_at
 
@@ -35,7 +36,6 @@ def _of(used: int | None, limit: int | None) -> str:
 
 
 def _print(rows: list[TenantRow]) -> None:
-    from zkd.cli.tables import show
 
     cells = (
         (

@@ -86,10 +86,6 @@ def _serve(file: Path, overrides: dict[str, str], ready: Callable[[], None] | No
         return 2 if isinstance(error, configuration.ConfigError) else 1
 
 
-def _start_foreground(file: Path) -> int:
-    return _serve(file, _overrides(file))
-
-
 def _start(file: Path) -> int:
     print("Starting zookeeper ... ", end="", flush=True)
     try:
@@ -156,10 +152,6 @@ def _stop(file: Path) -> int:
     return 0
 
 
-def _restart(file: Path) -> int:
-    return _stop(file) or _start(file)
-
-
 def _status(file: Path) -> int:
     from zkd.ops.client import java_client
     from zkd.ops.client.java_client import JavaClient
@@ -194,10 +186,10 @@ def _print_command(file: Path) -> int:
 
 _ACTIONS: dict[str, Callable[[Path], int]] = {
     "start": _start,
-    "start-foreground": _start_foreground,
+    "start-foreground": lambda file: _serve(file, _overrides(file)),
     "stop": _stop,
     "version": _version,
-    "restart": _restart,
+    "restart": lambda file: _stop(file) or _start(file),
     "status": _status,
     "print-cmd": _print_command,
 }

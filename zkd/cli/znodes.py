@@ -37,7 +37,12 @@ def data_text(data: bytes | None) -> str:
 def print_node(node: SnapshotNode, with_data: bool, as_json: bool) -> None:
     """Print a znode: path, type, Stat, ACL and, if asked for, data."""
     if not as_json:
-        print(_node_text(node, with_data))
+        print(f"{printable(node.path)}\n  type = {type_text(node)}")
+        for name, value in vars(client_stat(node)).items():
+            print(f"  {name} = {field_text(name, value)}")
+        print(f"  acl = {acl_text(node)}")
+        if with_data:
+            print(f"  {data_text(node.data)}")
         return
     shown = {
         "path": node.path,
@@ -46,18 +51,6 @@ def print_node(node: SnapshotNode, with_data: bool, as_json: bool) -> None:
         "acl": acl_entries(node),
     }
     options.print_json({**shown, **data_fields(node.data)} if with_data else shown, flush=False)
-
-
-def _node_text(node: SnapshotNode, with_data: bool) -> str:
-    """Return a znode as lines for a terminal: its path, then one indented line for each field."""
-    lines = [printable(node.path), f"  type = {type_text(node)}"]
-    lines += [
-        f"  {name} = {field_text(name, value)}" for name, value in vars(client_stat(node)).items()
-    ]
-    lines.append(f"  acl = {acl_text(node)}")
-    if with_data:
-        lines.append(f"  {data_text(node.data)}")
-    return "\n".join(lines)
 
 
 def difference_line(difference: Difference) -> str:

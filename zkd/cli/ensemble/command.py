@@ -11,6 +11,7 @@ from zkd.cli.ensemble.change import add, demote, promote, remove, replace
 from zkd.cli.ensemble.create import create, install
 from zkd.cli.ensemble.recover import fork, recover
 from zkd.cli.ensemble.restart import restart, upgrade
+from zkd.cli.tables import plain, width_of
 from zkd.ops.client.addresses import DEFAULT_PORT
 from zkd.ops.client.target import Target
 from zkd.ops.ensemble.member import MemberInfo, Survey
@@ -186,8 +187,6 @@ def print_table(ensemble: Survey) -> None:
     """Print the members and the remarks. Only a terminal gets long names folded."""
     from rich.console import Console
     from rich.table import Table
-
-    from zkd.cli.tables import plain, width_of
 
     console = Console(highlight=False)
     table = Table(box=None, padding=(0, 1, 0, 0), header_style="bold")

@@ -20,7 +20,9 @@ from zkd.ops.ensemble.secured.directory import is_new
 from zkd.ops.ensemble.secured.texts import Choices
 from zkd.ops.local.units import STATE
 
-_PORT = click.IntRange(1, 65535)
+
+def _port(name: str, default: int, text: str) -> options.Decorator:
+    return options.Shared(name, type=click.IntRange(1, 65535))(text, default=default)
 
 
 @click.command()
@@ -31,20 +33,11 @@ _PORT = click.IntRange(1, 65535)
 @click.option("--user", "users", multiple=True, metavar="NAME",
               help="Create a certificate, a login and the znode /NAME for an application; may be "
               "repeated.")  # fmt: skip
-@click.option("--client-port", type=_PORT, default=2281, show_default=True, help="Client port.")
-@click.option(
-    "--quorum-port",
-    type=_PORT,
-    default=2888,
-    show_default=True,
-    help="Quorum port, on which the leader listens.",
-)
-@click.option("--election-port", type=_PORT, default=3888, show_default=True,
-              help="Leader election port.")  # fmt: skip
-@click.option("--metrics-port", type=_PORT, default=7000, show_default=True,
-              help="Metrics port for Prometheus.")  # fmt: skip
-@click.option("--admin-port", type=_PORT, default=8080, show_default=True,
-              help="Admin server port, on loopback.")  # fmt: skip
+@_port("--client-port", 2281, "Client port.")
+@_port("--quorum-port", 2888, "Quorum port, on which the leader listens.")
+@_port("--election-port", 3888, "Leader election port.")
+@_port("--metrics-port", 7000, "Metrics port for Prometheus.")
+@_port("--admin-port", 8080, "Admin server port, on loopback.")
 @click.option("--config-dir", metavar="PATH", default="", show_default=str(SERVICE_CONFIGS),
               help="A member's config directory; may contain {id} and {host}.")  # fmt: skip
 @click.option("--data-dir", metavar="PATH", default="", show_default=str(STATE),

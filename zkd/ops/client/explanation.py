@@ -10,9 +10,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
 from zkd.base.jute.protocol import Perm
+from zkd.config import Config
 from zkd.config.default_acls import PREFIX
 from zkd.ops.client.text import permissions
 from zkd.plugins.auth import AuthRegistry
@@ -22,9 +23,6 @@ from zkd.tree.acl import SUPER, UNDECIDED, Identity
 from zkd.tree.default_acls import DefaultAcls
 from zkd.tree.errors import Undecided
 from zkd.tree.paths import parent_and_name
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 Entry = tuple[int, str, str]
 Verdict = Literal["allowed", "refused", "unknown"]
@@ -102,14 +100,8 @@ def operation_named(name: str) -> str | None:
 
 def operation_needing(perms: int) -> str | None:
     """The first key of OPERATIONS that needs exactly these permissions."""
-    return next(
-        (
-            operation
-            for operation in OPERATIONS
-            if OPERATIONS[operation] == perms and perms in _NAMES
-        ),
-        None,
-    )
+    needing = (operation for operation, needed in OPERATIONS.items() if needed == perms)
+    return next(needing, None) if perms in _NAMES else None
 
 
 def deciding_path(operation: str, path: str) -> str:

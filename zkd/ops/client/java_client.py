@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TypeVar
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.sasl import gss, jaas
 from zkd.base.sasl.java_properties import JAAS_FILE
 from zkd.config import Config, ConfigError, Examination, keys, properties
@@ -31,11 +31,9 @@ _NOT_APPLIED = ("ssl.crl", "ssl.ocsp", "ssl.enabledProtocols", "ssl.ciphersuites
 
 def read_properties(file: Path) -> dict[str, str]:
     """Return the properties in a file, without the prefix `zookeeper.`. Raises OperatorError."""
-    try:
+    mend = "specify a file of client properties that this user can read"
+    with os_errors_as("cannot be read", file, mend):
         entries, bad = properties.parse(properties.decode(file.read_bytes()))
-    except OSError as error:
-        mend = "specify a file of client properties that this user can read"
-        raise OperatorError(f"cannot be read: {error.strerror}", str(file), mend) from None
     if bad:
         raise OperatorError(bad[0].what, f"{file}:{bad[0].line}", "write a backslash as \\\\")
     return {entry.key.removeprefix(keys.PREFIX): entry.value.strip() for entry in entries}

@@ -80,6 +80,10 @@ class BenchPlan:
     tls: Tls | None = None
     logins: tuple[tuple[str, str], ...] = field(default=(), repr=False)
 
+    @property
+    def server(self) -> str:
+        return f"{self.host}:{self.port}"
+
 
 def plan_for(target: Target, root: str, **choices: Any) -> BenchPlan:
     """Return the plan for the first server of a target. `root` is relative to its chroot."""
@@ -168,9 +172,6 @@ class Bench:
         body = string(path) + buffer(self.values[key]) + _ANY_VERSION
         return _Request(Op.SET_DATA, path, key, body)
 
-    def _delete(self, path: str) -> _Request:
-        return _Request(Op.DELETE, path, -1, string(path) + _ANY_VERSION)
-
     def _read(self, op: int) -> _Request:
         key = int(self.random.random() * self.plan.keys)
         return _Request(op, self.paths[key], key, self._reads[key])
@@ -222,7 +223,7 @@ class Bench:
         if self.result.complaints and not self.created:
             raise OperatorError(
                 f"could not create any znode: {self.result.complaints[0]}",
-                f"{plan.host}:{plan.port}",
+                plan.server,
                 "set --path to a new path under a znode where this user has CREATE permission",
             )
         await self._do([self._create(path, key) for key, path in enumerate(self.paths)])
@@ -237,14 +238,15 @@ class Bench:
         if self.created and not self.plan.keep:
             progress("deleting the znodes")
             await self._open(1)
-            await self._do([self._delete(path) for path in reversed(self.created)])
+            paths = reversed(self.created)
+            await self._do([_Request(Op.DELETE, p, -1, rq.delete(p, -1).record) for p in paths])
             self.created.clear()
 
     async def _open(self, count: int) -> None:
         """Open sessions. As in all commands, a refused connection is retried until the timeout."""
         loop = asyncio.get_running_loop()
         plan = self.plan
-        where, end = f"{plan.host}:{plan.port}", loop.time() + plan.timeout_ms / 1000
+        where, end = plan.server, loop.time() + plan.timeout_ms / 1000
         self.idle.clear()
         try:
             async with asyncio.timeout(SILENCE_S) as limit:
@@ -257,20 +259,16 @@ class Bench:
                         await asyncio.sleep(RETRY_S)
                     limit.reschedule(loop.time() + SILENCE_S)
                 await asyncio.gather(*(session.begin() for session in self._sessions))
-        except SaslFailed as e:
-            raise OperatorError(
-                f"authentication failed: {e}", where, "check the credentials"
-            ) from None
+        except SaslFailed as error:
+            what, mend = f"authentication failed: {error}", "check the credentials"
         except TimeoutError:
-            raise OperatorError(
-                "the server did not open a session", where, "see the server's log"
-            ) from None
-        except OSError as e:
-            raise OperatorError(
-                f"no connection: {e.strerror or e}",
-                where,
-                "check that a server is running at this address",
-            ) from None
+            what, mend = "the server did not open a session", "see the server's log"
+        except OSError as error:
+            what = f"no connection: {error.strerror or error}"
+            mend = "check that a server is running at this address"
+        else:
+            return
+        raise OperatorError(what, where, mend)
 
     async def _connect(self, number: int) -> None:
         """Add a connection. Nothing is sent before the server's certificate is checked."""
@@ -289,8 +287,9 @@ class Bench:
         self.source, self.depth = self._listed, SETUP_DEPTH
         await self._settle()
         if self._work:
-            where = f"{self.plan.host}:{self.plan.port}"
-            raise OperatorError("the connection was lost", where, self.result.complaints[-1])
+            raise OperatorError(
+                "the connection was lost", self.plan.server, self.result.complaints[-1]
+            )
 
     async def _settle(self) -> None:
         """Start the sessions and wait until nothing is outstanding."""
@@ -304,9 +303,8 @@ class Bench:
                     await self.idle.wait()
             except TimeoutError:
                 if self.answers == before:
-                    raise OperatorError(
-                        f"no response for {SILENCE_S:g} s", f"{self.plan.host}:{self.plan.port}"
-                    ) from None
+                    what = f"no response for {SILENCE_S:g} s"
+                    raise OperatorError(what, self.plan.server) from None
             self.idle.clear()
 
     async def _measure(self) -> None:

@@ -16,7 +16,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system import textfiles
 from zkd.config import properties
 from zkd.ops.client.addresses import DEFAULT_PORT, DEFAULT_TLS_PORT, address_of, split
@@ -80,11 +80,8 @@ def read_profile(path: Path, warn: Warn = unheard) -> Profile:
         values[key] = value
     if not values:
         raise OperatorError("the profile is empty", str(path), "add a line servers=HOST:PORT,...")
-    files = {
-        key: values[key].file(key)
-        for key in ("config", "ca", "cert", "password.file")
-        if key in values
-    }
+    named = ("config", "ca", "cert", "password.file")
+    files = {key: values[key].file(key) for key in named if key in values}
     profile = Profile(
         path,
         values["servers"].servers() if "servers" in values else None,
@@ -144,12 +141,9 @@ def password_in(file: Path, warn: Warn) -> str:
 
 
 def _text(path: Path) -> str:
-    try:
-        with path.open("rb") as file:
-            data = file.read(BYTES_MAX + 1)
-    except OSError as error:
-        mend = "specify an existing file that this user can read"
-        raise OperatorError(f"cannot be read: {error.strerror}", str(path), mend) from None
+    mend = "specify an existing file that this user can read"
+    with os_errors_as("cannot be read", path, mend), path.open("rb") as file:
+        data = file.read(BYTES_MAX + 1)
     if len(data) > BYTES_MAX:
         what = f"the profile is larger than the limit of {BYTES_MAX} bytes"
         raise OperatorError(what, str(path), "specify another file")

@@ -13,8 +13,8 @@ from collections.abc import Mapping
 
 from zkd.base.jute.protocol import CreateMode, Err
 from zkd.base.jute.records import WORLD_ALL
-from zkd.ops.client.session import Client, ZkError
-from zkd.ops.client.subtree.reading import leave_out, walk
+from zkd.ops.client.session import Client, ignoring
+from zkd.ops.client.subtree.reading import walk
 from zkd.ops.client.text import NotSent, Tolerated
 
 ROOT = "/zookeeper/quota"
@@ -64,12 +64,9 @@ def limits_path(path: str) -> str:
 
 def limits_and_usage(client: Client, path: str) -> tuple[Track, Track]:
     """Read the quota of a path. Raises NotSent if it has none."""
-    try:
+    with ignoring(Err.NO_NODE):
         return _track(client, limits_path(path)), _track(client, f"{_below(path)}/{STATS}")
-    except ZkError as error:
-        if error.code != Err.NO_NODE:
-            raise
-        raise Tolerated(f"quota for {path} does not exist.") from None
+    raise Tolerated(f"quota for {path} does not exist.")
 
 
 def set_limits(client: Client, path: str, wanted: Track) -> Track:
@@ -111,11 +108,9 @@ def remove(client: Client, path: str, limit: str | None = None) -> None:
 
 
 def _refuse_nested(client: Client, path: str) -> None:
-    try:
+    below = []
+    with ignoring(Err.NO_NODE):
         below = [node for node in walk(client, _below(path)) if node.endswith("/" + LIMITS)]
-    except ZkError as error:
-        leave_out(error, None)
-        below = []
     for node in below:
         if node != limits_path(path):
             other = node[len(ROOT) : -len(LIMITS) - 1]
@@ -131,8 +126,5 @@ def _make_parents(client: Client, path: str) -> None:
     node = ROOT
     for name in path.split("/")[1:] if path != "/" else []:
         node += "/" + name
-        try:
+        with ignoring(Err.NODE_EXISTS):
             client.create(node, None, WORLD_ALL, CreateMode.PERSISTENT)
-        except ZkError as error:
-            if error.code != Err.NODE_EXISTS:
-                raise

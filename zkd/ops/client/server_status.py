@@ -11,7 +11,7 @@ import re
 import shlex
 import ssl
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -143,7 +143,7 @@ def inquire(server: str, timeout_s: float, tls: Tls | None = None) -> ServerStat
 def reason(hosts: str, timeout_s: float, tls: Tls | None = None) -> str:
     """Return why the servers of a connect string serve no client, in their own words; empty if they
     give no reason."""
-    return _reasons(_inquire_all(hosts, timeout_s, tls))
+    return _reasons(inquire_all(split(hosts)[0], timeout_s, tls))
 
 
 def wait_for(
@@ -159,7 +159,7 @@ def wait_for(
     end = time.monotonic() + within_s
     if client.wait_connected(min(PATIENCE_S, within_s)):
         return ""
-    statuses = _inquire_all(client.hosts, min(within_s, DIAGNOSIS_S), tls)
+    statuses = inquire_all(split(client.hosts)[0], min(within_s, DIAGNOSIS_S), tls)
     if client.wait_connected(0):
         return ""
     why = _reasons(statuses) or client.trouble or "no response"
@@ -171,8 +171,8 @@ def wait_for(
     return reason(client.hosts, min(within_s, DIAGNOSIS_S), tls) or client.trouble or "no response"
 
 
-def _inquire_all(hosts: str, timeout_s: float, tls: Tls | None) -> list[ServerStatus]:
-    servers = split(hosts)[0]
+def inquire_all(servers: Sequence[str], timeout_s: float, tls: Tls | None) -> list[ServerStatus]:
+    """Ask the servers at the same time. `servers` must not be empty."""
     with ThreadPoolExecutor(len(servers)) as threads:
         return list(threads.map(lambda server: inquire(server, timeout_s, tls), servers))
 
@@ -354,8 +354,9 @@ def spoken_at(host: str, port: int, within_s: float = WITHIN_S) -> str:
     with suppress(OSError):
         if _speaks_tls(host, port, within_s):
             return TLS
-    with suppress(OSError):
-        if _speaks_http(host, port, within_s):
+    with suppress(OSError), network.connect(host, port, within_s) as connection:
+        connection.sendall(f"HEAD / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+        if connection.recv(5) == b"HTTP/":
             return HTTP
     return ""
 
@@ -383,9 +384,3 @@ def _speaks_tls(host: str, port: int, within_s: float) -> bool:
         except ssl.SSLError as error:
             return "ALERT" in (error.reason or "")  # it answers in TLS that it refuses
     return True
-
-
-def _speaks_http(host: str, port: int, within_s: float) -> bool:
-    with network.connect(host, port, within_s) as connection:
-        connection.sendall(f"HEAD / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
-        return connection.recv(5) == b"HTTP/"

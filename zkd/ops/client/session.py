@@ -11,7 +11,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from itertools import islice
 from typing import Any, NamedTuple, TypeVar
 
@@ -70,6 +70,16 @@ class ZkError(Exception):
 
 class NotLoggedIn(ZkError):
     """NOAUTH for whoAmI, which no ACL guards: the session's credentials have granted nothing."""
+
+
+class ignoring(AbstractContextManager[None]):
+    """Like `contextlib.suppress`, for a ZkError with one of these codes."""
+
+    def __init__(self, *codes: int) -> None:
+        self._codes = codes
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
+        return isinstance(error, ZkError) and error.code in self._codes
 
 
 class WatchedEvent(NamedTuple):
@@ -232,13 +242,10 @@ class Client:
         self.call(rq.delete(self.full(path), version), path)
 
     def exists(self, path: str, watch: bool = False) -> rec.Stat | None:
-        try:
+        with ignoring(Err.NO_NODE):
             stat: rec.Stat = self._read(Op.EXISTS, path, watch).stat
-        except ZkError as error:
-            if error.code != Err.NO_NODE:
-                raise
-            return None
-        return stat
+            return stat
+        return None
 
     def get(self, path: str, watch: bool = False) -> tuple[bytes | None, rec.Stat]:
         reply = self._read(Op.GET_DATA, path, watch)
@@ -357,11 +364,8 @@ class Client:
         if not held:
             raise ZkError(Err.NO_WATCHER, path)
         record = rec.WatchesRequest(self.full(path), kind)
-        try:
+        with ignoring(Err.CONNECTION_LOSS) if local else ignoring():
             self.call(WireRequest(Op.REMOVE_WATCHES, record.encode()), path)
-        except ZkError as error:
-            if not (local and error.code == Err.CONNECTION_LOSS):
-                raise
         with self._lock:
             for k in held:
                 self._watches[k].discard(path)

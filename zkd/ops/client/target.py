@@ -112,19 +112,15 @@ class Target(Access):
 
     def _address_of(self, config: Config) -> str:
         """The client port of the server that runs on the data directory of `config`."""
-        from zkd.ops.local.listeners import require_own
 
         stated = holder.whereabouts(_sockets_of(config))
         host, port = stated.tls if self._wants_tls(self._profile) else stated.plain
         if port == -1:
-            mend = (
-                "specify --ca, or the server's CONFIG"
-                if stated.plain[1] == -1
-                else "omit --ca and --cert"
-            )
+            has_plain = stated.plain[1] != -1
+            mend = "omit --ca and --cert" if has_plain else "specify --ca, or the server's CONFIG"
             raise OperatorError("the server has no such client port", str(config.data_dir), mend)
         host = "localhost" if host in ANY_HOST else host
-        require_own(config, host, port)  # a server in a container states the port that it has there
+        listeners.require_own(config, host, port)  # a container's server states its port there
         return joined(host, port)
 
     # -- the sockets of its processes ----------------------------------------------------------

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import closing
 from importlib.metadata import entry_points
-from typing import TYPE_CHECKING
 
 from zkd.base.jute.protocol import Err, Op, Perm
+from zkd.config import Config
 from zkd.config.roles import DIGEST_ID
 from zkd.ops.client import requests
 from zkd.ops.client.explanation import (
@@ -26,15 +26,12 @@ from zkd.ops.client.explanation import (
     explanation,
     operation_named,
 )
-from zkd.ops.client.session import Client, ZkError
+from zkd.ops.client.session import Client, ignoring
 from zkd.ops.client.text import NotSent
 from zkd.plugins import loader
 from zkd.plugins.api import ENTRY_POINT_GROUP, Origin
 from zkd.plugins.auth import AuthRegistry
 from zkd.tree.acl import SUPER, Identity
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 
 def identity_of(text: str) -> Identity:
@@ -91,13 +88,10 @@ def _own_identities(client: Client, registry: AuthRegistry) -> list[Identity]:
 
 def _entries(client: Client, path: str) -> list[Entry] | None:
     """The ACL of a znode, or None if the session may not read it."""
-    try:
+    with ignoring(Err.NO_AUTH):
         acl = client.call(requests.about(Op.GET_ACL, path), path).acl
-    except ZkError as error:
-        if error.code != Err.NO_AUTH:
-            raise
-        return None
-    return [(entry.perms, entry.id.scheme or "", entry.id.id or "") for entry in acl or ()]
+        return [(entry.perms, entry.id.scheme or "", entry.id.id or "") for entry in acl or ()]
+    return None
 
 
 def _try_read(client: Client, operation: str, path: str) -> tuple[Verdict, str] | None:
@@ -108,11 +102,8 @@ def _try_read(client: Client, operation: str, path: str) -> tuple[Verdict, str] 
         request = requests.about(Op.GET_ACL, path)
     else:
         request = requests.read(Op.EXISTS if operation in EXISTS else Op.GET_DATA, path)
-    verdict: Verdict = "allowed"
-    try:
+    verdict: Verdict = "refused"
+    with ignoring(Err.NO_AUTH):
         client.call(request, path)
-    except ZkError as error:
-        if error.code != Err.NO_AUTH:
-            raise
-        verdict = "refused"
+        verdict = "allowed"
     return verdict, f"the server has just {verdict} such a read"

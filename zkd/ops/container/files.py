@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from zkd import config as configuration
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.sasl.java_properties import PROPERTY
 from zkd.base.system import rights
 from zkd.base.system.files import replace_bytes
@@ -159,12 +159,10 @@ def _check(
 
 def _make(folder: Path) -> None:
     """Make a directory in which this user can write. Raises OperatorError."""
-    try:
+    mend = "mount a volume there that is owned by the container's user (1000 in zkd's image)"
+    with os_errors_as("cannot be written", folder, mend):
         make_folder(folder)
         tempfile.TemporaryFile(dir=folder).close()
-    except OSError as error:
-        mend = "mount a volume there that is owned by the container's user (1000 in zkd's image)"
-        raise OperatorError(f"cannot be written: {error.strerror}", str(folder), mend) from None
 
 
 # -- variables of the ZooKeeper images that have no effect in zkd ----------------------------------
@@ -225,11 +223,8 @@ def refuse_requests(environ: Mapping[str, str], settings: Mapping[str, str]) -> 
             if re.search(words, name, re.IGNORECASE):
                 if _is_fulfilled(words, name, text, settings):
                     break
-                lost = (
-                    "the other members"
-                    if mend is _ASK_MEMBERS
-                    else ("the protection that it requests")
-                )
+                is_member = mend is _ASK_MEMBERS
+                lost = "the other members" if is_member else "the protection that it requests"
                 what = f"zkd does not support this variable, and will not start without {lost}"
                 raise OperatorError(what, variable, f"{mend}, and remove the variable")
 

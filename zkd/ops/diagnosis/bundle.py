@@ -26,10 +26,11 @@ from zmq import ZMQError
 from zkd import config as configuration
 from zkd.base import installation
 from zkd.base.bus.queries import Part, Statistics
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.escape import printable
 from zkd.base.system import textfiles
 from zkd.base.system.rights import user_name
+from zkd.base.system.service_user import SERVICE_CONFIGS
 from zkd.config import Config, exposures
 from zkd.config.loader import examine
 from zkd.config.redaction import Redactor
@@ -113,7 +114,14 @@ def collect(target: Target, logs: Sequence[Path], wait_s: float) -> Bundle:
         _add_answers(contents, config, answers)
     with contents.part(FILE_NAME):
         _add_timeline(contents, config.data_dir / FILE_NAME)
-    _add_logs(contents, config, pid, logs)
+    paths = [*log_files(config, pid), *logs]
+    _add_log_files(contents, paths)
+    if unit := unit_of(config, pid):
+        with contents.part("logs/journal.txt"):
+            contents.add("logs/journal.txt", end_of_journal(unit))
+    elif not paths:
+        reason = "the server has no log file and no service; specify a file with --log"
+        contents.lacks("logs", reason)
     with contents.part("files.txt"):
         contents.add("files.txt", "".join(f"{line}\n" for line in _listing(config)))
     with contents.part("doctor-files.json"):
@@ -222,18 +230,6 @@ def _add_timeline(contents: Bundle, path: Path) -> None:
     )
 
 
-def _add_logs(contents: Bundle, config: Config, pid: int | None, more: Sequence[Path]) -> None:
-    paths = [*log_files(config, pid), *more]
-    _add_log_files(contents, paths)
-    if unit := unit_of(config, pid):
-        with contents.part("logs/journal.txt"):
-            contents.add("logs/journal.txt", end_of_journal(unit))
-    elif not paths:
-        contents.lacks(
-            "logs", "the server has no log file and no service; specify a file with --log"
-        )
-
-
 def _add_log_files(contents: Bundle, paths: Sequence[Path]) -> None:
     for number, path in enumerate(dict.fromkeys(path.resolve() for path in paths), 1):
         with contents.part(f"logs/{number}-{path.name}"):
@@ -260,7 +256,9 @@ def write_bundle(
     and what is missing. Raises OperatorError."""
     name = f"zkd-{socket.gethostname()}-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}"
     file = file or Path(f"{name}.tar.gz")
-    with _create(file) as output:
+    with os_errors_as("the bundle cannot be created", file, "specify the name of a new file"):
+        descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    with os.fdopen(descriptor, "wb") as output:
         try:
             contents = collect(target, logs, wait_s)
             missing = "".join(f"- {line}\n" for line in contents.missing) or "- nothing\n"
@@ -270,14 +268,6 @@ def write_bundle(
             file.unlink()
             raise
     return file, [*files], contents.missing
-
-
-def _create(file: Path) -> BinaryIO:
-    try:
-        return os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb")
-    except OSError as error:
-        what = f"the bundle cannot be created: {error.strerror}"
-        raise OperatorError(what, str(file), "specify the name of a new file") from None
 
 
 def _pack(output: BinaryIO, folder: str, files: Mapping[str, str]) -> None:
@@ -295,8 +285,6 @@ def _pack(output: BinaryIO, folder: str, files: Mapping[str, str]) -> None:
 BYTES_MAX: Final = 4 << 20
 JOURNAL_LINES: Final = 20_000
 JOURNAL_WAIT_S: Final = 20
-SERVICES: Final = Path("/etc/zkd")
-"""Where the units of systemd/ have their configurations."""
 
 
 def log_files(config: Config, pid: int | None) -> Iterator[Path]:
@@ -330,7 +318,7 @@ def unit_of(config: Config, pid: int | None) -> str | None:
             match = re.search(r"/(zkd[^/\n]*\.service)$", groups, re.MULTILINE)
             return match[1] if match else None
     source = config.source.absolute() if config.source is not None else None
-    if source is None or source.parent != SERVICES:
+    if source is None or source.parent != SERVICE_CONFIGS:
         return None
     return "zkd.service" if source.stem == "zoo" else f"zkd@{source.stem}.service"
 

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import ipaddress
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -47,20 +46,13 @@ def examine_here(
         replace(finding, where=finding.where or examined.where.get(finding.key, ""))
         for finding in with_contradictions(config, plugins)
     )
-    findings = (*examined.findings, *placed, *_findings(config, plugins.files))
+    findings = [*examined.findings, *placed, *memory.findings(config, ControlGroup().memory())]
+    for shut in closed_files(config, plugins.files):
+        findings += [Finding(Level.ERROR, "permissions", shut.what, str(shut.path), shut.command)]
+    findings += [*loopback_findings(config), *strictness_findings(config)]
     if measured and config.distributed:
-        findings = (*findings, *advise(config, _measure(config)))
-    return replace(examined, findings=findings, plugin_keys=plugins.keys)
-
-
-def _findings(config: Config, files: Iterable[tuple[str, Path]]) -> Iterator[Finding]:
-    yield from memory.findings(config, ControlGroup().memory())
-    for exposure in closed_files(config, files):
-        yield Finding(
-            Level.ERROR, "permissions", exposure.what, str(exposure.path), exposure.command
-        )
-    yield from loopback_findings(config)
-    yield from strictness_findings(config)
+        findings += advise(config, _measure(config))
+    return replace(examined, findings=tuple(findings), plugin_keys=plugins.keys)
 
 
 def _measure(config: Config) -> Measured:
@@ -74,7 +66,7 @@ def _measure(config: Config) -> Measured:
 def _round_trip_ms(line: ServerLine) -> float | None:
     """The round trip to the first of a server's addresses that answers; None if none does."""
     for address in line.addresses:
-        with contextlib.suppress(OSError):
+        with suppress(OSError):
             port = address.election_port
             with network.connect(address.host, port, _TIMEOUT_S) as first:
                 host = first.getpeername()[0]  # the lookup is no part of the round trip

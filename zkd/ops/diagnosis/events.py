@@ -103,11 +103,9 @@ def _content(target: Target) -> tuple[bytes, Path | None]:
     try:
         return (source / FILE_NAME).read_bytes(), source
     except (FileNotFoundError, NotADirectoryError):
-        what = (
-            (f"this directory has no {FILE_NAME}")
-            if source.is_dir()
-            else ("there is no such directory")
-        )
+        what = "there is no such directory"
+        if source.is_dir():
+            what = f"this directory has no {FILE_NAME}"
         raise OperatorError(what, str(source), _MEND) from None
 
 

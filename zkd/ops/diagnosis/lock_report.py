@@ -16,7 +16,8 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Err
 from zkd.ops.client.access import connected
 from zkd.ops.client.addresses import address_of
-from zkd.ops.client.session import Client, ZkError
+from zkd.ops.client.session import Client, ZkError, ignoring
+from zkd.ops.client.subtree.lines import joined
 from zkd.ops.client.subtree.reading import Found, counter_of, leave_out, read, subtree
 from zkd.ops.client.target import Target
 from zkd.ops.client.words import ask
@@ -54,10 +55,10 @@ class Report:
     locks: list[dict[str, Any]]
     refused: list[str]
     unseen: list[str]
-    exists: bool
-    has_unknown_clients: bool
     replies: Replies
     """Names the silent members, if the client of a session is unknown."""
+    exists: bool = True
+    has_unknown_clients: bool = False
 
 
 def held_locks(target: Target, path: str, *, recursive: bool) -> Report:
@@ -68,11 +69,9 @@ def held_locks(target: Target, path: str, *, recursive: bool) -> Report:
         except ZkError as error:
             if error.code != Err.NO_NODE:
                 raise
-            return Report([], [], [], exists=False, has_unknown_clients=False, replies=Replies())
-    contenders = (
-        contender for lock in search.locks for contender in (*lock.holders, *lock.waiters)
-    )
-    sessions = {contender.session for contender in contenders} - {0}
+            return Report([], [], [], Replies(), exists=False)
+    sessions = {party.session for lock in search.locks for party in (*lock.holders, *lock.waiters)}
+    sessions.discard(0)
     owners, replies = owners_of(sessions, target.within(ASK_S))
     held = [
         {
@@ -87,14 +86,8 @@ def held_locks(target: Target, path: str, *, recursive: bool) -> Report:
         for lock in search.locks
     ]
     unseen, unknown = sorted({*search.unseen} - {*search.refused}), sessions - owners.keys()
-    return Report(
-        held,
-        search.refused,
-        unseen,
-        exists=True,
-        has_unknown_clients=bool(unknown),
-        replies=replies if unknown else Replies(),
-    )
+    replies = replies if unknown else Replies()
+    return Report(held, search.refused, unseen, replies, has_unknown_clients=bool(unknown))
 
 
 def _described(contender: Contender, search: Search, owners: Mapping[int, Owner]) -> dict[str, Any]:
@@ -171,9 +164,8 @@ def owners_of(sessions: Collection[int], target: Target) -> tuple[dict[int, Owne
                         for session, owner in named
                         if owners[session] is owner
                     }
-    return {
-        session: owners[session] for session in sessions if session in owners
-    }, replies or Replies()
+    known = {session: owners[session] for session in sessions if session in owners}
+    return known, replies or Replies()
 
 
 def _by_sockets(
@@ -232,9 +224,8 @@ class _Tree:
         self._aside = Search()
 
     def read(self, paths: Sequence[str]) -> Mapping[str, tuple[Znode, bytes]]:
-        for znode in read(
-            self._client, [path for path in paths if path not in self.known], acl=False
-        ):
+        unread = [path for path in paths if path not in self.known]
+        for znode in read(self._client, unread, acl=False):
             if not isinstance(znode, ZkError):
                 self.keep(znode)
             elif znode.code not in (Err.NO_AUTH, Err.NO_NODE):
@@ -244,13 +235,10 @@ class _Tree:
     def children(self, path: str) -> Sequence[Znode]:
         if path in self.listed or (self._inside and path.startswith(self._inside)):
             return self.listed.get(path, ())
-        try:
+        with ignoring(Err.NO_AUTH):
             return _children(self._client, path, self._aside)
-        except ZkError as error:
-            if error.code != Err.NO_AUTH:
-                raise
-            self._aside.refused.append(path)
-            return []
+        self._aside.refused.append(path)
+        return []
 
     def keep(self, znode: Found) -> None:
         self.known[znode.path] = self._aside.keep(znode), (znode.data or b"")[: DATA_MAX + 1]
@@ -332,18 +320,16 @@ def _locks_in(
     """The lock that the children of `path` make up, or else those children that are locks."""
     if lock := lock_of(path, parent, below, related):
         return [lock]
-    single = {f"{path.rstrip('/')}/{child.name}": child for child in below if child.owner}
+    single = {joined(path, child.name): child for child in below if child.owner}
     return filter(None, (lock_of(at, single[at], ()) for at in single if is_named_as_lock(at)))
 
 
 def _children(client: Client, path: str, search: Search) -> list[Znode]:
-    try:
+    names: list[str] = []
+    with ignoring(Err.NO_NODE):
         names, _ = client.children(path)
-    except ZkError as error:
-        leave_out(error, None)
-        return []
     children = []
-    for znode in read(client, [f"{path.rstrip('/')}/{name}" for name in names], acl=False):
+    for znode in read(client, [joined(path, name) for name in names], acl=False):
         if isinstance(znode, ZkError):
             leave_out(znode, search.refused)
         else:

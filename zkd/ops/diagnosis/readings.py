@@ -66,13 +66,9 @@ class ServerReader:
     def __init__(self, target: Target, address: str) -> None:
         self._target = target
         self.address = address
-        self._folder: Path | None = None
-        self._sessions: list[int] = []
-
-    @property
-    def sockets(self) -> Path | None:
+        self.sockets: Path | None = None
         """The directory of the server's sockets, if its processes answered the last reading."""
-        return self._folder
+        self._sessions: list[int] = []
 
     def read(self) -> Reading:
         """Ask the server once. A failure is part of the reading's symptoms."""
@@ -82,12 +78,12 @@ class ServerReader:
         """Ask the server's processes. Return None if they cannot be reached from here, or if they
         run a release whose answers are not understood."""
         with suppress(OperatorError, OSError, ZMQError, LookupError, ValueError):
-            self._folder = self._folder or sockets_at(self._target, self.address)
+            self.sockets = self.sockets or sockets_at(self._target, self.address)
             query = Statistics(["metrics"], clients=self._sessions)
-            answers, missing = answers_at(self._folder, query, ANSWER_S)
+            answers, missing = answers_at(self.sockets, query, ANSWER_S)
             if answers:
                 return self._of_processes(answers, missing)
-        self._folder = None
+        self.sockets = None
         return None
 
     def _of_processes(self, answers: dict[str, dict[str, Any]], missing: list[str]) -> Reading:
@@ -103,8 +99,7 @@ class ServerReader:
         for reply in answers.values():
             for session, (host, port) in reply.get("clients", {}).items():
                 reading.clients[hex(unsigned(session))] = f"{host}:{port}"
-        if reading.top is not None:
-            self._sessions = [signed(int(row.name, 16)) for row in reading.top.sessions]
+        self._sessions = [signed(int(row.name, 16)) for row in top.sessions]
         data_dir = answers.get("admin", {}).get("data_dir")
         events, reading.slow = latest_events(Path(data_dir)) if data_dir else ([], [])
         frontends = sum(name.startswith("frontend") for name in (*answers, *missing))

@@ -8,7 +8,7 @@ the log is also searched, because it contains the writes of all members' clients
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -55,6 +55,10 @@ class RequestRow:
     operations: tuple[dict[str, str], ...] = ()
 
 
+def _paths(row: RequestRow) -> list[str]:
+    return [row.path, *(operation["path"] for operation in row.operations)]
+
+
 @dataclass(frozen=True, slots=True)
 class SortedRow:
     """A row with the values by which it is sorted, and matched with its transaction."""
@@ -75,9 +79,8 @@ def last_requests(
     """
     answers = ask_at(sockets, ("frontend",), Statistics(["requests"]))
     rows = _with_log(answers, session, below, count, warn)
-    rows = sorted(
-        (entry for entry in rows if _wanted(entry, session, below)), key=lambda entry: entry.at
-    )
+    rows = [entry for entry in rows if _wanted(entry, session, below)]
+    rows.sort(key=lambda entry: entry.at)
     if below is not None:
         rows = _half_writes(rows, count)
     return [_with_path(row, below) for row in _with_clients(sockets, rows[-count:])]
@@ -182,11 +185,6 @@ def _wanted(entry: SortedRow, session: int | None, below: str | None) -> bool:
     if session is not None and unsigned(entry.session) != session:
         return False
     return below is None or any(is_below(path, below) for path in _paths(entry.row))
-
-
-def _paths(row: RequestRow) -> Iterator[str]:
-    yield row.path
-    yield from (operation["path"] for operation in row.operations)
 
 
 def _half_writes(entries: list[SortedRow], count: int) -> list[SortedRow]:

@@ -41,21 +41,16 @@ class Digests:
 
 def digests_of(server: str, timeout_s: float, tls: Tls | None = None) -> Digests:
     """Ask one server, by the word `hash`; whatever goes wrong is in the result."""
-    result = Digests(server)
     try:
         text = ask(*address_of(server), "hash", timeout_s, tls)
     except OSError as error:
-        result.error = str(error.strerror or error)
-        return result
+        return Digests(server, error=str(error.strerror or error))
     if REFUSED in text:
-        result.error = "`hash` is not in its 4lw.commands.whitelist"
-        result.refused = True
-    elif NOT_SERVING in text:
-        result.error = "it is not serving clients"
-    else:
-        digests = values_in(text, ":").items()
-        result.at = {int(zxid, 16): unsigned(int(digest)) for zxid, digest in digests}
-    return result
+        return Digests(server, error="`hash` is not in its 4lw.commands.whitelist", refused=True)
+    if NOT_SERVING in text:
+        return Digests(server, error="it is not serving clients")
+    digests = values_in(text, ":").items()
+    return Digests(server, {int(zxid, 16): unsigned(int(digest)) for zxid, digest in digests})
 
 
 def servers_of(access: Access) -> list[str]:
@@ -139,11 +134,8 @@ def compare_trees(access: Access, servers: Sequence[str], *, advance: bool = Fal
             if zxids := [check.zxid for check in checks if not check.error]:
                 equal = verdict(checks)
                 return Comparison(equal, None if equal is None else min(zxids), checks=checks)
-        if (
-            advance
-            and newest_common(reported) is None
-            and not any(digests.error for digests in reported)
-        ):
+        all_answered = not any(digests.error for digests in reported)
+        if advance and all_answered and newest_common(reported) is None:
             for _ in range(KEPT_EVERY // 2 + 1):
                 with session(servers[0], access):  # two transactions that change no znode
                     pass
@@ -184,10 +176,5 @@ def _check(server: str, timeout_s: float, tls: Tls | None) -> LeaderCheck:
     if "zk_zkd_tree_mismatches" not in values:
         return LeaderCheck(server, "it keeps no digest (digest.enabled)")
     leader = values.get("zk_zkd_ensemble_id", ""), values.get("zk_zkd_leader_id", "")
-    return LeaderCheck(
-        server,
-        None,
-        int(values["zk_zkd_zxid"], 16),
-        int(values["zk_zkd_tree_mismatches"]),
-        leader if all(leader) else None,
-    )
+    zxid, mismatches = int(values["zk_zkd_zxid"], 16), int(values["zk_zkd_tree_mismatches"])
+    return LeaderCheck(server, None, zxid, mismatches, leader if all(leader) else None)

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
 from zkd.base.escape import printable
 from zkd.base.jute.records import Stat
 from zkd.base.omitted import is_omitted, size_of
-from zkd.base.units import hexadecimal
+from zkd.base.units import hexadecimal, plural
 from zkd.ops.archive.history import time_text
 from zkd.ops.client.text import permissions
 from zkd.plugins.api import SnapshotNode
@@ -112,14 +112,11 @@ def _changed(node: SnapshotNode, other: SnapshotNode) -> dict[str, tuple[str, st
         return {}
     changed: dict[str, tuple[str, str]] = {}
 
-    def compared(name: str, show: Callable[[SnapshotNode], str]) -> None:
-        if show(node) != show(other):
-            changed[name] = show(node), show(other)
-
     if data_may_differ(node, other):
         changed["data"] = _size(node.data), _size(other.data)
-    compared("acl", acl_text)
-    compared("type", type_text)
+    for name, show in (("acl", acl_text), ("type", type_text)):
+        if show(node) != show(other):
+            changed[name] = show(node), show(other)
     mine, its = vars(client_stat(node)), vars(client_stat(other))
     for name, value in mine.items():
         if value != its[name] and name != "dataLength":
@@ -137,5 +134,5 @@ def data_may_differ(node: SnapshotNode, other: SnapshotNode) -> bool:
 def _size(data: bytes | None) -> str:
     if data is None:
         return "null"
-    size = "1 byte" if size_of(data) == 1 else f"{size_of(data)} bytes"
+    size = plural(size_of(data), "byte")
     return f"{size} (omitted)" if is_omitted(data) else size

@@ -41,10 +41,6 @@ class Joiner:
     member: MemberInfo
     reached: list[Reached] = field(default_factory=list)
 
-    @property
-    def ready(self) -> bool:
-        return not list(faults(self))
-
     def as_object(self) -> dict[str, Any]:
         return {
             "id": self.line.id,

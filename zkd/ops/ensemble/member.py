@@ -123,13 +123,11 @@ class Survey:
 
     def usable(self) -> frozenset[int]:
         """The numbers of the members where clients can read and write."""
-        return frozenset(ids(member for member in self.members if member.status.usable))
+        return ids(member for member in self.members if member.status.usable)
 
     def unasked(self) -> frozenset[int]:
         """The numbers of the members at whose presumed address another member has answered."""
-        return frozenset(
-            ids(member for member in self.members if member.status.other_id is not None)
-        )
+        return ids(member for member in self.members if member.status.other_id is not None)
 
     def member(self, sid: int) -> MemberInfo | None:
         return next(
@@ -137,5 +135,5 @@ class Survey:
         )
 
 
-def ids(members: Iterable[MemberInfo]) -> Iterable[int]:
-    return (member.line.id for member in members if member.line is not None)
+def ids(members: Iterable[MemberInfo]) -> frozenset[int]:
+    return frozenset(member.line.id for member in members if member.line is not None)

@@ -16,11 +16,7 @@ from zkd.ops.ensemble.strength import needed
 
 def order(ensemble: Survey, done: Collection[int] = ()) -> list[MemberInfo]:
     """The members that are still to restart, the next one first."""
-    rest = [
-        member
-        for member in ensemble.members
-        if member.line is not None and member.line.id not in done
-    ]
+    rest = [member for member in ensemble.members if member.line and member.id not in done]
     feeding = {member.status.facts.get("fed_by") for member in ensemble.members}
     return sorted(
         rest, key=lambda member: (member.votes, member.mode == "leader", member.id in feeding)

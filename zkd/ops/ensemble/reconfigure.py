@@ -12,12 +12,14 @@ from pathlib import Path
 from typing import Any
 
 from zkd.base.errors import OperatorError
+from zkd.base.jute.protocol import Err
 from zkd.base.system.files import make_durable
 from zkd.config import properties
 from zkd.config.servers import Membership, ServerLine
 from zkd.ops.client.access import Access, session
 from zkd.ops.client.addresses import address_of, config_in, joined
 from zkd.ops.client.server_status import inquire
+from zkd.ops.client.session import ZkError
 from zkd.ops.ensemble import changes
 from zkd.ops.ensemble.changes import MembershipChange, for_new_server
 from zkd.ops.ensemble.joiner import Joiner, faults, look_at, still_there, taken
@@ -124,15 +126,14 @@ def plan_of(make: Make, ensemble: Survey, access: Access, *, allow_plain: bool) 
     if change.successor is not None:
         for sid in change.leaving:
             plan.refused += still_there(change.before.servers[sid], access.timeout_s)
-    running = ensemble.usable() | {joiner.line.id for joiner in plan.joiners if joiner.ready}
+    ready = {joiner.line.id for joiner in plan.joiners if not any(faults(joiner))}
+    running = ensemble.usable() | ready
     plan.refused += changes.refusals(change, running, ensemble.unasked())
     return plan
 
 
 def carry_out(plan: ChangePlan, access: Access) -> int:
     """Change the members; the version of the new configuration. Raises OperatorError."""
-    from zkd.base.jute.protocol import Err
-    from zkd.ops.client.session import ZkError
 
     hosts = ",".join(
         member.status.server for member in plan.ensemble.members if member.status.usable
@@ -143,15 +144,11 @@ def carry_out(plan: ChangePlan, access: Access) -> int:
         with session(hosts, access) as client:
             data, _ = client.reconfig(joining, leaving, members, version)
     except ZkError as error:
-        if (
-            error.code == Err.CONNECTION_LOSS
-            and (current := _version_now(plan, access)) is not None
-        ):
+        is_lost = error.code == Err.CONNECTION_LOSS
+        if is_lost and (current := _version_now(plan, access)) is not None:
             return current
-        what, mend = REFUSED.get(
-            error.code,
-            (f"the reconfiguration failed with error {error.code}", "see `zkd ensemble`"),
-        )
+        unknown = f"the reconfiguration failed with error {error.code}", "see `zkd ensemble`"
+        what, mend = REFUSED.get(error.code, unknown)
         raise OperatorError(what, hosts, mend) from None
     text = (data or b"").decode("utf-8", "replace")
     return int(text.rpartition("version=")[2] or "0", 16)

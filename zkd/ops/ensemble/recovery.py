@@ -11,7 +11,7 @@ from typing import Any
 
 import apsw
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.jute.txn import TxnHeader
 from zkd.base.system.ownership import give_to_owner
 from zkd.config import Config, dynamic_files, properties, remembered, wildcards
@@ -206,11 +206,7 @@ def _keep(config: Path) -> Path:
     while backup.exists():
         number += 1
         backup = config.with_name(f"{config.name}{BACKUP}.{number}")
-    try:
+    what = "nothing was changed: the configuration cannot be copied"
+    with os_errors_as(what, backup, "run this as a user with write permission there"):
         shutil.copy2(config, backup)
-    except OSError as error:
-        what = f"nothing was changed: the configuration cannot be copied: {error.strerror}"
-        raise OperatorError(
-            what, str(backup), "run this as a user with write permission there"
-        ) from None
     return backup

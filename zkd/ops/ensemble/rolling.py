@@ -95,7 +95,7 @@ class Rolling:
         if self.run is None:
             self.here = on_this_machine(ensemble.members)
         left, faults = order(ensemble, self.done), list(reasons)
-        for sid in sorted(self.done - set(ids(ensemble.members))):
+        for sid in sorted(self.done - ids(ensemble.members)):
             faults.append(f"--done lists server {sid}, which is not a member")
         for member in irreplaceable(ensemble, left):
             why = "clients would have to wait while it restarts"
@@ -127,7 +127,11 @@ class Rolling:
                     "`zkd ensemble`, and start it if necessary"
                 )
                 raise
-            self._note(member, ensemble, time.monotonic() - began)
+            seconds = time.monotonic() - began
+            now = next((other for other in ensemble.members if other.id == member.id), member)
+            self.restarted.append(Restarted(member, member.version, now.version, seconds))
+            versions = "" if self.install is None else f", {_change(member, now)}"
+            self.tell(f"  serving again after {seconds:.1f} s{versions}")
             if only_one:
                 break
         return ensemble
@@ -164,11 +168,8 @@ class Rolling:
         present = look_again(ensemble, self.access)
         surveyed, reasons = settled(present, self.access, self.wait_s)
         if reasons:
-            what = (
-                f"the ensemble is not healthy {self.wait_s:g} s after the restart: "
-                f"{'; '.join(reasons)}"
-            )
-            raise NotBack(member, what)
+            what = f"the ensemble is not healthy {self.wait_s:g} s after the restart"
+            raise NotBack(member, f"{what}: {'; '.join(reasons)}")
         return surveyed
 
     def _undo(self, ensemble: Survey, member: MemberInfo, undo: str, error: NotBack) -> None:
@@ -178,20 +179,10 @@ class Rolling:
         self._run(filled(undo, member), member)
         self._run(self.commands(member)[-1], member)
         _, reasons = settled(look_again(ensemble, self.access), self.access, self.wait_s)
-        end = (
-            f"and the ensemble is still not healthy: {'; '.join(reasons)}"
-            if reasons
-            else "and all members are serving again"
-        )
-        raise NotBack(
-            member, f"{error}\nThe change was rolled back on that member, {end}"
-        ) from None
-
-    def _note(self, member: MemberInfo, ensemble: Survey, seconds: float) -> None:
-        now = next((other for other in ensemble.members if other.id == member.id), member)
-        self.restarted.append(Restarted(member, member.version, now.version, seconds))
-        versions = "" if self.install is None else f", {_change(member, now)}"
-        self.tell(f"  serving again after {seconds:.1f} s{versions}")
+        unhealthy = f"the ensemble is still not healthy: {'; '.join(reasons)}"
+        end = unhealthy if reasons else "all members are serving again"
+        what = f"{error}\nThe change was rolled back on that member, and {end}"
+        raise NotBack(member, what) from None
 
 
 def _change(before: MemberInfo, after: MemberInfo) -> str:
@@ -266,7 +257,7 @@ def filled(template: str, member: MemberInfo) -> str:
 # A server that does not answer in time may only be stalled, with its restart still to come. If that
 # counted as a stop, the next member could be stopped together with this one.
 
-_STOP_POLL_S: Final = 0.1
+
 _CLOSES: Final = 3
 """A proxy whose server is down closes each connection. A busy server may close one."""
 
@@ -300,13 +291,13 @@ class StopWatch:
         """Wait for the proof: `answering_s` for a server that answers, and `silent_s` for one that
         does not, such as a machine that reboots."""
         began = time.monotonic()
-        while not self._stopped.wait(_STOP_POLL_S):
+        while not self._stopped.wait(_LOOK_AGAIN_S):
             if time.monotonic() - began >= (silent_s if self.silent else answering_s):
                 return False
         return True
 
     def _watch(self) -> None:
-        while not self._ended.wait(_STOP_POLL_S):
+        while not self._ended.wait(_LOOK_AGAIN_S):
             if self.has_stopped():
                 self._stopped.set()
                 return

@@ -10,14 +10,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import replace
 
 from zkd.base.errors import OperatorError
 from zkd.config.servers import Membership, ServerLine, parse_membership
 from zkd.ops.client.access import Access, session
 from zkd.ops.client.addresses import address_of, joined, split
-from zkd.ops.client.server_status import ServerStatus, inquire, parse_srvr
+from zkd.ops.client.server_status import ServerStatus, inquire, inquire_all, parse_srvr
 from zkd.ops.client.words import ask
 from zkd.ops.ensemble.member import MemberInfo, Survey
 from zkd.ops.local import listeners
@@ -127,10 +127,8 @@ class _Asking:
         """Ask the servers at these addresses concurrently, and return their statuses."""
         new = [address for address in dict.fromkeys(addresses) if address not in self._asked]
         if new:
-            with ThreadPoolExecutor(len(new)) as threads:
-                timeout_s = self._access.timeout_s
-                answers = threads.map(lambda address: inquire(address, timeout_s, self._tls), new)
-                self._asked.update(zip(new, answers, strict=True))
+            answers = inquire_all(new, self._access.timeout_s, self._tls)
+            self._asked.update(zip(new, answers, strict=True))
         return [self._asked[address] for address in addresses]
 
     def membership(self, servers: Iterable[ServerStatus]) -> Membership | None:
@@ -221,7 +219,11 @@ def membership_at(server: str, access: Access) -> Membership | None:
         return _read(text)
     if "serverId=" in conf:
         return Membership()
-    return _membership_by_session(server, access)
+    from zkd.ops.client.session import ZkError
+
+    with suppress(ZkError, OperatorError), session(server, access) as client:
+        return _read((client.get(CONFIG_NODE)[0] or b"").decode("utf-8", "replace"))
+    return None
 
 
 def _read(text: str) -> Membership | None:
@@ -229,17 +231,6 @@ def _read(text: str) -> Membership | None:
         return parse_membership("\n".join(s for s in text.splitlines() if s.startswith(_LINES)))
     except ValueError:
         return None
-
-
-def _membership_by_session(server: str, access: Access) -> Membership | None:
-    from zkd.ops.client.session import ZkError
-
-    try:
-        with session(server, access) as client:
-            data, _ = client.get(CONFIG_NODE)
-    except (ZkError, OperatorError):
-        return None
-    return _read((data or b"").decode("utf-8", "replace"))
 
 
 def _compare_with_leader(ensemble: Survey, access: Access) -> None:

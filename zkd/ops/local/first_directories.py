@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from zkd import config as configuration
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system import rights
 from zkd.base.system.files import make_durable
 from zkd.base.system.ownership import give_to_owner, make_folder
@@ -144,10 +144,8 @@ def put_data_aside(data_dir: Path, log_dir: Path) -> tuple[Path, ...]:
 
 def _make(folder: Path) -> bool:
     """Create a directory, and return whether it was missing."""
-    try:
+    with os_errors_as("cannot be created", folder):
         return make_folder(folder)
-    except OSError as error:
-        raise OperatorError(f"cannot be created: {error.strerror}", str(folder)) from None
 
 
 def _write_my_id(
@@ -155,12 +153,10 @@ def _write_my_id(
 ) -> None:
     """Write myid, and restore the previous file if the configuration is invalid with this ID, or
     if `check` raises OperatorError for it."""
-    try:
+    with os_errors_as("cannot be written", path):
         before = path.read_bytes() if path.exists() else None
         path.write_text(f"{my_id}\n")
         make_durable(path)
-    except OSError as error:
-        raise OperatorError(f"cannot be written: {error.strerror}", str(path)) from None
     try:
         check(configuration.load(file))
     except OperatorError:

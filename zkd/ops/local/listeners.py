@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.system import network
 from zkd.config import Config, holder
 from zkd.config.runtime import of_a_running_server
@@ -52,10 +52,8 @@ def folder_of(host: str, port: int) -> Path:
 
 def local_addresses(host: str) -> set[bytes]:
     """Those of the host's addresses that belong to this machine, as 4 or 16 bytes."""
-    try:
+    with os_errors_as("cannot resolve the host name", host):
         places = filter(network.is_local, network.resolve(host))
-    except OSError as error:
-        raise OperatorError(f"cannot resolve the host name: {error.strerror}", host) from None
     return {socket.inet_pton(place.family, place.host.partition("%")[0]) for place in places}
 
 

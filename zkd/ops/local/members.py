@@ -87,9 +87,7 @@ def ask(
         raise OperatorError(f"the question to the members is too large: {error}") from None
     timeout_s = min(timeout_s, TIMEOUT_S_MAX)
     query = AskMembers(body, timeout_s, None if only is None else sorted(only))
-    launches = {
-        name: launch for name, launch in living(sockets).items() if name in ("admin", "peer")
-    }
+    launches = living(sockets, "admin", "peer")
     if not launches:
         raise not_running(sockets)
     late = set() if late is None else late

@@ -34,13 +34,14 @@ _LAUNCHES: Final = itertools.count()
 """Each question has an inbox of its own, so that threads can ask at the same time."""
 
 
-def living(runtime_dir: Path) -> dict[str, int]:
-    """The newest launch of every process of which there is a socket."""
+def living(runtime_dir: Path, *kinds: str) -> dict[str, int]:
+    """The newest launch of every process that has a socket, or of the processes of these kinds."""
     launches: dict[str, int] = {}
     for file in glob.glob("*", root_dir=runtime_dir):  # noqa: PTH207  see `asking`
         if match := _SOCKET.fullmatch(file):
             name = match[1].replace("-", " ")
-            launches[name] = max(launches.get(name, 0), int(match[2]))
+            if not kinds or name.split(" ")[0] in kinds:
+                launches[name] = max(launches.get(name, 0), int(match[2]))
     return launches
 
 
@@ -73,9 +74,7 @@ def recent_callers(config: Config) -> list[Caller]:
     yet. Nothing of front-ends that are stopped or do not answer."""
     try:
         folder = folder_of_server(config)
-        launches = {
-            name: launch for name, launch in living(folder).items() if name.startswith("frontend")
-        }
+        launches = living(folder, "frontend")
         answers = _ask(folder, launches, Statistics(["callers"]), CALLERS_WITHIN_S)
     except (OperatorError, OSError, ZMQError):
         return []
@@ -102,9 +101,7 @@ def not_running(where: Path) -> OperatorError:
 
 def ask_at(folder: Path, kinds: tuple[str, ...], query: Query) -> dict[str, Reply]:
     """Return the answers of `ask` for the server that has its sockets in this directory."""
-    launches = {
-        name: launch for name, launch in living(folder).items() if name.split(" ")[0] in kinds
-    }
+    launches = living(folder, *kinds)
     if {name.split(" ")[0] for name in launches} != set(kinds):
         raise not_running(folder)
     answers = _ask(folder, launches, query)

@@ -12,8 +12,8 @@ from zkd.base.jute.codec import wrap_long
 from zkd.ops.local import views
 from zkd.ops.local.members import Replies
 from zkd.ops.local.processes import ask_at
+from zkd.storage.treefile.schema import unsigned
 
-UNSIGNED: Final = (1 << 64) - 1
 _FIELDS: Final = ("address", "frontend", "queued", "timeout_ms", "idle_ms")
 
 
@@ -75,12 +75,12 @@ def sessions_at(directory: Path, only: int | None = None, *, of_all: bool = Fals
         stored = {sid: {"timeout_ms": ms} for sid, ms in peer.get("global_sessions", {}).items()}
         known = stored | known
     rows = []
-    for sid in sorted(known, key=lambda sid: sid & UNSIGNED):
+    for sid in sorted(known, key=unsigned):
         entry, conn = known[sid], connections.get(sid, {})
-        if only in (None, sid & UNSIGNED):
+        if only in (None, unsigned(sid)):
             rows.append(
                 SessionRow(
-                    hex(sid & UNSIGNED),
+                    hex(unsigned(sid)),
                     entry["timeout_ms"],
                     max(0, round(entry["expires_ms"] - now_ms)) if "expires_ms" in entry else None,
                     conn.get("address", ""),

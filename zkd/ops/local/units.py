@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from zkd import config as configuration
-from zkd.base.errors import OperatorError
+from zkd.base.errors import OperatorError, os_errors_as
 from zkd.base.installation import shipped
 from zkd.base.system.files import make_durable
 from zkd.base.system.service_user import SERVICE_CONFIGS
@@ -80,8 +80,12 @@ class SystemdService:
         """Write the files below `root`, and return their paths. Raises OperatorError."""
         written = []
         for path, text in self.files():
-            _write(_below(root, path), text)
-            written.append(str(_below(root, path)))
+            file = _below(root, path)
+            with os_errors_as("cannot be written", file, "run this as root, or use --root"):
+                file.parent.mkdir(parents=True, exist_ok=True)
+                file.write_text(text)
+                make_durable(file)
+            written.append(str(file))
         return written
 
     def _drop_in(self, command: str, writable: list[str]) -> str:
@@ -196,14 +200,3 @@ def _below(root: Path, path: Path) -> Path:
 def _refuse_hidden(path: Path, what: str, mend: str) -> None:
     if any(path.is_relative_to(hidden) for hidden in HIDDEN):
         raise OperatorError(f"a service cannot access {what} in this location", str(path), mend)
-
-
-def _write(path: Path, text: str) -> None:
-    try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(text)
-        make_durable(path)
-    except OSError as error:
-        raise OperatorError(
-            f"cannot be written: {error.strerror}", str(path), "run this as root, or use --root"
-        ) from None

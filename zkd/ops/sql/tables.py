@@ -68,14 +68,14 @@ Examine = Callable[[Column, object, bool], None]
 """Gets a column, a value that it is compared with, and whether the operator is `=` or `!=`."""
 
 
+@dataclass(eq=False)
 class Table:
     """A view as apsw's module and as its only table. It gets its rows from `sources`, by the view's
     name, which need not be there before a query runs."""
 
-    def __init__(self, view: View, sources: Mapping[str, Rows], examine: Examine) -> None:
-        self._examine = examine
-        self._view = view
-        self._sources = sources
+    _view: View
+    _sources: Mapping[str, Rows]
+    _examine: Examine
 
     def register(self, db: apsw.Connection) -> None:
         """Make the view known to a connection."""
@@ -152,7 +152,7 @@ class Table:
         return examined
 
     def Open(self) -> ViewCursor:
-        """A new cursor."""
+
         return ViewCursor(self._view, self._sources[self._view.name], self._examine)
 
     def Disconnect(self) -> None:
@@ -185,7 +185,7 @@ class ViewCursor:
         self.Next()
 
     def Next(self) -> None:
-        """Move to the next row."""
+
         self._row = next(self._rows, None)
 
     def Eof(self) -> bool:
@@ -197,7 +197,7 @@ class ViewCursor:
         return self._values[number](self._row)
 
     def Close(self) -> None:
-        """Release the rows."""
+
         self._rows = iter(())
 
 

@@ -19,7 +19,7 @@ from typing import Final
 from zkd.base.jute.protocol import CreateMode, Err, Op
 from zkd.base.jute.records import WORLD_ALL
 from zkd.ops.client import requests as rq
-from zkd.ops.client.session import Client, Sent, ZkError, ahead
+from zkd.ops.client.session import Client, Sent, ZkError, ahead, ignoring
 from zkd.ops.client.subtree.lines import CONTAINER, EPHEMERAL, SubtreeZnode, joined
 from zkd.ops.client.subtree.reading import LOST, Progress, counter_of, patient
 from zkd.ops.client.subtree.writing import BATCH, BATCH_BYTES, OPERATION_BYTES
@@ -84,11 +84,8 @@ def counters_at(client: Client, top: str, paths: list[str]) -> dict[str, int]:
         requests = ((path, rq.read(Op.EXISTS, client.full(joined(top, path)))) for path in paths)
         sending = ((path, client.send(request)) for path, request in requests)
         for path, sent in ahead(sending, _READS_IN_FLIGHT):
-            try:
+            with ignoring(Err.NO_NODE, Err.NO_AUTH):
                 counters[path] = counter_of(client.receive(sent, joined(top, path)).stat)
-            except ZkError as error:
-                if error.code not in (Err.NO_NODE, Err.NO_AUTH):
-                    raise
         return counters
 
     return patient(client, read)

@@ -51,7 +51,13 @@ def examined(
     """
     if form != "zkd":
         keys, top = key_values.parse(file.read(), form, name), top or "/"
-        paths = _examined_keys(keys.znodes, name, top, limit)
+        for znode in keys.znodes:
+            where = f"{name}, key {znode.path!r}"
+            if top == "/" and znode.path == "zookeeper":
+                mend = "use --into to import the keys under another path"
+                raise OperatorError("/zookeeper is reserved for the servers", where, mend)
+            _require_size(znode, top, limit, where)
+        paths = {znode.path for znode in keys.znodes}
         yield ImportFile(top, keys.znodes, paths, False, keys.implied)
         return
     with ExitStack() as stack:
@@ -190,19 +196,6 @@ def _examined(source: IO[bytes], name: str, to: str | None, limit: int, delete: 
     return ImportFile(
         top, (), known, counters=wanted, children=tally.children, lacks_counters=is_old
     )
-
-
-def _examined_keys(znodes: Iterable[SubtreeZnode], name: str, top: str, limit: int) -> set[str]:
-    """Return the paths of znodes that were keys. Raises OperatorError if one cannot be written."""
-    known = set()
-    for znode in znodes:
-        where = f"{name}, key {znode.path!r}"
-        if top == "/" and znode.path == "zookeeper":
-            mend = "use --into to import the keys under another path"
-            raise OperatorError("/zookeeper is reserved for the servers", where, mend)
-        _require_size(znode, top, limit, where)
-        known.add(znode.path)
-    return known
 
 
 def _require_size(znode: SubtreeZnode, top: str, limit: int, where: str) -> None:

@@ -109,11 +109,8 @@ def read(
             raise _fault("there is more data after the last line of the subtree", name, number)
         elif "znodes" in fields:
             if fields["znodes"] != count:
-                what = (
-                    f"this line announces {fields['znodes']!r} znodes, but the file contains "
-                    f"{count}"
-                )
-                raise _fault(what, name, number)
+                announced = f"this line announces {fields['znodes']!r} znodes"
+                raise _fault(f"{announced}, but the file contains {count}", name, number)
             _check_counters(fields.get("counters", {}), name, number)
             ended = True
             if last is not None:

@@ -10,7 +10,7 @@ from typing import NamedTuple, TypeVar
 from zkd.base.jute.protocol import Err, Op
 from zkd.base.jute.records import ACL, Stat
 from zkd.ops.client import requests as rq
-from zkd.ops.client.session import LISTING_BATCH, Client, Sent, ZkError, ahead
+from zkd.ops.client.session import LISTING_BATCH, Client, Sent, ZkError, ahead, ignoring
 from zkd.ops.client.subtree.lines import EPHEMERAL, PERSISTENT, SubtreeZnode, joined
 
 Result = TypeVar("Result")
@@ -181,11 +181,8 @@ def walk(
     Raises ZkError if `top` does not exist. A znode whose children may not be read is added to
     `refused`; without that list it raises ZkError, too.
     """
-    try:
+    with ignoring() if refused is None else ignoring(Err.NO_AUTH):
         client.get(top, watch)
-    except ZkError as error:
-        if error.code != Err.NO_AUTH or refused is None:
-            raise
     yield top
     pending: list[tuple[str, list[str] | None]] = [(top, None)]
     while pending:

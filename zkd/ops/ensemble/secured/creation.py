@@ -20,7 +20,6 @@ from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, PeerAddress, S
 from zkd.ops.ensemble.secured import directory as files_in
 from zkd.ops.ensemble.secured import names, texts
 from zkd.ops.ensemble.secured.contents import EnsembleFiles, Files, below, new_secrets
-from zkd.ops.ensemble.secured.directory import read_text, reporting
 from zkd.ops.ensemble.secured.texts import Choices
 from zkd.ops.local.units import STATE
 from zkd.plugins.loader import JAVA_PROVIDERS
@@ -313,7 +312,7 @@ def read(source: Path, template: str) -> Further:
 
     A value /etc/zkd/NAME stands for the file NAME beside `source`, which each member gets in its
     configuration directory."""
-    entries, bad = properties.parse(read_text(source))
+    entries, bad = properties.parse(files_in.read_text(source))
     if bad:
         raise OperatorError(bad[0].what, f"{source}:{bad[0].line}")
     config_dir = PurePosixPath(texts.values(template).get("session.key", "")).parent
@@ -337,7 +336,7 @@ def read(source: Path, template: str) -> Further:
 
 
 def _named_file(path: Path, key: str, where: str) -> dict[str, bytes]:
-    with reporting(path):
+    with files_in.reporting(path):
         if path.name in names.OF_A_MEMBER:
             if not path.exists():
                 return {}  # the ensemble's own file

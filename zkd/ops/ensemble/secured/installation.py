@@ -35,7 +35,7 @@ from zkd.config.tls.examine import share_a_ca
 from zkd.ops.client.access import Access, session
 from zkd.ops.client.addresses import joined
 from zkd.ops.client.server_status import inquire
-from zkd.ops.client.session import Client, ZkError
+from zkd.ops.client.session import Client, ZkError, ignoring
 from zkd.ops.ensemble.member import MemberInfo
 from zkd.ops.ensemble.secured import member_files, names, old_data
 from zkd.ops.ensemble.secured.directory import read_text, reporting
@@ -175,9 +175,13 @@ def _finish(
     say: Callable[[str], None],
 ) -> bool:
     """Wait for the server, and set the first ACLs if a quorum runs. Returns whether it serves."""
-    from zkd.ops.client.session import ZkError
 
-    access = _operator(member.config_dir)
+    password = read_text(member.config_dir / names.OPERATOR_PASSWORD).strip()
+    access = Access(
+        ca=str(member.config_dir / names.CA_CERTIFICATE),
+        cert=str(member.config_dir / names.SERVER_CERTIFICATE),
+        auth=(f"sasl:{OPERATOR}:{password}",),
+    )
     line = config.membership.servers.get(member.id) or member.members.servers[member.id]
 
     def asked(line: ServerLine) -> MemberInfo:
@@ -220,15 +224,6 @@ def _finish(
     return True
 
 
-def _operator(config_dir: Path) -> Access:
-    password = read_text(config_dir / names.OPERATOR_PASSWORD).strip()
-    return Access(
-        ca=str(config_dir / names.CA_CERTIFICATE),
-        cert=str(config_dir / names.SERVER_CERTIFICATE),
-        auth=(f"sasl:{names.OPERATOR}:{password}",),
-    )
-
-
 def _advice(host: str) -> str:
     try:
         is_here = bool(listeners.local_addresses(host))
@@ -259,22 +254,14 @@ def set_first_acls(client: Client, users: Iterable[str]) -> Iterator[str]:
     for path, permissions in _FRESH.items():
         acl, stat = client.get_acl(path)
         if stat.aversion <= 0 and acl == [ACL(permissions, _ANYONE)]:
-            try:
+            with ignoring(Err.BAD_VERSION):
                 client.set_acl(path, _CLOSED, stat.aversion)
-            except ZkError as error:
-                if error.code != Err.BAD_VERSION:
-                    raise
-            else:
                 yield f"only {OPERATOR} may change {path}"
     for user in users:
         if user == OPERATOR or "/" in user or client.exists(f"/{user}") is not None:
             continue
-        try:
+        with ignoring(Err.NODE_EXISTS):
             client.create(f"/{user}", b"", [ACL(Perm.ALL, Id("sasl", user))], CreateMode.PERSISTENT)
-        except ZkError as error:
-            if error.code != Err.NODE_EXISTS:
-                raise
-        else:
             yield f"created /{user} for user {user}"
 
 

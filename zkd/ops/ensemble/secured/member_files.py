@@ -82,16 +82,8 @@ def read(source: Path) -> MemberFiles:
     places = {str(config_dir / name): source / name for name in files}
     places |= {str(config_dir / name): source / names.SHARED_FILES / name for name in shared}
     _refuse_unusable_logins(config, places, source / names.CONFIG)
-    return MemberFiles(
-        source,
-        int(number),
-        files | shared,
-        config.listed,
-        config_dir,
-        data_dir,
-        log_dir,
-        (*shared,),
-    )
+    directories = config_dir, data_dir, log_dir
+    return MemberFiles(source, int(number), files | shared, config.listed, *directories, (*shared,))
 
 
 def _refuse_unusable_logins(config: Config, places: Mapping[str, Path], where: Path) -> None:

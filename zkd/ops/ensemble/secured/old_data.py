@@ -66,9 +66,8 @@ def _use_of(data_dir: Path, log_dir: Path) -> str:
         return ""
     if (data_dir / MEMBERS_NAME).exists():
         return "this directory contains data from another member or another ensemble"
-    return (
-        "" if _is_unused(data_dir, log_dir) else "this directory contains data that may be in use"
-    )
+    is_unused = _is_unused(data_dir, log_dir)
+    return "" if is_unused else "this directory contains data that may be in use"
 
 
 def _is_unused(data_dir: Path, log_dir: Path) -> bool:

@@ -24,7 +24,7 @@ initLimit=10
 syncLimit=5
 
 # Clients need TLS, a certificate signed by the CA, and SASL. There is no clientPort.
-secureClientPort={client_port}
+secureClientPort={ports.client_port}
 ssl.keyStore.location={config}/server.pem
 ssl.trustStore.location={config}/ca.pem
 ssl.clientAuth=need
@@ -47,7 +47,7 @@ standaloneEnabled=false
 metrics.exporters=prometheus
 metrics.scrapers={scraper}
 metricsProvider.httpPort=-1
-metricsProvider.httpsPort={metrics_port}
+metricsProvider.httpsPort={ports.metrics_port}
 metricsProvider.ssl.keyStore.location={config}/server.pem
 metricsProvider.ssl.trustStore.location={config}/ca.pem
 
@@ -57,7 +57,7 @@ metricsProvider.ssl.trustStore.location={config}/ca.pem
 roles.required=true
 4lw.operators=operator,server.[0-9]*
 4lw.commands.whitelist=srvr,mntr,ruok,isro,conf,cons,stat,dirs,envi,hash,lead,wchs
-admin.serverPort={admin_port}
+admin.serverPort={ports.admin_port}
 admin.reading.auth=true
 admin.snapshot.enabled=false
 admin.restore.enabled=false
@@ -103,9 +103,7 @@ def template(choices: Choices, *, loopback: bool) -> str:
     text = _SETTINGS.format(
         config=_escaped(choices.config_dir),
         data=_escaped(choices.data_dir),
-        client_port=choices.client_port,
-        metrics_port=choices.metrics_port,
-        admin_port=choices.admin_port,
+        ports=choices,
         scraper=names.PROMETHEUS,
     )
     text += _SHARED_MACHINE if loopback else _OWN_MACHINE
