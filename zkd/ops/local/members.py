@@ -4,7 +4,8 @@
         --> peer --> election port of each other member --> its admin process
 
 zkd/server/admin/member_answers.py has the topics, and member_shapes.py the shapes of their answers.
-A standalone server is its only member.
+A standalone server is its only member. If a process of the asking server is frozen, each question
+waits for its timeout.
 
 The peers pass the bodies on without reading them. docs/development/quorum-protocol.md, "Questions
 between members", has the bytes, the limits and the kinds of silence.

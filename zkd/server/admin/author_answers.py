@@ -18,7 +18,7 @@ from zkd.ops.archive.filed_callers import callers_in, segment_files
 from zkd.ops.archive.server import FEW_CALLERS
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.local.processes import living
-from zkd.server.admin.author_collector import next_stored
+from zkd.server.admin.author_collector import end_of_run, next_stored
 from zkd.server.admin.member_reports import MemberState
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader, count_between
@@ -67,11 +67,8 @@ def _kept(store: FolderStore, log_dir: Path) -> list[tuple[int, int]]:
 def first_run(kept: list[tuple[int, int]], after: int, upto: int) -> tuple[int, int]:
     """The first part of a range that the `kept` ranges cover without a gap. If there is none, the
     result is the empty range at `upto`."""
-    begin = end = next_stored(kept, after, upto)
-    for first, last in sorted(kept):
-        if first <= end:
-            end = max(end, last)
-    return begin, min(end, upto)
+    begin = next_stored(kept, after, upto)
+    return begin, min(end_of_run(begin, kept), upto)
 
 
 def page(
@@ -85,11 +82,8 @@ def page(
         if (number >= PAGE_FILES or count >= PAGE_CALLERS) and file.after > after:
             end = file.after
             break
-        own = [
-            caller
-            for caller in callers_in(store, file)
-            if caller.server == server and caller.last > after
-        ]
+        filed = callers_in(store, file)
+        own = [caller for caller in filed if caller.server == server and caller.last > after]
         callers.widen(own)
         count += len(own)
     beginnings = sorted(caller.first for caller in callers if caller.first > after)
@@ -100,8 +94,7 @@ def page(
 
 def authors(state: MemberState, question: Any) -> dict[str, Any]:
     """Answer with the callers of some transactions, each given as zxid and session."""
-    if state.authors is not None:
-        state.authors.wake()  # what is shown once should also be stored
+    state.authors.wake()  # what is shown once should also be stored
     wanted = sorted((int(zxid), int(session)) for zxid, session in question["transactions"])
     zxids, sessions = [zxid for zxid, _ in wanted], {session for _, session in wanted}
     reports, _ = _reports(state)

@@ -11,24 +11,18 @@ import time
 from collections.abc import Callable, Mapping, Set
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Final
 
-import apsw
-
-from zkd.base.errors import OperatorError
+from zkd.config import Config
 from zkd.ops.archive.filed_callers import segment_files
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.local import members
 from zkd.ops.local.authors import CALLERS, callers_of, range_question, ranges_of
 from zkd.ops.local.members import Silence
+from zkd.server.admin.history import Recorder, failure_fields
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.txnlog.log import LogReader
-from zkd.telemetry.logs.format import trace
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.admin.history import Recorder
-    from zkd.telemetry.logs import Log
+from zkd.telemetry.logs import Log
 
 EVERY_S: Final = 1.0
 DISTANT_EVERY_S: Final = 10.0
@@ -83,9 +77,7 @@ class AuthorCollector:
             what = getattr(error, "what", repr(error))
             if what != self._reported and not self._ending:
                 self._reported = what
-                expected = isinstance(error, OperatorError | OSError | apsw.Error)
-                more: dict[str, Any] = {} if expected else {"trace": trace(error)}
-                self._log.warning("history.no_authors", reason=str(error), **more)
+                self._log.warning("history.no_authors", **failure_fields(error))
 
     def _collect(self, needed: int, left_out: set[int]) -> None:
         config, recorder = self._config, self._recorder
@@ -174,9 +166,10 @@ class Progress:
             begin = after[sid]
             if min(ranges)[0] > begin and not left_out:
                 begin = min(ranges)[0]
-                if may_deliver := {
-                    member for member in silent if has_callers(member, silent[member], sid)
-                }:
+                may_deliver = {
+                    member for member, why in silent.items() if has_callers(member, why, sid)
+                }
+                if may_deliver:
                     self._awaited |= may_deliver
                     self.ahead[sid] = begin
             (self.ahead if sid in self.ahead else complete)[sid] = end_of_run(begin, ranges)

@@ -7,14 +7,11 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from zkd.base.errors import OperatorError
+from zkd.config import Config
 from zkd.config.tls.sets import sets_of
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.telemetry.logs import Log
+from zkd.telemetry.logs import Log
 
 LOOK_EVERY_S = 10.0
 DAY_S = 86400
@@ -51,7 +48,7 @@ class Certificates:
             days = int((end - time.time()) // DAY_S)
             if days < WARN_DAYS and self._warned.get(path) != days:
                 self._warned[path] = days
-                self._tell(path, days)
+                self._warn(path, days)
 
     def _read(self) -> None:
         from zkd.config.tls.examine import ends  # with all of `cryptography`
@@ -65,7 +62,7 @@ class Certificates:
         self._ends = {path: end.timestamp() for path, end in expiries.items()}
         self._seen = {path: _changed(path) for path in expiries}
 
-    def _tell(self, path: Path, days: int) -> None:
+    def _warn(self, path: Path, days: int) -> None:
         mend = "replace the file (`zkd tls renew`); the server reloads it without a restart"
         if days < 0:
             self._log.error("certificate.ended", file=str(path), mend=mend)

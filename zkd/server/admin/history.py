@@ -12,11 +12,12 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import apsw
 
 from zkd.base.errors import OperatorError
+from zkd.config import Config
 from zkd.config.derived import rank_among_members
 from zkd.ops.archive import filed_callers, recording
 from zkd.ops.archive.callers import Callers
@@ -32,12 +33,9 @@ from zkd.server.admin.callers import CallerJournal
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.stagger import wait_for_slot
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader, count_between
+from zkd.telemetry.logs import Log
 from zkd.telemetry.logs.format import trace
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.telemetry.logs import Log
-    from zkd.telemetry.metrics.registry import Metrics
+from zkd.telemetry.metrics.registry import Metrics
 
 LOOK_EVERY_S: Final = 0.5
 """A transaction is recorded one look after it was committed: by then its caller has arrived."""
@@ -56,6 +54,12 @@ GAP_MEND: Final = (
     "the log was purged before the history had copied it; correct the cause of an earlier "
     "history.lags or history.failed, or raise log.retain"
 )
+
+
+def failure_fields(error: Exception) -> dict[str, Any]:
+    """The log fields of an error: its text, and the traceback of an unexpected error."""
+    is_expected = isinstance(error, OperatorError | OSError | apsw.Error)
+    return {"reason": str(error)} | ({} if is_expected else {"trace": trace(error)})
 
 
 class Recorder:
@@ -137,9 +141,7 @@ class Recorder:
                 self.needed_above, self._log_identity, pause_s = MAX_ZXID, None, RETRY_S
                 self._errors.add()
                 if reported != (reported := getattr(error, "what", repr(error))):
-                    expected = isinstance(error, OperatorError | OSError | apsw.Error)
-                    more: dict[str, Any] = {} if expected else {"trace": trace(error)}
-                    self._log.error("history.failed", reason=str(error), **more)
+                    self._log.error("history.failed", **failure_fields(error))
 
     def _is_due(self, settled: int) -> bool:
         """Whether there is work, by a look that takes a fraction of the time of `_work`."""
@@ -289,9 +291,8 @@ class Recorder:
             return  # a snapshot has replaced the log meanwhile; the next timeline is measured
         if lost_ms and not self._shortfall_s:
             mend = "raise the size or lower the time in history.retain, or free disk space"
-            if not shortfall_ms(
-                (other for other in all_timelines if len(other.spans()) < 2), horizon_ms
-            ):
+            unbroken = (other for other in all_timelines if len(other.spans()) < 2)
+            if not shortfall_ms(unbroken, horizon_ms):
                 mend = "the history has a gap, and its size is not the cause; see history.gap"
             self._log.warning(
                 "history.short",

@@ -14,8 +14,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from threading import BoundedSemaphore
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from zkd.base.bus.bus import Bus
 from zkd.base.bus.messages import QueryMessage
 from zkd.base.bus.queries import AskMembers
 from zkd.base.errors import OperatorError
@@ -24,10 +25,7 @@ from zkd.base.jute.codec import Malformed
 from zkd.server.admin import author_answers, member_reports
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.member_reports import MemberState, facts
-
-if TYPE_CHECKING:
-    from zkd.base.bus.bus import Bus
-    from zkd.telemetry.logs import Log
+from zkd.telemetry.logs import Log
 
 TOPICS: Final[dict[str, Callable[[MemberState, Any], Any]]] = {
     "authors": author_answers.authors,

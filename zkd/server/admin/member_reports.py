@@ -2,35 +2,30 @@
 
 from __future__ import annotations
 
-import shutil
 import socket
 import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from zkd.base.addresses import WILDCARDS, parse_ip
 from zkd.base.bus.queries import Statistics
+from zkd.config import Config
 from zkd.config.derived import reachable
 from zkd.config.servers import Endpoint
 from zkd.ops.backup.status import summary
 from zkd.ops.local.tenants import tenants_in
-from zkd.server.admin.own_views import OwnViews, readable_events
+from zkd.server.admin.author_collector import AuthorCollector
+from zkd.server.admin.history import Recorder
+from zkd.server.admin.own_views import OwnViews, fullest_disk, readable_events
+from zkd.server.admin.questions import ThreadQuestions
 from zkd.telemetry.metrics.registry import merge
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.contacts import contacts_in
 from zkd.telemetry.status.environment import full_version
 from zkd.telemetry.status.four_letter_words import latencies
 from zkd.telemetry.status.problems import Symptoms, problems
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.admin.author_collector import AuthorCollector
-    from zkd.server.admin.console.frontends import FrontEnds
-    from zkd.server.admin.history import Recorder
-    from zkd.server.admin.questions import ThreadQuestions
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,12 +37,11 @@ class MemberState:
     admin_port: int
     """The port of the admin server; 0 if it is not known."""
     questions: ThreadQuestions
-    frontends: FrontEnds
     recorder: Recorder
     runtime_dir: Callable[[], Path]
     """Returns the present directory of the server's sockets."""
     views: OwnViews
-    authors: AuthorCollector | None = None
+    authors: AuthorCollector
 
 
 # -- the topics "contacts", "tenants" and "backups" ------------------------------------------------
@@ -71,9 +65,8 @@ def tenants(state: MemberState, _: Any) -> dict[str, Any]:
 def backups(state: MemberState, _: Any) -> dict[str, Any]:
     """The backups, the snapshots and the history of this server."""
     report, now_ms = summary(state.config), int(time.time() * 1000)
-    failures = [
-        event.time_ms for event in readable_events(state.config) if event.event == "snapshot.failed"
-    ]
+    events = readable_events(state.config)
+    failures = [event.time_ms for event in events if event.event == "snapshot.failed"]
     newest_ms = report["snapshots"]["newest_ms"] or 0
     report["snapshots"]["failed_ms"] = max((ms for ms in failures if ms > newest_ms), default=None)
     report["history"] = state.recorder.extent() if state.config.history_retain else None
@@ -92,13 +85,8 @@ def facts(state: MemberState, arguments: Any) -> dict[str, Any]:
         "version": full_version().partition(",")[0],
         "console_url": console_url(config, state.admin_port),
         "client_addresses": _client_addresses(config),
-        "disk_free_bytes": None,
-        "disk_total_bytes": None,
+        **fullest_disk(config),
     }
-    with suppress(OSError):
-        disks = map(shutil.disk_usage, (config.data_dir, config.data_log_dir))
-        disk = min(disks, key=lambda disk: disk.free)
-        report |= {"disk_free_bytes": disk.free, "disk_total_bytes": disk.total}
     if isinstance(arguments, dict) and arguments.get("problems"):
         seen = _symptoms(state)
         report |= {"role": seen.role or None, "serving": bool(seen.role) and seen.serving}
@@ -118,9 +106,7 @@ def _load(state: MemberState) -> dict[str, Any]:
         "role": peer.get("mode"),
         "serving": peer.get("serving"),
         "zxid": peer.get("zxid"),
-        "connections": sum(frontend["connection_count"] for frontend in frontends)
-        if frontends
-        else None,
+        "connections": sum(f["connection_count"] for f in frontends) if frontends else None,
         "latency_ms": latencies(frontends)[1] if frontends else None,
     } | {name: peer.get(name) for name in ("uptime_ms", "fed_by", "data_age_seconds")}
 

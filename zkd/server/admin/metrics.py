@@ -12,27 +12,25 @@ import json
 import os
 import re
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.escape import printable
 from zkd.base.system.cgroup import ControlGroup
 from zkd.base.system.files import replace_bytes
+from zkd.config import Config
 from zkd.config.memory import ENOUGH, LOW
 from zkd.ops.backup import status as backup_status
 from zkd.ops.backup.destination import state_of
 from zkd.plugins.api import MetricFamily
 from zkd.plugins.provider_metrics import families_in
+from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.loop_stalls import Stalls
 from zkd.telemetry.metrics.registry import Dump, Metrics, merge, resident_bytes
 from zkd.telemetry.metrics.render import families
 from zkd.telemetry.metrics.table import BY_NAME, HISTOGRAMS, SUMMARIES, SUMMARY_SETS, Kind
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.telemetry.logs import Log
 
 STARTS_NAME: Final = "process-starts.json"
 
@@ -40,21 +38,10 @@ STARTS_NAME: Final = "process-starts.json"
 class AdminMetrics:
     """The metrics of the admin process."""
 
-    def __init__(
-        self,
-        name: str,
-        config: Config,
-        log: Log,
-        *,
-        observer_lags: Callable[[], dict[str, int]],
-        certificate_seconds_left: Callable[[], dict[str, float]],
-    ) -> None:
-        """`name`: of the process. The functions give the values of two gauges, by observer and by
-        certificate."""
+    def __init__(self, name: str, config: Config, log: Log) -> None:
+        """`name`: of the process."""
         self.registry = Metrics(name)
         self._starts = Starts(config.data_dir / STARTS_NAME)
-        self.registry.gauge_set("zkd_observer_lag_txns", observer_lags)
-        self.registry.gauge_set("zkd_certificate_expiry_seconds", certificate_seconds_left)
         configured = config.backup_to is not None or bool(config.backup_put)
         backup_status.record_configured(
             config.data_dir, state_of(config).name if configured else None
@@ -131,14 +118,8 @@ def as_families(
     metrics. A plugin's metric is left out if its name is already taken."""
     merged = merge(dumps)
     result = families(merged)
-    result.append(
-        MetricFamily(
-            "zkd_missing_processes",
-            "gauge",
-            "some processes did not report their metrics in time",
-            samples={"": missing},
-        )
-    )
+    about = "some processes did not report their metrics in time"
+    result.append(MetricFamily("zkd_missing_processes", "gauge", about, samples={"": missing}))
     taken = {family.name for family in result} | set(BY_NAME)
     for family in (*others, *families_in(merged)):
         if family.name not in taken:

@@ -19,6 +19,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -29,7 +30,7 @@ from zkd.base.jute.codec import Malformed
 from zkd.base.system.files import replace_bytes
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily, Page
 from zkd.plugins.families import is_sound
-from zkd.plugins.guard import Faults, Late, Provenance, run_limited
+from zkd.plugins.guard import Faults, Late, run_limited
 from zkd.plugins.loader import Loaded
 from zkd.server.admin.commits import decode
 from zkd.storage.errors import LogCorrupt
@@ -196,10 +197,10 @@ class _Task:
         history: str,
     ) -> None:
         self._observer = loaded.item
-        self._source: Provenance = loaded.source
         self.name = loaded.item.name
+        self._attempt = partial(faults.attempt, loaded.source)
+        self._fault = partial(faults.report, loaded.source)
         self._read_batch = read_batch
-        self._faults = faults
         self._history = history
         self._file = file
         self._wake = threading.Condition()
@@ -238,9 +239,7 @@ class _Task:
             return
         self._thread.join(timeout_s)
         if self._thread.is_alive():
-            self._faults.report(
-                self._source, "late", f"observer {self.name} did not stop and was abandoned"
-            )
+            self._fault("late", f"observer {self.name} did not stop and was abandoned")
 
     def metrics(self) -> list[MetricFamily]:
         if time.monotonic() < self._metrics_at:
@@ -251,18 +250,15 @@ class _Task:
             )
         except Late as late:
             self._metrics_at = time.monotonic() + METRICS_PAUSE_S
-            self._faults.report(self._source, "late", f"{late} in metrics")
+            self._fault("late", f"{late} in metrics")
             return []
         except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            self._faults.report(self._source, "raised", "raised an exception in metrics", error)
+            self._fault("raised", "raised an exception in metrics", error)
             return []
         good = [family for family in families if is_sound(family)]
         if len(good) < len(families):
-            self._faults.report(
-                self._source,
-                "rubbish",
-                "returned something other than metric families named zkd_*",
-            )
+            text = "returned something other than metric families named zkd_*"
+            self._fault("rubbish", text)
         return good
 
     # --- in the thread ---
@@ -280,10 +276,10 @@ class _Task:
                 pause = min(pause * 2, BACK_OFF_MAX_S)
         self._save()
         if self._for_good:
-            self._faults.attempt(self._source, "close", self._observer.close)
+            self._attempt("close", self._observer.close)
 
     def _report(self, what: str, text: str, error: BaseException) -> None:
-        self._faults.report(self._source, what, f"observer {self.name}: {text}", error)
+        self._fault(what, f"observer {self.name}: {text}", error)
 
     def _begin(self, committed: int) -> None:
         cursor = None
@@ -362,9 +358,7 @@ class _Task:
         """Hand the batch over until the observer has taken it; False if it is to stop before."""
         pause = BACK_OFF_S
         commits = tuple(batch)
-        while not self._faults.attempt(
-            self._source, "on_commit", lambda: self._observer.on_commit(commits)
-        ):
+        while not self._attempt("on_commit", lambda: self._observer.on_commit(commits)):
             self._save()
             if not self._pause(pause):
                 return False
@@ -378,9 +372,7 @@ class _Task:
         if upto <= after:
             what = f"returns from {after:#x} to {upto:#x}"
         log.log(level, "observer %s %s: %s%s", self.name, what, reason, advice)
-        self._faults.attempt(
-            self._source, "on_gap", lambda: self._observer.on_gap(after, upto, reason)
-        )
+        self._attempt("on_gap", lambda: self._observer.on_gap(after, upto, reason))
 
     def _pause(self, seconds: float) -> bool:
         """Wait; False if it is to stop meanwhile."""

@@ -6,25 +6,24 @@ methods block, and raise ApiError or TimeoutError.
 
 from __future__ import annotations
 
+import shutil
 import time
 from collections.abc import Mapping
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus.queries import ListSessions, SessionCount, SlowRequests, Statistics, WatchPaths
 from zkd.base.jute.codec import wrap_long
+from zkd.config import Config
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import FrontEnds
+from zkd.server.admin.questions import ThreadQuestions
 from zkd.telemetry.metrics.registry import Dump, merge
 from zkd.telemetry.status.connections import Connection, Paging
 from zkd.telemetry.status.events import Event, latest_events, read_events
 from zkd.telemetry.status.top import top_lists
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.admin.questions import ThreadQuestions
 
 Json = dict[str, Any]
 
@@ -46,7 +45,7 @@ class OwnViews:
     def __init__(self, config: Config, questions: ThreadQuestions) -> None:
         self._config = config
         self._questions = questions
-        self._frontends = FrontEnds(config, questions)
+        self.frontends = FrontEnds(config, questions)
         self._connections = Cached(self._read_connections)
         self._connections_last_s = 0.0
         self._metrics = Cached(self._read_metrics)
@@ -59,9 +58,9 @@ class OwnViews:
         paging = Paging(**{name: asked[name] for name in Paging._fields})
         matching = paging.matching(self._connections.get(self._connections_last_s))
         rows, more = paging.cut(matching)
-        named = self._frontends.sessions(row["session"] for row in rows)
+        named = self.frontends.sessions(row["session"] for row in rows)
         return {
-            "total": sum(self._frontends.ask_all(SessionCount())),
+            "total": sum(self.frontends.ask_all(SessionCount())),
             "matching": len(matching),
             "more": more,
             "rows": [
@@ -77,7 +76,7 @@ class OwnViews:
         if asked["sessions"] is None:
             rows = self._connections.get(0.0)  # a connection that is missing would count as closed
         else:
-            rows = list(self._frontends.sessions(asked["sessions"]).values())
+            rows = list(self.frontends.sessions(asked["sessions"]).values())
         if "main_user" in asked["fields"]:
             rows = self._with_main_users(rows)
         if fields := asked["fields"]:
@@ -88,24 +87,24 @@ class OwnViews:
 
     def _with_main_users(self, rows: list[Connection]) -> list[Connection]:
         query = Statistics(owners=[row["session"] for row in rows])
-        answers = self._questions.wait(query, self._frontends.names).by_name.values()
+        answers = self._questions.wait(query, self.frontends.names).by_name.values()
         users = {
             key: user for answer in answers for key, (_, user) in answer.get("owners", {}).items()
         }
         return [row | {"main_user": users.get(row["session"], "")} for row in rows]
 
     def _watched(self, session: int, most: int) -> list[str]:
-        parts = self._frontends.ask_all(WatchPaths(session, most))
+        parts = self.frontends.ask_all(WatchPaths(session, most))
         return [path for part in parts for path in part]
 
     def _read_connections(self) -> list[Connection]:
         """All connections. The front-ends serve their clients between the slices."""
         began = time.monotonic()
         by_session: dict[int, Connection] = {}
-        for name in self._frontends.names:
+        for name in self.frontends.names:
             after = 0
             while True:
-                ((rows, after),) = self._frontends.ask([name], ListSessions(after, SLICE_ROWS))
+                ((rows, after),) = self.frontends.ask([name], ListSessions(after, SLICE_ROWS))
                 by_session |= {row["session"]: row for row in rows}
                 if not after:
                     break
@@ -128,7 +127,7 @@ class OwnViews:
         metrics = self.metrics()
         lists = top_lists([metrics], asked["limit"])
         try:
-            clients = self._frontends.sessions(wrap_long(int(r.name, 16)) for r in lists.sessions)
+            clients = self.frontends.sessions(wrap_long(int(r.name, 16)) for r in lists.sessions)
         except ApiError:
             clients = {}
         events, slow = latest_events(self._config.data_dir) if asked["events"] else ([], [])
@@ -146,7 +145,7 @@ class OwnViews:
 
     def slow_requests(self, _: Mapping[str, Any]) -> Json:
         """The recent slow requests of all front-ends."""
-        parts = self._frontends.ask_all(SlowRequests())
+        parts = self.frontends.ask_all(SlowRequests())
         return {"requests": [request for part in parts for request in part]}
 
     def _read_metrics(self) -> Dump:
@@ -171,6 +170,16 @@ class OwnViews:
             "events": [asdict(event) for event in last],
             "more": len(last) < len(events),
         }
+
+
+def fullest_disk(config: Config) -> dict[str, int | None]:
+    """The free and total bytes of the disk of dataDir or dataLogDir, whichever has less free."""
+    try:
+        disks = map(shutil.disk_usage, (config.data_dir, config.data_log_dir))
+        disk = min(disks, key=lambda disk: disk.free)
+    except OSError:
+        return {"disk_free_bytes": None, "disk_total_bytes": None}
+    return {"disk_free_bytes": disk.free, "disk_total_bytes": disk.total}
 
 
 def readable_events(config: Config) -> list[Event]:

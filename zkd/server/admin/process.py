@@ -38,7 +38,6 @@ from zkd.plugins import loader
 from zkd.plugins.api import MetricFamily
 from zkd.server.admin.author_collector import AuthorCollector
 from zkd.server.admin.certificates import Certificates
-from zkd.server.admin.console.frontends import FrontEnds
 from zkd.server.admin.exporters import ExporterRunner, access_settings, exporter_settings
 from zkd.server.admin.history import Recorder
 from zkd.server.admin.member_answers import Answering
@@ -84,7 +83,6 @@ class Admin:
         self.config = child.config
         self.log = logs.get(child.name)
         self.bus = child.join_bus()
-        self.inbox = self.bus.inbox
         self.storage: Outbox | None = None
         self.committed = -1
         """-1 until storage has said."""
@@ -96,49 +94,28 @@ class Admin:
         """The name of the history whose log the observers read."""
         self._is_known = False
         """Whether storage has had the same log since it was launched."""
-        self.metrics = AdminMetrics(
-            child.name,
-            self.config,
-            self.log,
-            observer_lags=self._observer_lags,
-            certificate_seconds_left=self.certificates.left,
-        )
-        child.plugins.metrics.register(self.metrics.registry.read_set)
+        self.metrics = AdminMetrics(child.name, self.config, self.log)
+        registry = self.metrics.registry
+        registry.gauge_set("zkd_observer_lag_txns", self._observer_lags)
+        registry.gauge_set("zkd_certificate_expiry_seconds", self.certificates.left)
+        child.plugins.metrics.register(registry.read_set)
         self.sums = CounterTotals()
-        self.questions = ThreadQuestions(self.bus, self._reply)
-        self.snapshots = Snapshots(
-            self.config,
-            self.log,
-            self.questions,
-            partial(self.metrics.count, "snapshot_error_count"),
-            lambda: child.runtime_dir,
-        )
-        self.recorder = Recorder(self.config, self.log, self.metrics.registry)
-        ports = (listener.getsockname()[1] for listener in child.admin_listeners)
-        self.views = OwnViews(self.config, self.questions)
-        self._authors = AuthorCollector(
-            self.config, self.log, self.recorder, lambda: child.runtime_dir
-        )
+        self.questions = questions = ThreadQuestions(self.bus, self._reply)
+        config, log, sockets = self.config, self.log, lambda: child.runtime_dir
+        count_failure = partial(self.metrics.count, "snapshot_error_count")
+        self.snapshots = Snapshots(config, log, questions, count_failure, sockets)
+        self.recorder = Recorder(config, log, registry)
+        self.views = OwnViews(config, questions)
+        self._authors = AuthorCollector(config, log, self.recorder, sockets)
         self.recorder.collect = self._authors.collect
+        ports = (listener.getsockname()[1] for listener in child.admin_listeners)
+        port = next(ports, config.admin_server_port)
         state = MemberState(
-            self.config,
-            next(ports, self.config.admin_server_port),
-            self.questions,
-            FrontEnds(self.config, self.questions),
-            self.recorder,
-            lambda: child.runtime_dir,
-            self.views,
-            authors=self._authors,
+            config, port, questions, self.recorder, sockets, self.views, self._authors
         )
         self._answering = Answering(state, self.bus, self.log)
         self._event_recorder = EventRecorder(child)
-        self.traces = TraceRunner(
-            self.config,
-            self.log,
-            self.metrics.registry,
-            self.questions.ask_named,
-            child.plugins.imports,
-        )
+        self.traces = TraceRunner(config, log, registry, questions.ask_named, child.plugins.imports)
         self._kept: int | None = None
         """The zxid above which this launch of storage was last asked to keep the log."""
         self.site: Site | None = None
@@ -154,7 +131,7 @@ class Admin:
         self._event_recorder.start()
         control = child.control.fileno()
         wake = self.questions.wake
-        sockets = [(self.inbox.socket, zmq.POLLIN), (control, zmq.POLLIN), (wake, zmq.POLLIN)]
+        sockets = [(self.bus.inbox.socket, zmq.POLLIN), (control, zmq.POLLIN), (wake, zmq.POLLIN)]
         child.ready()
         self._start_web()
         threading.Thread(target=self.snapshots.run, name="snapshots", daemon=True).start()
@@ -194,21 +171,17 @@ class Admin:
             from zkd.server.admin.web.handlers import Site
             from zkd.server.admin.web.schemes import Schemes
             from zkd.server.admin.web.server import WebServer
-            from zkd.server.admin.web.trail import Trail
 
-            schemes = Schemes(self.config, self.child.plugins)
             self.site = Site(
                 self.config,
                 self.log,
                 self.questions,
-                schemes,
-                Trail(self.config, self.log, schemes),
+                Schemes(self.config, self.child.plugins),
                 self.snapshots,
-                self.metrics.count,
-                self.metrics.took,
+                self.metrics,
                 partial(self.child.say, restart="a restore was requested"),
-                runtime_dir=lambda: self.child.runtime_dir,
-                views=self.views,
+                lambda: self.child.runtime_dir,
+                self.views,
             )
             self.web = WebServer(self.site, self.child.admin_listeners)
             self.web.start()
@@ -216,7 +189,7 @@ class Admin:
     def _drain(self) -> None:
         while True:
             try:
-                message = decode(self.inbox.socket.recv(zmq.DONTWAIT))
+                message = decode(self.bus.inbox.socket.recv(zmq.DONTWAIT))
             except zmq.Again:
                 return
             if isinstance(message, DurableMessage):
@@ -264,18 +237,11 @@ class Admin:
 
     def _stop(self) -> None:
         """Ask all plugins to end at the same time; what does not is left behind."""
-        runners = (
-            self.observers,
-            self.exporters,
-            self.snapshots,
-            self.recorder,
-            self._authors,
-            self.traces,
-            self.web,
-        )
+        plugins = self.observers, self.exporters, self.traces
+        threads = self.snapshots, self.recorder, self._authors, self.web, self._event_recorder
         enders = [
             threading.Thread(target=runner.stop, args=(STOP_LIMIT_S,), daemon=True)
-            for runner in (*runners, self._event_recorder)
+            for runner in (*plugins, *threads)
             if runner is not None
         ]
         deadline = time.monotonic() + STOP_LIMIT_S + LOG_S
@@ -359,10 +325,8 @@ class Admin:
         if answers.missing:
             self.log.warning("metrics.missing", processes=answers.missing)
         dumps = self.sums.complete(answers.by_name)
-        observers = self.observers
-        return as_families(
-            dumps, len(answers.missing), observers.metrics() if observers is not None else []
-        )
+        others = observers.metrics() if (observers := self.observers) is not None else []
+        return as_families(dumps, len(answers.missing), others)
 
     def _observer_lags(self) -> dict[str, int]:
         """How many transactions each observer is behind."""

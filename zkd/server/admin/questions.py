@@ -12,32 +12,31 @@ import os
 import threading
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from queue import SimpleQueue
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from zkd.base.bus.bus import Bus
 from zkd.base.bus.queries import Query, Reply, Statistics, pack
 from zkd.base.bus.questions import ANSWER_LIMIT_S, OpenQuestion, Questions
-
-if TYPE_CHECKING:
-    from zkd.base.bus.bus import Bus
 
 SLACK_S: Final = 0.5
 """How much longer a thread waits for the main loop than the main loop for the processes."""
 
 
+@dataclass(eq=False)
 class Answers:
     """The answers for which one thread waits."""
 
-    def __init__(self, query: Query, only: Sequence[str] | None, then: Callable[[], None]) -> None:
-        self.query = query
-        self.only = only
-        self.then = then
-        """Called in the main thread when the answers are there."""
-        self.by_name: dict[str, dict[str, Any]] = {}
-        """The answer of each process."""
-        self.missing: list[str] = []
-        """Processes that have not answered in time."""
+    query: Query
+    only: Sequence[str] | None
+    then: Callable[[], None]
+    """Called in the main thread when the answers are there."""
+    by_name: dict[str, dict[str, Any]] = field(default_factory=dict)
+    """The answer of each process."""
+    missing: list[str] = field(default_factory=list)
+    """Processes that have not answered in time."""
 
 
 class ThreadQuestions:

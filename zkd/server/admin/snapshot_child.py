@@ -56,9 +56,8 @@ def verify(path: Path, config: Config, *, other_ensemble: bool = False) -> int:
                 require_related(ensemble_of(path, reader), str(path), *folders, option)
             return reader.zxid
     except (apsw.Error, UnicodeDecodeError) as error:
-        raise OperatorError(
-            f"the snapshot is damaged: {error}", str(path), "send another snapshot"
-        ) from error
+        what = f"the snapshot is damaged: {error}"
+        raise OperatorError(what, str(path), "send another snapshot") from error
 
 
 def main() -> int:
@@ -79,14 +78,9 @@ def main() -> int:
         elif "purge" in job:
             answer = {"removed": [str(path) for path in purge(config)]}
         else:
-            answer = take(
-                config,
-                job["format"],
-                None,
-                committed=job["committed"],
-                by_hand=job.get("by_hand", False),
-                scheduled=job.get("scheduled", False),
-            ).as_object()
+            flags = {name: job.get(name, False) for name in ("by_hand", "scheduled")}
+            taken = take(config, job["format"], None, committed=job["committed"], **flags)
+            answer = taken.as_object()
     except OperatorError as error:
         answer = {"error": [error.what, error.where, error.mend]}
         answer["no_snapshot"] = isinstance(error, NoSnapshot)

@@ -16,20 +16,17 @@ import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus.queries import Statistics
 from zkd.base.errors import OperatorError
-from zkd.config import keys
+from zkd.config import Config, keys
 from zkd.config.derived import rank_among_members
 from zkd.ops.snapshots.taking import DEFAULT_FORMAT, FOLDER, whole_snapshots
+from zkd.server.admin.questions import ThreadQuestions
 from zkd.storage.snapshots.recognition import NoSnapshot
 from zkd.storage.stagger import wait_for_slot
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.admin.questions import ThreadQuestions
-    from zkd.telemetry.logs import Log
+from zkd.telemetry.logs import Log
 
 CHILD: Final = "zkd.server.admin.snapshot_child"
 LOOK_EVERY_S: Final = 1.0

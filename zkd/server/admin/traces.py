@@ -13,21 +13,19 @@ import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus.queries import Query, Statistics
 from zkd.base.bus.questions import OpenQuestion
+from zkd.config import Config
 from zkd.plugins import loader
 from zkd.plugins.api import TraceExporter
 from zkd.plugins.guard import described
 from zkd.plugins.imports import Imports
 from zkd.server.admin.exporters import exporter_settings
+from zkd.telemetry.logs import Log
+from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.traces import Sample, spans_of
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.telemetry.logs import Log
-    from zkd.telemetry.metrics.registry import Metrics
 
 QUEUED_MAX: Final = 5000
 """Further requests are dropped while this many wait for the exporter."""

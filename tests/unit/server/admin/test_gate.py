@@ -191,7 +191,7 @@ def test_a_route_that_declares_nothing_is_refused_even_to_the_super_user():
 def test_a_handler_runs_only_behind_a_declared_need(need, status):
     async def run():
         config = load(None)
-        site = Site(config, Mock(), Mock(), Schemes(config), *[Mock()] * 5, views=Mock())
+        site = Site(config, Mock(), Mock(), Schemes(config), *[Mock()] * 5)
         arguments = {"site": site, "route": Route("GET", "/", need, "new", IndexHandler)}
         server = HTTPServer(Application([("/", IndexHandler, arguments)]))
         (listener,) = bind_sockets(0, "127.0.0.1")

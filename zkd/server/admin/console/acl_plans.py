@@ -123,42 +123,36 @@ def fingerprint(steps: Iterable[AclStep]) -> str:
     return digest.hexdigest()[:32]
 
 
+@dataclass
 class Planner:
     """Makes one plan. `may`: whether an ACL grants the caller a permission for a path. `stored`:
     the form in which the leader stores entries; it raises ClientRefusal as `acl.fix_up` does."""
 
-    def __init__(
-        self,
-        edit: Edit,
-        defaults: DefaultAcls,
-        may: Callable[[Acl, int, str], bool],
-        stored: Callable[[list[AclEntry]], Acl],
-    ) -> None:
-        self.plan = AclPlan()
-        self._edit = edit
-        self._defaults = defaults
-        self._may = may
-        self._stored = stored
-        self._results: dict[tuple[Acl, Acl], Acl | str] = {}
-        """By old ACL and default ACL: the new ACL, or the reason to skip the znode."""
-        self._shared: dict[Acl, Acl] = {}
+    edit: Edit
+    defaults: DefaultAcls
+    may: Callable[[Acl, int, str], bool]
+    stored: Callable[[list[AclEntry]], Acl]
+    plan: AclPlan = field(default_factory=AclPlan)
+    _results: dict[tuple[Acl, Acl], Acl | str] = field(default_factory=dict)
+    """By old ACL and default ACL: the new ACL, or the reason to skip the znode."""
+    _shared: dict[Acl, Acl] = field(default_factory=dict)
 
     def add(self, path: str, old: Acl) -> None:
         """Plan the edit of a znode that the caller may read."""
-        default = self._defaults.of(path)
+        default = self.defaults.of(path)
         key = old, default.acl if default else None
         if key not in self._results:
             self._results[key] = self._result(*key)
         new = self._results[key]
         if new == old:
             self.plan.unchanged += 1
-        elif not self._may(old, Perm.ADMIN, path):
+        elif not self.may(old, Perm.ADMIN, path):
             self.skip(path, NO_ADMIN)
         elif isinstance(new, str):
             self.skip(path, new)
         else:
             self.plan.steps.append(AclStep(path, old, new))
-            if not all(self._may(new, perm, path) for perm in KEPT):
+            if not all(self.may(new, perm, path) for perm in KEPT):
                 self.plan.locked_out.append(path)
 
     def skip(self, path: str, reason: str) -> None:
@@ -167,14 +161,14 @@ class Planner:
 
     def _result(self, old: Acl, default: Acl) -> Acl | str:
         before = acls.parse(old) or acls.parse(None)  # an empty ACL admits everybody
-        after = self._edit.applied(before)
-        if self._edit.mode != REPLACE and tuple(after) == before:
+        after = self.edit.applied(before)
+        if self.edit.mode != REPLACE and tuple(after) == before:
             return old
         if not after:
             return EMPTY
         try:
             is_open = set(after) == set(acls.parse(None))
-            new = self._stored(list(acls.parse(default)) if is_open else after)
+            new = self.stored(list(acls.parse(default)) if is_open else after)
         except TooLong:
             return TOO_LONG
         except ClientRefusal as error:

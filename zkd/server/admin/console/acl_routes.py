@@ -32,7 +32,7 @@ from zkd.server.admin.console import acl_edits, acl_plans, subtree_routes, value
 from zkd.server.admin.console.acl_plans import MODES, REMOVE, AclPlan, AclStep, Edit, Planner
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.subtree_routes import BYTES_MAX, NAMED_MAX
+from zkd.server.admin.console.subtree_routes import BYTES_MAX, NAMED_MAX, first_paths
 from zkd.server.admin.console.values import Json
 from zkd.tree import acl as acls
 from zkd.tree.default_acls import DefaultAcls
@@ -51,16 +51,13 @@ def acl(call: Call) -> Json:
     may_administer = call.caller.may(node.acl, Perm.ADMIN, path)
     if not may_administer:
         call.caller.demand(node.acl, Perm.READ, path)
-    provided = {
-        provider.item.scheme for provider in call.console.site.schemes.registry().providers()
-    }
     return {
         "path": path,
         "acl": acl_edits.shown(node.acl, may_administer=may_administer),
         "aversion": int_at(node.stat, AVERSION),
         "czxid": hexadecimal(long_at(node.stat, CZXID)),
         "may_administer": may_administer,
-        "schemes": ["world", "auth", *sorted(provided - {"ensemble"})],
+        "schemes": ["world", "auth", *sorted(call.schemes.providers().keys() - {"ensemble"})],
     }
 
 
@@ -74,11 +71,8 @@ def set_acl(call: Call) -> Json:
         raise write_routes.refusal(Err.BAD_VERSION)
     default = DefaultAcls(call.config.default_acls).of(path)
     new = given_acl(call, acls.parse(node.acl), default.acl if default else None)
-    lost = [
-        perm
-        for perm in LOSSES
-        if caller.may(node.acl, perm, path) and not caller.may(new, perm, path)
-    ]
+    held = [perm for perm in LOSSES if caller.may(node.acl, perm, path)]
+    lost = [perm for perm in held if not caller.may(new, perm, path)]
     if lost and call.body.get("force") is not True:
         what = " or ".join(LOSSES[perm] for perm in lost)
         raise ApiError("lockout", f"With this ACL, you can no longer {what}.")
@@ -109,7 +103,7 @@ def given_acl(
 
 def stored(call: Call, entries: list[acls.AclEntry]) -> bytes | None:
     """The form in which the leader stores entries for the caller. Raises ClientRefusal."""
-    with call.console.site.schemes.deciding() as registry:
+    with call.schemes.deciding() as registry:
         return acls.fix_up(entries, call.caller.identities, registry, _limits(call))
 
 
@@ -118,7 +112,7 @@ def _limits(call: Call) -> acls.AclLimits:
 
 
 def _require_known(call: Call, entries: list[acls.AclEntry]) -> None:
-    with call.console.site.schemes.deciding() as registry:
+    with call.schemes.deciding() as registry:
         for number, (_, scheme, id_) in enumerate(entries, 1):
             if scheme == "auth":
                 continue
@@ -130,11 +124,10 @@ def _require_known(call: Call, entries: list[acls.AclEntry]) -> None:
 
 def _digest_of(call: Call, login: str) -> str:
     """The ID that a client gets for the digest login `USER:PASSWORD`. Raises ValueError."""
-    for provider in (loaded.item for loaded in call.console.site.schemes.registry().providers()):
-        if provider.scheme == acl_edits.DIGEST:
-            with suppress(AuthFailed, KeyError):
-                granted = as_identities(provider.authenticate(login.encode(), call.origin))
-                return dict(granted or ())[acl_edits.DIGEST]
+    if provider := call.schemes.providers().get(acl_edits.DIGEST):
+        with suppress(AuthFailed, KeyError):
+            granted = as_identities(provider.item.authenticate(login.encode(), call.origin))
+            return dict(granted or ())[acl_edits.DIGEST]
     raise ValueError("this server cannot make a digest of a password; enter USER:HASH")
 
 
@@ -157,8 +150,8 @@ def plan_subtree(call: Call) -> Json:
         "plan": acl_plans.fingerprint(planned.steps),
         "changed": len(planned.steps),
         "unchanged": planned.unchanged,
-        "skipped": {reason: _some(paths) for reason, paths in planned.skipped.items()},
-        "locked_out": _some(planned.locked_out),
+        "skipped": {reason: first_paths(paths) for reason, paths in planned.skipped.items()},
+        "locked_out": first_paths(planned.locked_out),
         "gains": _most_common(gained),
         "losses": _most_common(lost),
     }
@@ -195,10 +188,6 @@ def set_subtree(call: Call) -> Json:
     return {"path": call.path(), "changed": changed, "complete": not left, "plan": rest}
 
 
-def _some(paths: list[str]) -> Json:
-    return {"count": len(paths), "paths": paths[:NAMED_MAX]}
-
-
 def _most_common(gains: Counter[Gain]) -> Json:
     listed = [asdict(gain) | {"znodes": znodes} for gain, znodes in gains.most_common(NAMED_MAX)]
     return {"count": len(gains), "entries": listed}
@@ -219,7 +208,7 @@ def _edit(call: Call) -> Edit:
 
 def _planned(call: Call) -> AclPlan:
     edit, deadline = _edit(call), time.monotonic() + PLAN_WITHIN_S
-    subtree = subtree_routes.without_data(call, COMMAND)
+    subtree = subtree_routes.read(call, call.path(), COMMAND)
     defaults = DefaultAcls(call.config.default_acls)
     planner = Planner(edit, defaults, call.caller.may, partial(stored, call))
     for node in subtree.nodes:
@@ -287,7 +276,7 @@ def why(call: Call) -> Json:
     verdict, hint = _verdict(call, acl, OPERATIONS[operation], path)
     ruling = verdict, f"the server's own check has {verdict} these identities"
     sees_settings = meets(call.config, Need.STATUS, caller)
-    with call.console.site.schemes.deciding() as registry:
+    with call.schemes.deciding() as registry:
         evidence = Evidence(
             caller.identities, True, entries, registry, call.config, ruling, (), sees_settings
         )

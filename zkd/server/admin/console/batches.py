@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, field
 from itertools import groupby
 from typing import Final
 
@@ -29,6 +30,7 @@ from zkd.tree.stat import CZXID, MZXID
 TRIES: Final = 3
 """How often a batch is sent while its znodes vanish, as ephemeral znodes and containers do."""
 
+NO_COUNTERS: Final = "The counters of sequential znodes cannot be set: {}."
 Write = tuple[str, rq.WireRequest]
 """A request with its path."""
 
@@ -38,35 +40,32 @@ def outdated(path: str, verb: str) -> ApiError:
     return ApiError("bad_version", f"{path} was {verb} after the plan was made.")
 
 
+@dataclass
 class BatchWriter:
     """Sends writes in their order. `seen`: the raw stat, at the time of the plan, of each existing
     znode that is written. The methods raise ApiError and Denied."""
 
-    def __init__(
-        self, call: Call, session: write_routes.CallerSession, writes: Sequence[Write],
-        seen: Mapping[str, bytes],
-    ) -> None:  # fmt: skip
-        self.done = 0
-        """The number of finished writes."""
-        self.vanished = 0
-        """The number of deletes in `done` whose znodes were already gone."""
-        self.written: set[str] = set()
-        """The paths of the writes that the server has accepted."""
-        self._call = call
-        self._session = session
-        self._writes = writes
-        self._seen = seen
+    call: Call
+    session: write_routes.CallerSession
+    writes: Sequence[Write]
+    seen: Mapping[str, bytes]
+    done: int = 0
+    """The number of finished writes."""
+    vanished: int = 0
+    """The number of deletes in `done` whose znodes were already gone."""
+    written: set[str] = field(default_factory=set)
+    """The paths of the writes that the server has accepted."""
 
     def batches(self, most: int) -> Iterator[list[Write]]:
         """Groups of at most `most` writes for `send`. No multi can contain a setACL."""
-        limit = self._call.config.jute_maxbuffer
-        for is_alone, writes in groupby(self._writes, lambda write: write[1].type == Op.SET_ACL):
+        limit = self.call.config.jute_maxbuffer
+        for is_alone, writes in groupby(self.writes, lambda write: write[1].type == Op.SET_ACL):
             yield from writing.multis(writes, limit, 1 if is_alone else most)
 
     def send(self, batch: list[Write]) -> None:
         """Write all of a batch or nothing."""
-        self._call.confirm_login()
-        self._session.begin()
+        self.call.confirm_login()
+        self.session.begin()
         for tries_left in reversed(range(TRIES)):
             remaining = self._remaining(batch)
             try:
@@ -81,11 +80,9 @@ class BatchWriter:
 
     def _remaining(self, batch: list[Write]) -> list[Write]:
         """The batch without the deletes of znodes that are gone. Refuses an outdated batch."""
-        present = self._call.console.frontends.znodes(
-            path for path, _ in batch if path in self._seen
-        )
+        present = self.call.console.frontends.znodes(path for path, _ in batch if path in self.seen)
         for path, node in present.items():
-            seen = self._seen[path]
+            seen = self.seen[path]
             if long_at(node.stat, CZXID) != long_at(seen, CZXID):
                 raise outdated(path, "created")
             if long_at(node.stat, MZXID) != long_at(seen, MZXID) and path not in self.written:
@@ -99,9 +96,9 @@ class BatchWriter:
         path = batch[0][0]
         try:
             if len(batch) == 1:
-                self._session.write(*batch[0][1])
+                self.session.write(*batch[0][1])
                 return
-            reply = self._session.write(*rq.multi(request for _, request in batch))
+            reply = self.session.write(*rq.multi(request for _, request in batch))
             for (path, _), code in zip(batch, rq.response(Op.MULTI, reply), strict=True):  # noqa: B007
                 # The other parts of a multi that has failed have these two codes.
                 if isinstance(code, int) and code not in (Err.OK, Err.RUNTIME_INCONSISTENCY):
@@ -153,9 +150,13 @@ def _setting_counters(call: Call, own: BatchWriter, counters: Sequence[bytes]) -
                 raise
             write()
     except OperatorError as error:
-        raise ApiError("unavailable", counters_refused(error.what)) from error
+        raise ApiError("unavailable", NO_COUNTERS.format(error.what)) from error
 
 
-def counters_refused(reason: str) -> str:
-    """The text for a leader that does not set sequence counters."""
-    return f"The counters of sequential znodes cannot be set: {reason}."
+def counter_refusals(call: Call) -> list[str]:
+    """Why the leader would not set sequence counters; empty if it would."""
+    try:
+        rewriting.RestoreSession(call.console.site.runtime_dir()).close()
+    except OperatorError as error:
+        return [NO_COUNTERS.format(error.what)]
+    return []

@@ -6,10 +6,11 @@ import base64
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.jute.codec import wrap_long
 from zkd.base.jute.protocol import Perm
+from zkd.config import Config
 from zkd.config.gate import Denied, Requester
 from zkd.ops.local import views
 from zkd.ops.local.members import Replies
@@ -19,12 +20,11 @@ from zkd.server.admin.console.frontends import RawZnode
 from zkd.server.admin.console.members import ask_members
 from zkd.server.admin.console.state import Console
 from zkd.server.admin.console.values import Json
+from zkd.server.admin.web.schemes import Schemes
 from zkd.telemetry.status.connections import user_in
 from zkd.tree.paths import ROOT, is_valid, parent_and_name
 
-if TYPE_CHECKING:
-    from zkd.config import Config
-
+TIME_MAX: Final = 1 << 62
 DATA_BYTES: Final = 256 << 10
 DATA_BYTES_MAX: Final = 4 << 20
 _NUMBER: Final = re.compile(r"-?[0-9]{1,19}")
@@ -50,6 +50,10 @@ class Call:
     @property
     def config(self) -> Config:
         return self.console.site.config
+
+    @property
+    def schemes(self) -> Schemes:
+        return self.console.site.schemes
 
     # -- arguments -----------------------------------------------------------------------------
 
@@ -125,7 +129,7 @@ class Call:
     def described(self, identities: Iterable[Identity]) -> dict[str, Any]:
         """The fields `user` and `identities`, without secrets. `user` is None if the identities
         are only addresses or groups."""
-        schemes, identities = self.console.site.schemes, tuple(identities)
+        schemes, identities = self.schemes, tuple(identities)
         names = schemes.names(identities)
         own = schemes.names(schemes.without_groups(identities))
         return {

@@ -1,33 +1,34 @@
 """The routes about the ensemble: overview, timeline, runbooks, backups and tenants.
 
 The beginning of an outage comes from the members' events (zkd/telemetry/status/contacts.py), so it
-outlasts restarts. The state of a backup is what `zkd backup` recorded in dataDir; the server never
-reads the destination.
+outlasts restarts. It is unknown if the member may have come back under a leader that no longer
+answers. The state of a backup is what `zkd backup` recorded in dataDir; the server never reads the
+destination.
 """
 
 from __future__ import annotations
 
-import shutil
 import socket
 import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.addresses import WILDCARDS
 from zkd.base.installation import manual
 from zkd.base.units import hexadecimal
+from zkd.config import Config
 from zkd.config.gate import Need, meets
 from zkd.config.servers import PARTICIPANT, Endpoint, ServerLine, parse_membership
 from zkd.ops.local import views
 from zkd.ops.local.member_shapes import LOAD
 from zkd.ops.local.members import Replies
-from zkd.server.admin.console.call import Call, chosen_members, member_fields
+from zkd.server.admin.console.call import TIME_MAX, Call, chosen_members, member_fields
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.samples import typical
 from zkd.server.admin.console.values import Json
+from zkd.server.admin.own_views import fullest_disk
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.contacts import Contacts, absent_since_ms, contacts_in
 from zkd.telemetry.status.environment import full_version
@@ -35,16 +36,12 @@ from zkd.telemetry.status.events import text_without_paths
 from zkd.telemetry.status.health import FEED, lag
 from zkd.telemetry.status.problems import BACKUP_OLD_S, RATE_LIMITS, Symptoms, problems
 
-if TYPE_CHECKING:
-    from zkd.config import Config
-
 UNKNOWN: Final = dict.fromkeys(
     ("role", "serving", "zxid", "lag", "latency_ms", "version", "connections", "uptime_ms",
      "disk_free_bytes", "disk_total_bytes", "absent_since_ms", "console_url", "clock_ahead_ms",
      *FEED)
 )  # fmt: skip
 DAY_MS: Final = 86_400_000
-TIME_MAX: Final = 1 << 62
 PROBLEM_EVENTS_EVERY_S: Final = 10.0
 OUTAGE_EVENTS_EVERY_S: Final = 2.0
 
@@ -52,14 +49,12 @@ OUTAGE_EVENTS_EVERY_S: Final = 2.0
 def overview(call: Call) -> Json:
     """The members, the size of the tree, and current problems."""
     console, now_ms = call.console, int(time.time() * 1000)
-    state, metrics = console.monitor.state(), console.monitor.metrics()
+    state, metrics = console.monitor.state(), console.site.views.metrics()
     peer: Mapping[str, Any] = state.peer or {}
     members, replies = _members(call, state, metrics)
     samples = console.monitor.samples(minutes=1)
     rates = {name: typical(samples, name) for name, *_ in RATE_LIMITS}
-    absent = [
-        member for member in members if member["serving"] is False or member["role"] == "read-only"
-    ]
+    absent = [card for card in members if card["serving"] is False or card["role"] == "read-only"]
     events = console.events.get(OUTAGE_EVENTS_EVERY_S if absent else PROBLEM_EVENTS_EVERY_S)
     if absent and call.config.distributed:
         own = {call.config.my_id or 0: contacts_in(events, now_ms)}
@@ -142,23 +137,15 @@ def with_own_report(facts: Json, sid: int, replies: Replies, *, has_leader: bool
 
 def _own_facts(config: Config, state: Gathered, metrics: Mapping[str, Any]) -> Json:
     frontends: list[Any] = state.answered
-    facts: Json = {
-        "version": full_version().partition(",")[0],
-        "connections": sum(frontend["connections"] for frontend in frontends)
-        if frontends
-        else None,
-    }
+    connections = sum(frontend["connections"] for frontend in frontends) if frontends else None
+    facts: Json = {"version": full_version().partition(",")[0], "connections": connections}
     if (peer := state.peer) is not None:
         facts |= {"role": peer["mode"], "serving": peer["serving"], "uptime_ms": peer["uptime_ms"]}
         facts["zxid"] = hexadecimal(peer["zxid"])
         facts |= {name: value for name, value in peer.items() if name in FEED}
     if latency := metrics.get("latency"):
         facts["latency_ms"] = round(latency[1] / latency[0], 4)
-    with suppress(OSError):
-        disks = map(shutil.disk_usage, (config.data_dir, config.data_log_dir))
-        disk = min(disks, key=lambda disk: disk.free)
-        facts |= {"disk_free_bytes": disk.free, "disk_total_bytes": disk.total}
-    return facts
+    return facts | fullest_disk(config)
 
 
 def _address(config: Config, line: ServerLine | None, *, is_own: bool) -> str:
@@ -300,7 +287,8 @@ def tenants(call: Call) -> Json:
 
 def joined_tenants(answers: Mapping[int, Any]) -> list[Json]:
     """Join the members' rows by tenant. Znodes and bytes are those of the leader, which enforces
-    their limits. If the leader lacks the tenant, they are those of the first member that has it."""
+    their limits. If the leader lacks the tenant, they are those of the first member that has it.
+    `consistent` is false if the limits differ or a member lacks the tenant."""
     by_name: dict[str, dict[int, Json]] = {}
     for sid, answer in sorted(answers.items()):
         for row in answer["tenants"]:

@@ -4,9 +4,10 @@ answers."""
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.bus.queries import Children, ConsoleQuery, SessionConnections, Znodes
+from zkd.config import Config
 from zkd.config.gate import Requester
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.errors import ApiError
@@ -14,9 +15,6 @@ from zkd.server.admin.console.visibility import Homes, Visibility, above
 from zkd.server.admin.console.visibility import RawZnode as RawZnode
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.tree.paths import ROOT, is_valid
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 DEPTH_MAX: Final = 64
 """`visible` leaves out deeper paths."""
@@ -40,9 +38,8 @@ class FrontEnds:
         replies = [answers.by_name[name] for name in names if name in answers.by_name]
         values = [reply["value"] for reply in replies if "value" in reply]
         if not values:
-            reason = (
-                replies[0]["error"] if replies else f"{names[0]} did not respond within a second"
-            )
+            silence = f"{names[0]} did not respond within a second"
+            reason = replies[0]["error"] if replies else silence
             raise ApiError("unavailable", f"The request cannot be answered now: {reason}.")
         return values
 

@@ -173,9 +173,7 @@ class ReturnHandler(CookieHandler):
             browser = self.get_cookie(self.browser_cookie_name(), "")
             begun = logins.come_back(query.get("state", ""), browser)
         except Denied as denied:  # not audited, because anyone can send this without a limit
-            self.site.log.warning(
-                "web.denied", client=self.address(), command=self.route.name, why=str(denied)
-            )
+            self.log_denial(str(denied))
             self.send_refusal(denied)
             return
         self._back = begun.page.way_back
@@ -209,9 +207,8 @@ class NoApiRouteHandler(ConsoleHandler):
     """Answers a path or a method that the API does not have."""
 
     async def prepare(self) -> None:
-        error = ApiError(
-            "not_found", "There is no such route. See /openapi.json for the list of routes."
-        )
+        text = "There is no such route. See /openapi.json for the list of routes."
+        error = ApiError("not_found", text)
         if methods := ", ".join(route.method for route in self.route.target):
             error = ApiError("bad_method", f"This route accepts only {methods}.")
         self.reply_error(error)
@@ -298,10 +295,9 @@ class ApiHandler(CookieHandler):
 
     def _query(self) -> dict[str, str]:
         """The arguments of the query. Tornado's own methods would strip spaces from a path."""
+        arguments = self.request.query_arguments
         try:
-            return {
-                name: texts[-1].decode() for name, texts in self.request.query_arguments.items()
-            }
+            return {name: texts[-1].decode() for name, texts in arguments.items()}
         except UnicodeDecodeError:
             raise ApiError("bad_request", "The query string is not valid UTF-8.") from None
 
@@ -342,9 +338,8 @@ class ApiHandler(CookieHandler):
         self.shown = Credentials(scheme, data.encode(errors="replace"))
         logins, schemes = self.site.logins, self.site.schemes
         await schemes.loaded()
-        if len(self._body) > BODY_BYTES and not (
-            self.shown.is_bearer or scheme in schemes.bearers()
-        ):
+        is_token = self.shown.is_bearer or scheme in schemes.bearers()
+        if len(self._body) > BODY_BYTES and not is_token:
             # Credentials are kept with their sign-in, and `digest` accepts anyone's.
             raise ApiError("too_large", f"The request body is larger than {BODY_BYTES} bytes.")
         self.login = login = await logins.log_in(self.shown, self.origin)

@@ -18,12 +18,12 @@ from zkd.base.jute.protocol import Perm
 from zkd.base.jute.records import Stat
 from zkd.base.omitted import is_omitted, placeholder, size_of
 from zkd.base.units import hexadecimal
-from zkd.config.gate import UNKNOWN, Denied, letters
+from zkd.config.gate import UNKNOWN, Denied
 from zkd.config.omission import Omission
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.local.authors import with_authors
-from zkd.server.admin.console import past, past_acls, values
+from zkd.server.admin.console import acl_edits, past, past_acls, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.change_runs import DELETE, Position, RunEntry, RunPage
 from zkd.server.admin.console.errors import ApiError
@@ -31,7 +31,6 @@ from zkd.server.admin.console.frontends import DEPTH_MAX, RawZnode
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.visibility import above
 from zkd.storage.txnlog.log import MAX_ZXID
-from zkd.tree import acl as acls
 from zkd.tree.paths import parent_and_name
 
 LIST_WITHIN_S: Final = 2.0
@@ -66,13 +65,12 @@ def changes(call: Call) -> Json:
     is_refusable = node is None and (upto == MAX_ZXID or not call.may_on_root(Perm.ADMIN))
     if entries and not shown and is_refusable:
         raise closed(path)
+    senders = authors(call, shown)
     return {
         "path": path,
         "next": None if cursor is None else hexadecimal(cursor),
         "earlier_changes": earlier,
-        "changes": [
-            _change(change) | by for change, by in zip(shown, authors(call, shown), strict=True)
-        ],
+        "changes": [_change(change) | by for change, by in zip(shown, senders, strict=True)],
     }
 
 
@@ -146,14 +144,10 @@ def _change(change: HistoryEntry) -> Json:
 
 def authors(call: Call, changes: list[HistoryEntry]) -> list[Json]:
     """The fields that say who made each change."""
-    shows_callers = call.caller.sees_clients()
-    if shows_callers:
-        changes = list(with_authors(changes, call.config))
+    if call.caller.sees_clients():
+        return [_author(change, None) for change in with_authors(changes, call.config)]
     right = "a role" if call.config.roles_required else "the r permission on /"
-    return [
-        _author(change, None if shows_callers else AUTHOR_HIDDEN.format(right))
-        for change in changes
-    ]
+    return [_author(change, AUTHOR_HIDDEN.format(right)) for change in changes]
 
 
 def _author(change: HistoryEntry, why_hidden: str | None) -> Json:
@@ -173,9 +167,7 @@ def znode_at(call: Call) -> Json:
     """The data of a znode just after a transaction."""
     path, zxid, limit = call.path(), call.hexadecimal("zxid"), call.data_limit()
     node, after = allowed(call, path, data_bytes=1 << 31)
-    last = committed(call)
-    if not 0 <= zxid <= last:
-        raise ApiError("no_history", "This server has not committed this zxid.")
+    last = committed_including(call, zxid)
     head = {"path": path, "zxid": hexadecimal(zxid)}
     if node is not None:
         stat = Stat.from_bytes(node.stat)
@@ -196,9 +188,8 @@ def znode_at(call: Call) -> Json:
                     both = past_acls.then_and_last(timeline, path, then, node)
                     if not call.caller.may_read(*both, path=path):
                         raise closed(path, is_known=UNKNOWN not in both)
-                return head | _state(
-                    not is_deleted, change.version, change.time_ms, change.data, limit
-                )
+                exists = not is_deleted
+                return head | _state(exists, change.version, change.time_ms, change.data, limit)
             if searched and time.monotonic() > deadline:
                 text = (
                     "The search for the last change before this zxid timed out. Specify the exact "
@@ -206,9 +197,8 @@ def znode_at(call: Call) -> Json:
                 )
                 raise ApiError("timeout", text)
     if searched or (node is not None and not Stat.from_bytes(node.stat).czxid):
-        raise ApiError(
-            "no_history", "The history does not go back far enough to contain this data."
-        )
+        text = "The history does not go back far enough to contain this data."
+        raise ApiError("no_history", text)
     return head | _state(False, None, None, None, limit)
 
 
@@ -216,8 +206,7 @@ def acl_at(call: Call) -> Json:
     """The ACL of a znode just after a transaction, without the hashes of passwords."""
     path, zxid = call.path(), call.hexadecimal("zxid")
     node, after = allowed(call, path)
-    if not 0 <= zxid <= (last := committed(call)):
-        raise ApiError("no_history", "This server has not committed this zxid.")
+    last = committed_including(call, zxid)
     demand_later(call, zxid, after)
     with past.opened(call.config, last) as timeline:
         both = past_acls.then_and_last(timeline, path, zxid, node)
@@ -225,8 +214,7 @@ def acl_at(call: Call) -> Json:
         raise closed(path, is_known=UNKNOWN not in both)
     if both[0] == UNKNOWN:
         raise ApiError("no_history", "The history does not have the ACL at this zxid.")
-    entries = acls.parse(acls.redact(both[0]))
-    acl = [{"scheme": scheme, "id": id_, "perms": letters(perms)} for perms, scheme, id_ in entries]
+    acl = acl_edits.shown(both[0], may_administer=False)
     return {"path": path, "zxid": hexadecimal(zxid), "acl": acl}
 
 
@@ -294,6 +282,13 @@ def _deleted_hidden(call: Call) -> Denied:
 def committed(call: Call) -> int:
     """The last zxid that clients of this server can see."""
     return int(max(call.console.frontends.ask_all(LastApplied())))
+
+
+def committed_including(call: Call, zxid: int) -> int:
+    """Return `committed`. Raises ApiError unless `zxid` is committed."""
+    if not 0 <= zxid <= (last := committed(call)):
+        raise ApiError("no_history", "This server has not committed this zxid.")
+    return last
 
 
 # -- the changes of a subtree ----------------------------------------------------------------------
@@ -375,9 +370,8 @@ def _names(
             return all(may_read(place, zxid) for place in _up_to(top, path))
 
         pairs = zip(entries, tops, strict=True)
-        return [
-            [path for path in own if may_see(entry, path)] for entry, own in pairs
-        ], acls.has_gaps
+        names = [[path for path in own if may_see(entry, path)] for entry, own in pairs]
+        return names, acls.has_gaps
 
 
 def _up_to(top: str, path: str) -> Iterator[str]:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
+from operator import itemgetter
 from typing import Final
 
 from zkd.base.jute.codec import long_at
 from zkd.base.jute.names import op_name
 from zkd.ops.local import views
-from zkd.server.admin.console.call import Call, chosen_members, member_fields
+from zkd.server.admin.console.call import TIME_MAX, Call, chosen_members, member_fields
 from zkd.server.admin.console.samples import DAY_MINUTES, RECENT_MINUTES
 from zkd.server.admin.console.values import Json
 from zkd.telemetry.status.top import Row
@@ -16,7 +18,6 @@ from zkd.tree.stat import CZXID
 
 ROWS_MAX: Final = 20
 SLOW_MAX: Final = 100
-TIME_MAX: Final = 1 << 62
 SUBTREES_EVERY_S: Final = 60.0
 SMALL_TREE: Final = 10_000
 """The subtrees of a tree with fewer znodes are measured again after SMALL_EVERY_S."""
@@ -39,25 +40,22 @@ def top(call: Call) -> Json:
     used = (row.name for row in (*lists.reads, *lists.writes))
     visible = call.visible(used, since_ms=int(time.time() * 1000) - period_ms)
     watched = call.visible(row.name for row in lists.watches)
-    is_small = console.monitor.metrics().get("znode_count", SMALL_TREE) < SMALL_TREE
+    is_small = console.site.views.metrics().get("znode_count", SMALL_TREE) < SMALL_TREE
     sizes = console.subtrees.get(SMALL_EVERY_S if is_small else SUBTREES_EVERY_S)
     subtrees = [
         {"path": path} | sizes[path][1].fields(call.caller)
         for path, node in console.frontends.znodes(call.visible(sizes, readable=True)).items()
         if long_at(node.stat, CZXID) == sizes[path][0]
     ]
-    subtrees.sort(
-        key=lambda subtree: (subtree["znodes"], subtree["bytes"], subtree["path"]), reverse=True
-    )
+    subtrees.sort(key=itemgetter("znodes", "bytes", "path"), reverse=True)
+
+    def paths(rows: Iterable[Row]) -> list[Json]:
+        shown = (row for row in rows if row.name in visible)
+        return [{"path": row.name, "subtree": row.subtree, **_counted(row)} for row in shown]
+
     return {
-        **{
-            name: [
-                {"path": row.name, "subtree": row.subtree, **_counted(row)}
-                for row in rows
-                if row.name in visible
-            ]
-            for name, rows in (("read_paths", lists.reads), ("written_paths", lists.writes))
-        },
+        "read_paths": paths(lists.reads),
+        "written_paths": paths(lists.writes),
         "watched_paths": [
             {"path": row.name, "watches": row.count, "servers": row.servers}
             for row in lists.watches
@@ -90,9 +88,7 @@ def slow(call: Call) -> Json:
         "threshold_ms": threshold if threshold >= 0 else None,
         "requests": [
             {
-                **{
-                    name: request[name] for name in ("time_ms", "ms", "client", "session", "server")
-                },
+                **{key: request[key] for key in ("time_ms", "ms", "client", "session", "server")},
                 "op": str(request["op"]),
                 "operation": op_name(str(request["op"])),
                 "path": request["path"] if request["path"] in visible else None,

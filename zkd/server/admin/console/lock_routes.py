@@ -1,4 +1,4 @@
-"""The route that shows who holds locks and who waits for them."""
+"""The route that shows who holds locks and who waits for them, with the clients of all members."""
 
 from __future__ import annotations
 
@@ -51,12 +51,8 @@ def locks(call: Call) -> Json:
             all_locks = finder.all()
         else:
             all_locks = [lock] if (lock := finder.leader(path) or finder.lock(path)) else []
-    shown = [
-        contender
-        for lock in all_locks
-        for part in (lock.holders, lock.waiters)
-        for contender in part[:SHOWN_MAX]
-    ]
+    lists = (part for lock in all_locks for part in (lock.holders, lock.waiters))
+    shown = [contender for part in lists for contender in part[:SHOWN_MAX]]
     nodes = call.console.frontends.znodes((contender.path for contender in shown), IDENTITY_MAX)
     readable = {
         at: node.data for at, node in nodes.items() if call.caller.may_read(node.acl, path=at)
@@ -139,9 +135,8 @@ class _Finder:
 
         contenders = map(_CONTENDER.fullmatch, filter(may_contend, paths))
         parents = {match[1] or ROOT for match in contenders if match}
-        locks = self._search(
-            sorted({self._semaphore_of(parent) or parent for parent in parents}), queue
-        )
+        tops = {self._semaphore_of(parent) or parent for parent in parents}
+        locks = self._search(sorted(tops), queue)
         named = (path for path in paths if is_named_as_lock(path) and path not in leaders)
         singles = self._search(sorted(filter(is_alone, named), key=_shallow_first), single)
         locks |= {path: singles[path] for path in self._call.visible(singles, readable=True)}

@@ -25,12 +25,10 @@ def me(call: Call) -> Json:
     """The caller, the schemes for a sign-in, and whether changes are allowed."""
     config, caller = call.config, call.caller
     unusable = {"ensemble"} if call.origin.certificate else {"ensemble", "x509"}
-    providers = {
-        provider.item.scheme: provider.item
-        for provider in call.console.site.schemes.registry().providers()
-    }
+    providers = call.schemes.providers()
     schemes = providers.keys() - unusable
     offered = schemes - _useless(call) or schemes  # if none is of use, the form explains why
+    listed = sorted(schemes, key=lambda name: (name in BY_CONNECTION, name != "sasl", name))
     who = call.described(caller.signed)
     if caller.signed and who["user"] is None:
         who["user"] = who["identities"][0]["id"]
@@ -52,12 +50,10 @@ def me(call: Call) -> Json:
                 "password": name not in BY_CONNECTION,
                 "weak": not proves(config, {name}),
                 "offered": name in offered,
-                "token": bool(providers[name].bearer),
-                "sign_in_label": str(providers[name].sign_in_label or "") or None,
+                "token": bool(providers[name].item.bearer),
+                "sign_in_label": str(providers[name].item.sign_in_label or "") or None,
             }
-            for name in sorted(
-                schemes, key=lambda name: (name in BY_CONNECTION, name != "sasl", name)
-            )
+            for name in listed
         ],
         "write_enabled": config.console_write,
         "may_write": may_write,
@@ -71,7 +67,7 @@ def me(call: Call) -> Json:
 def _other_identities(call: Call) -> Json:
     """The groups among the identities of the login, and the identities that need no login."""
     caller = call.caller
-    own = set(call.console.site.schemes.without_groups(caller.signed))
+    own = set(call.schemes.without_groups(caller.signed))
     groups = (identity for identity in caller.signed if identity not in own)
     signed = set(caller.signed)
     unsigned = (identity for identity in caller.identities if identity not in signed)

@@ -74,9 +74,8 @@ class MemberProbes:
         """The fields that each of these members has given, by its id. `feeds`: also ask who feeds
         each member, and how old its data are."""
         with ThreadPoolExecutor(max(1, len(lines)), thread_name_prefix="member") as threads:
-            results = threads.map(
-                partial(self._facts, feeds), map(ServerLine.client_endpoint, lines)
-            )
+            endpoints = map(ServerLine.client_endpoint, lines)
+            results = threads.map(partial(self._facts, feeds), endpoints)
             return {line.id: facts for line, facts in zip(lines, results, strict=True)}
 
     def _facts(self, feeds: bool, endpoint: Endpoint | None) -> dict[str, Any]:
@@ -102,9 +101,8 @@ class MemberProbes:
         with self._lock:
             look_up = partial(destinations, endpoint.host, endpoint.port)
             places = self._places.setdefault(endpoint, Known(look_up, fresh_s=0))
-            cached = self._answers.setdefault(
-                (endpoint, word), Cached(partial(_timed_answer, places, word))
-            )
+            fresh = Cached(partial(_timed_answer, places, word))
+            cached = self._answers.setdefault((endpoint, word), fresh)
         return cached.get(age_s)
 
 

@@ -1,4 +1,4 @@
-"""The measurements that all viewers of the console share: samples for charts, and metrics."""
+"""The measurements that all viewers of the console share: the samples for charts."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from zkd.server.admin.console import samples
 from zkd.server.admin.console.cached import Cached
 from zkd.server.admin.console.samples import RECENT_MAX, ChartSample, SampleFile, SampleStore
 from zkd.server.admin.web.handlers import Site
-from zkd.telemetry.metrics.registry import Dump, resident_bytes
+from zkd.telemetry.metrics.registry import resident_bytes
 from zkd.telemetry.status.answers import Gathered
 
 WATCHED_EVERY_S: Final = 0.8
@@ -52,10 +52,6 @@ class Monitor:
             recent = self._store.last(minutes, int(time.time() * 1000))
         return [sample.as_object() for sample in recent if sample.time_ms > since_ms]
 
-    def metrics(self) -> Dump:
-        """The metrics of the whole server, a few seconds old."""
-        return self._site.views.metrics()
-
     def state(self) -> Gathered:
         """The answers of peer and storage, less than a second old. The front-ends' answers have
         only the part "sample"."""
@@ -87,11 +83,10 @@ class Monitor:
             self._store = SampleStore(self._file.read())
         else:
             sample = samples.sample_values(self._before[1], answers, now - self._before[0])
-            memory = _resident_bytes(
-                [os.getppid(), *(answer["pid"] for answer in answers.values())]
-            )
+            pids = [os.getppid(), *(answer["pid"] for answer in answers.values())]
+            sample["memory_bytes"] = _resident_bytes(pids)
             with self._store_lock:
-                self._unsaved.append(self._store.record(time_ms, sample | {"memory_bytes": memory}))
+                self._unsaved.append(self._store.record(time_ms, sample))
         self._before = now, answers
         return Gathered.of(answers, self._site.config.frontends)
 

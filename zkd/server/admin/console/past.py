@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
+from zkd.config import Config
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
 from zkd.ops.archive.packing import unpacked
 from zkd.ops.archive.segment import Segment, zxid_of
@@ -18,9 +19,6 @@ from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.timeline import timelines
 from zkd.server.admin.console.errors import ApiError
 from zkd.storage.files import tree_path
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 LOG_STEP: Final = 20_000
 """The zxids that are read from the log at once."""
@@ -37,9 +35,7 @@ class _WatchedTimeline(ServerTimeline):
         self.uses_snapshots = not self.omission
 
     def unpack_snapshot(self, zxid: int, path: Path) -> bool:
-        name = next(
-            (snapshot.name for snapshot in reversed(self.snapshots) if snapshot.zxid == zxid), None
-        )
+        name = {snapshot.zxid: snapshot.name for snapshot in self.snapshots}.get(zxid)
         if name is None:  # a copy that is about as large as the present tree
             self._watch(tree_path(self.data_dir, self.meta.generation).stat().st_size)
             return super().unpack_snapshot(zxid, path)

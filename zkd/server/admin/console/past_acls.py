@@ -12,12 +12,13 @@ import time
 from collections.abc import Collection, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from zkd.base.jute.codec import int_, string
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.records import Stat
 from zkd.base.jute.txn import HEADER_BYTES
+from zkd.config import Config
 from zkd.config.gate import UNKNOWN
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
 from zkd.ops.archive.names import SnapshotFile
@@ -29,9 +30,6 @@ from zkd.server.admin.console import past
 from zkd.server.admin.console.frontends import RawZnode
 from zkd.storage.treefile.reader import TreeReader
 from zkd.tree import acl as acls
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 SEARCH_WITHIN_S: Final = 2.0
 """The limit of a search in one direction."""
@@ -159,10 +157,8 @@ class SubtreeAcls:
         is_same = now is not None and Stat.from_bytes(now.stat).czxid <= zxid
         if now is not None and is_same and (not events or events[0].zxid <= zxid):
             return acls.expand(now.acl)
-        base = next(
-            (snapshot for snapshot in reversed(self._timeline.snapshots) if snapshot.zxid <= zxid),
-            None,
-        )
+        earlier = [snapshot for snapshot in self._timeline.snapshots if snapshot.zxid <= zxid]
+        base = earlier[-1] if earlier else None
         while not events or events[-1].zxid > zxid:
             tree = self._tree(base) if base is not None and self._searched <= base.zxid else None
             if tree is not None:
@@ -201,12 +197,10 @@ class SubtreeAcls:
         if part is None:
             return False
         bodies = part.containing(self._needles)
-        if wanted := [
-            body for body in bodies if body[HEADER_BYTES - 4 : HEADER_BYTES] != _SET_DATA
-        ]:
-            changes = ChangeFinder(self._top, recursive=True).changes(
-                Segment.of(part.after, wanted)
-            )
+        wanted = [body for body in bodies if body[HEADER_BYTES - 4 : HEADER_BYTES] != _SET_DATA]
+        if wanted:
+            finder = ChangeFinder(self._top, recursive=True)
+            changes = finder.changes(Segment.of(part.after, wanted))
             for change in reversed(list(changes)):
                 if change.path in self._events and change.op in ("create", "setAcl", "delete"):
                     event = _Event(change.zxid, change.op, set_by(change))

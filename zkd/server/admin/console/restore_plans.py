@@ -140,9 +140,7 @@ class _Limited:
 def make(call: Call, wish: Wish) -> Planned:
     """Plan a restore for the caller. Raises ApiError and Denied."""
     _, after = history_routes.allowed(call, wish.path)
-    committed = history_routes.committed(call)
-    if not 0 <= wish.zxid <= committed:
-        raise ApiError("no_history", "This server has not committed this zxid.")
+    committed = history_routes.committed_including(call, wish.zxid)
     history_routes.demand_later(call, wish.zxid, after)
     limits = _Limits(wish, call.config.console_restore_znodes)
     shows_deleted = history_routes.sees_deleted(call, wish.path, or_below=True)
@@ -198,9 +196,8 @@ def _compare(
                 limits.check_time()
                 raise history_routes.closed(absent)
         if kinds[path] == ephemeral.NORMAL:
-            raise ApiError(
-                "refused", "This znode was ephemeral, so only its client can restore it."
-            )
+            text = "This znode was ephemeral, so only its client can restore it."
+            raise ApiError("refused", text)
         if any(is_omitted(node[0]) for place in missing if (node := then.node(place))):
             text = "A parent is missing, and history.omit has left out its value. Create it first."
             raise ApiError("refused", text)
@@ -245,8 +242,6 @@ class Warnings:
 
 
 def _warnings(call: Call, plan: UserPlan, present: CurrentTree, past: RowSource) -> Warnings:
-    """The warnings of a plan."""
-
     def changes(prefix: str) -> Iterator[Change]:
         return (change for change in plan.changes if change.path.startswith(prefix))
 

@@ -13,7 +13,6 @@ from dataclasses import asdict
 from itertools import islice
 from typing import Final
 
-from zkd.base.errors import OperatorError
 from zkd.base.units import hexadecimal
 from zkd.ops.client import requests as rq
 from zkd.ops.local import rewriting
@@ -39,10 +38,7 @@ def plan(call: Call) -> Json:
     planned = restore_plans.make(call, wish)
     refusals = planned.warnings.refusals
     if planned.plan.counters:
-        try:
-            rewriting.RestoreSession(call.console.site.runtime_dir()).close()
-        except OperatorError as error:
-            refusals = [*refusals, batches.counters_refused(error.what)]
+        refusals = [*refusals, *batches.counter_refusals(call)]
     return _described(wish, planned) | {"refusals": refusals, "differences": _differences(planned)}
 
 
@@ -62,7 +58,8 @@ def restore(call: Call) -> Json:
 def _described(wish: Wish, planned: Planned) -> Json:
     steps = planned.plan.steps
     counts = Counter(step.verb for step in steps)
-    some = [[step for step in steps if step.verb == verb][:STEPS_MAX] for verb in COUNTS]
+    by_verb = [[step for step in steps if step.verb == verb] for verb in COUNTS]
+    listed = [step for of_verb in by_verb for step in of_verb[:STEPS_MAX]]
     gains = (gain for widened in planned.warnings.widened for gain in widened.gains)
     return {
         "path": wish.path,
@@ -80,11 +77,7 @@ def _described(wish: Wish, planned: Planned) -> Json:
         "admitted": len(planned.warnings.admitted),
         "admitted_to_created": [asdict(gain) for gain in planned.warnings.admitted[:STEPS_MAX]],
         "exceeded_limits": planned.warnings.exceeded,
-        "steps": [
-            {"op": step.verb, "path": step.path, "detail": step.detail}
-            for own in some
-            for step in own
-        ],
+        "steps": [{"op": step.verb, "path": step.path, "detail": step.detail} for step in listed],
     }
 
 
@@ -97,13 +90,11 @@ def _differences(planned: Planned) -> list[Json]:
     for path, old, new in some:
         data = [values.data_fields(node[0], DATA_BYTES // len(some)) for node in (old, new)]
         acls = [acl_edits.shown(node[2], may_administer=False) for node in (old, new)]
-        differences.append(
-            {
-                "path": path,
-                "data": None if old[0] == new[0] else data,
-                "acl": None if old[2] == new[2] else acls,
-            }
-        )
+        sides = {
+            "data": None if old[0] == new[0] else data,
+            "acl": None if old[2] == new[2] else acls,
+        }
+        differences.append({"path": path} | sides)
     return differences
 
 

@@ -153,7 +153,7 @@ def typical(samples: Sequence[Mapping[str, Any]], name: str) -> float | None:
 # -- the file in dataDir ---------------------------------------------------------------------------
 # The file is no storage format: zkd ignores what it cannot read, and writes the file again. The
 # first line names the server and the fields. Each further line is a sample as a JSON array. New
-# samples are appended, and a file that has reached its limit is replaced by the peaks.
+# samples are appended without fsync, and a file at its limit is replaced by the peaks.
 
 FILE_NAME: Final = "charts.jsonl"
 FILE_BYTES_MAX: Final = 512 << 10

@@ -10,11 +10,12 @@ import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import apsw
 
 from zkd.base.errors import OperatorError
+from zkd.config import Config
 from zkd.config.gate import Requester
 from zkd.server.admin.console.errors import ApiError
 from zkd.storage.treefile.reader import TreeReader, open_tree
@@ -22,9 +23,6 @@ from zkd.storage.treefile.schema import split
 from zkd.tree.acl import NO_PATH
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.stat import data_length, num_children
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 Place = tuple[str, str]
 """The parent ("" for the root) and the name of a znode: the order of the file's index."""

@@ -137,7 +137,8 @@ def _connection_elsewhere(call: Call, session: int) -> Connection:
 
 def _close_from_here(call: Call, session: int, connection: Connection) -> None:
     """Move a session to this server as its client could, and close it as the caller. The other
-    member gets no order, because the election port only answers questions."""
+    member gets no order, because the election port only answers questions. Every member can
+    compute the session's password. A local session cannot move."""
     resumed = session, password_of(session, _session_key(call.config))
     sockets, timeout_ms = call.console.site.runtime_dir(), connection["timeout_ms"]
     try:

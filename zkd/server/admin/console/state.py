@@ -18,6 +18,7 @@ from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.members import MemberProbes, Reports
 from zkd.server.admin.console.monitor import Monitor
 from zkd.server.admin.own_views import readable_events
+from zkd.server.admin.web.guesses import remember
 from zkd.server.admin.web.handlers import Site
 from zkd.storage.treefile.schema import join
 from zkd.tree.paths import ROOT
@@ -85,9 +86,7 @@ class Cursors(Generic[Place]):
         """A new cursor for a place."""
         cursor = secrets.token_urlsafe(12)
         with self._lock:
-            self._places[cursor] = place
-            if len(self._places) > KEPT_MAX:
-                self._places.popitem(last=False)
+            remember(self._places, cursor, place, KEPT_MAX)
         return cursor
 
     def place(self, cursor: str) -> Place:

@@ -12,8 +12,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from zkd.base.bus.queries import LastApplied
-from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import int_at, long_at, wrap_int
 from zkd.base.jute.protocol import Perm
 from zkd.base.units import hexadecimal, size
@@ -21,7 +19,6 @@ from zkd.config.omission import Omission
 from zkd.ops.client import requests as rq
 from zkd.ops.client.subtree import exporting, lines, writing
 from zkd.ops.client.subtree.counters import CounterTally
-from zkd.ops.local import rewriting
 from zkd.plugins.api import SnapshotNode
 from zkd.server.admin.console import (
     batches,
@@ -73,22 +70,18 @@ class Subtree:
 def export(call: Call) -> Json:
     """A subtree in the format of `zkd subtree export`, and what the file lacks."""
     top, file = call.path(), io.BytesIO()
-    subtree = _read(call, top, ZNODES_MAX, "zkd subtree export", with_data=True)
+    subtree = read(call, top, "zkd subtree export", with_data=True)
     masked = set(_masked(call, subtree.nodes))
-    znodes = (
-        exporting.znode_of(
-            replace(node, acl=acls.redact(node.acl)) if node.path in masked else node, top
-        )
-        for node in subtree.nodes
-    )
+    nodes = (replace(n, acl=acls.redact(n.acl)) if n.path in masked else n for n in subtree.nodes)
+    znodes = (exporting.znode_of(node, top) for node in nodes)
     count = exporting.export(
         znodes, top, subtree.zxid, file, lambda *_: None, refused=subtree.hidden
     )
     return {
         "path": top,
         "znodes": count,
-        "left_out": _some(subtree.hidden),
-        "masked": _some(sorted(masked)),
+        "left_out": first_paths(subtree.hidden),
+        "masked": first_paths(sorted(masked)),
         "file": file.getvalue().decode(),
     }
 
@@ -104,9 +97,9 @@ def deletion(call: Call) -> Json:
         "zxid": hexadecimal(subtree.zxid),
         "znodes": len(subtree.nodes),
         "bytes": sum(stats.data_length(node.stat) for node in subtree.nodes),
-        "ephemerals": _some([node.path for node in ephemerals]),
+        "ephemerals": first_paths([node.path for node in ephemerals]),
         "sessions": len({stats.owner(node.stat) for node in ephemerals}),
-        "forbidden": _some(forbidden),
+        "forbidden": first_paths(forbidden),
         "undo_obstacles": [] if forbidden else _undo_obstacles(call, subtree.nodes),
     }
 
@@ -144,7 +137,7 @@ def copy(call: Call) -> Json:
     call.parent(top, Perm.CREATE)
     if call.console.frontends.znodes([top]):
         raise ApiError("node_exists", f"{top} already exists. Choose another path.")
-    subtree = _read(call, source, COPIED_MAX, "zkd cp", with_data=True)
+    subtree = read(call, source, "zkd cp", COPIED_MAX, with_data=True)
     if lacking := subtree.hidden or _masked(call, subtree.nodes):
         text = f"The ACL of {lacking[0]} hides its data or its digest hashes from you."
         raise ApiError("no_auth", f"{text} Nothing was copied.")
@@ -182,12 +175,9 @@ def _counter_parts(path: str, counter: int) -> list[bytes]:
 # -- reading -------------------------------------------------------------------------------------
 
 
-def without_data(call: Call, command: str) -> Subtree:
-    """The stats and ACLs of the subtree at the argument `path`. `command` has no such limit."""
-    return _read(call, call.path(), ZNODES_MAX, command, with_data=False)
-
-
-def _read(call: Call, top: str, most: int, command: str, *, with_data: bool) -> Subtree:
+def read(
+    call: Call, top: str, command: str, most: int = ZNODES_MAX, *, with_data: bool = False
+) -> Subtree:
     """Read a subtree of at most `most` znodes. `command` can do the same without a limit.
     /zookeeper is no part of the subtree at the root."""
 
@@ -234,7 +224,7 @@ def _paths(reader: TreeReader, top: str, most: int, too_many: ApiError) -> Itera
 
 def _catch_up(call: Call, reader: TreeReader) -> None:
     """Wait until the reader has all changes that clients of this server have seen."""
-    applied = max(call.console.frontends.ask_all(LastApplied()))
+    applied = history_routes.committed(call)
     deadline = time.monotonic() + FLUSHED_WITHIN_S
     while counter_of(applied) and reader.refresh() < applied:
         if time.monotonic() > deadline:
@@ -254,7 +244,8 @@ def _masked(call: Call, nodes: Iterable[SnapshotNode]) -> list[str]:
     ]
 
 
-def _some(paths: list[str]) -> Json:
+def first_paths(paths: list[str]) -> Json:
+    """The number of paths, and the first NAMED_MAX of them."""
     return {"count": len(paths), "paths": paths[:NAMED_MAX]}
 
 
@@ -262,10 +253,10 @@ def _doomed(call: Call, top: str) -> tuple[Subtree, list[str]]:
     """A subtree that is to be deleted, and the paths that the caller cannot read or delete."""
     if top == ROOT or is_below(top, SYSTEM):
         raise ApiError("refused", f"The console deletes no subtree at / or in {SYSTEM}.")
-    applied, node = max(call.console.frontends.ask_all(LastApplied())), call.znode(top)
+    applied, node = history_routes.committed(call), call.znode(top)
     subtree = Subtree(applied, [SnapshotNode(top, None, node.stat, node.acl)])
     if stats.num_children(node.stat):  # the plan for one znode does not wait for the tree file
-        subtree = _read(call, top, ZNODES_MAX, "zkd shell deleteall", with_data=False)
+        subtree = read(call, top, "zkd shell deleteall")
     above = parent_and_name(top)[0]
     acl_of = {znode.path: znode.acl for znode in subtree.nodes}
     acl_of[above] = call.console.frontends.znode(above).acl
@@ -332,10 +323,7 @@ def _of_znodes(call: Call, nodes: Sequence[SnapshotNode]) -> Iterator[str]:
     if sum(data_length(node.stat) for node in nodes) > restore_plans.PLAN_BYTES_MAX:
         yield f"The console restores at most {size(restore_plans.PLAN_BYTES_MAX)} of data."
     if any(int_at(node.stat, CVERSION) != num_children(node.stat) for node in nodes):
-        try:
-            rewriting.RestoreSession(call.console.site.runtime_dir()).close()
-        except OperatorError as error:
-            yield batches.counters_refused(error.what)
+        yield from batches.counter_refusals(call)
 
 
 def _of_limits(call: Call, top: str) -> Iterator[str]:
@@ -347,9 +335,8 @@ def _of_limits(call: Call, top: str) -> Iterator[str]:
     pairs = []
     if call.console.settings.enforce_quota and (quota := tree_routes.nearest_quota(call, top)[0]):
         pairs += [(quota[f"used_{unit}"], quota[f"hard_{unit}"]) for unit in ("count", "bytes")]
-    if names := {
-        tenant.name for tenant in tenants if any(is_below(top, path) for path in tenant.paths)
-    }:
+    names = {tenant.name for tenant in tenants if any(is_below(top, path) for path in tenant.paths)}
+    if names:
         rows = ensemble_routes.joined_tenants(call.console.reports.get("tenants").answers)
         pairs += [
             (row[unit], row[f"{unit}_limit"] or None)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import heapq
+import operator
 import re
 import time
 from collections.abc import Callable, Generator, Iterable
@@ -61,13 +62,9 @@ def _homes(call: Call) -> tuple[dict[str, RawZnode], bool]:
     candidates = Homes(call.config, caller).candidates(borders)
     asked = list(islice((at for at in candidates if at.count("/") <= DEPTH_MAX), CANDIDATES_MAX))
     seen = frontends.visibility(caller, asked)
-    home_paths = sorted(
-        at for at in {*asked} - {ROOT} if seen.is_home(at) and not seen.is_listed(at)
-    )
-    is_complete = (
-        borders.is_complete and len(asked) < CANDIDATES_MAX and len(home_paths) <= HOMES_MAX
-    )
-    return {path: seen.znodes[path] for path in home_paths[:HOMES_MAX]}, is_complete
+    paths = sorted(at for at in {*asked} - {ROOT} if seen.is_home(at) and not seen.is_listed(at))
+    is_complete = borders.is_complete and len(asked) < CANDIDATES_MAX and len(paths) <= HOMES_MAX
+    return {path: seen.znodes[path] for path in paths[:HOMES_MAX]}, is_complete
 
 
 def children(call: Call) -> Json:
@@ -150,9 +147,8 @@ def search_values(call: Call) -> Json:
     def fields(path: str, node: Node) -> Json | None:
         data, stat, acl = node
         # The ACL comes first, so that not even the duration depends on whether hidden data match.
-        if call.caller.may_read(acl, path=path) and (
-            excerpt := values.excerpt(data or b"", wanted)
-        ):
+        is_readable = call.caller.may_read(acl, path=path)
+        if is_readable and (excerpt := values.excerpt(data or b"", wanted)):
             return values.summary(stat, call.console.settings) | {"excerpt": excerpt}
         return None
 
@@ -323,14 +319,12 @@ class Order(NamedTuple):
         keyed = ((self._key(self._rank(child), child.name), child) for child in children)
         if cursor:
             last = self._key(*self._place(cursor))
-            keyed = (
-                pair for pair in keyed if (pair[0] < last if self.descending else pair[0] > last)
-            )
+            follows = operator.lt if self.descending else operator.gt
+            keyed = (pair for pair in keyed if follows(pair[0], last))
         first = heapq.nlargest if self.descending else heapq.nsmallest
         selected = [child for _, child in first(limit + 1, keyed)]
-        return selected[:limit], self._cursor(selected[limit - 1]) if len(
-            selected
-        ) > limit else None
+        has_more = len(selected) > limit
+        return selected[:limit], self._cursor(selected[limit - 1]) if has_more else None
 
     def _rank(self, child: ListedChild) -> int | None:
         rank = RANKS.get(self.field)

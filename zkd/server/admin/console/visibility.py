@@ -11,18 +11,16 @@ import time
 from collections import deque
 from collections.abc import Iterator, Mapping
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from zkd.base.jute.codec import int_at, long_at
+from zkd.config import Config
 from zkd.config.gate import Requester
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.schema import join
 from zkd.tree.paths import ROOT
 from zkd.tree.stat import AVERSION, CTIME, CVERSION, num_children
 from zkd.tree.tenants import TenantIdentities
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 
 class RawZnode(NamedTuple):

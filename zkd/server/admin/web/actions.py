@@ -22,8 +22,7 @@ from tornado.http1connection import HTTP1Connection
 from tornado.iostream import StreamClosedError
 from tornado.web import stream_request_body
 
-from zkd.base.bus import queries
-from zkd.base.bus.queries import Statistics
+from zkd.base.bus.queries import ShedConnections, Statistics
 from zkd.base.errors import OperatorError
 from zkd.config.gate import Denied
 from zkd.server.admin.web import commands
@@ -41,22 +40,20 @@ class Limiter:
 
     def __init__(self, interval_s: Callable[[], float]) -> None:
         self._interval_s = interval_s
-        self._last: float | None = None
+        self._last = -math.inf
 
     def wait_s(self) -> float:
         """Admit a request and return 0, or return the seconds until the next request is
         admitted."""
         now = time.monotonic()
-        if self._last is not None:
-            left = self._last + self._interval_s() - now
-            if left > 0:
-                return left
+        if (left := self._last + self._interval_s() - now) > 0:
+            return left
         self._last = now
         return 0.0
 
     def give_back(self) -> None:
         """The request that went through has come to nothing: the next one need not wait."""
-        self._last = None
+        self._last = -math.inf
 
 
 class ActionHandler(AnyCommandHandler):
@@ -66,18 +63,17 @@ class ActionHandler(AnyCommandHandler):
 
     async def is_serving(self) -> bool:
         """Whether the server serves; if not, that has been answered."""
-        gathered, _ = await self.site.gather(queries.Statistics())
-        if not commands.is_serving(gathered):
+        gathered, _ = await self.site.gather(Statistics())
+        if not (is_serving := commands.is_serving(gathered)):
             self.say(200, error=commands.NOT_SERVING)
-            return False
-        return True
+        return is_serving
 
     def passes(self, limiter: Limiter, counter: str) -> bool:
         """Whether the limiter admits the request. If not, the refusal has been sent and counted."""
         wait_s = limiter.wait_s()
         if not wait_s:
             return True
-        self.site.count(counter)
+        self.site.metrics.count(counter)
         self.set_header("Retry-After", str(math.ceil(wait_s)))
         self.say(429, error=f"Too soon after the previous request: wait {math.ceil(wait_s)} s")
         return False
@@ -101,7 +97,7 @@ class ShedHandler(ActionHandler):
         except ValueError as error:
             self.say(400, error=str(error))
             return
-        gathered, _ = await self.site.gather(queries.ShedConnections(percent))
+        gathered, _ = await self.site.gather(ShedConnections(percent))
         closed = sum(frontend.get("shed", 0) for frontend in gathered.answered)
         self.say(200, connections_shed=closed, percentage_requested=percent)
 
@@ -197,8 +193,10 @@ class SnapshotHandler(ActionHandler):
 @stream_request_body
 class RestoreHandler(ActionHandler):
     """Replace the tree with the snapshot in the request. A standalone server restarts its
-    processes, and storage makes its files from the snapshot. An ensemble keeps serving while
-    zkd/ops/local/rewriting.py writes the differences as ordinary transactions."""
+    processes, and storage makes its files from the snapshot (zkd/server/storage/maintenance.py).
+    An ensemble keeps serving while zkd/ops/local/rewriting.py writes the differences. The leader
+    makes ordinary transactions of them (zkd/tree/rewrite.py). Their opcode is accepted only from
+    a socket in the runtime directory."""
 
     command = "restore"
 
@@ -226,9 +224,8 @@ class RestoreHandler(ActionHandler):
             assert isinstance(self.request.connection, HTTP1Connection)
             self.request.connection.set_max_body_size(SNAPSHOT_MAX)
             self.request.connection.set_body_timeout(UPLOAD_WITHIN_S)
-            self.file = os.fdopen(
-                os.open(self.path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600), "wb"
-            )
+            flags = os.O_CREAT | os.O_EXCL | os.O_WRONLY
+            self.file = os.fdopen(os.open(self.path, flags, 0o600), "wb")
 
     async def data_received(self, chunk: bytes) -> None:
         if self.file is None:
@@ -260,7 +257,7 @@ class RestoreHandler(ActionHandler):
         """Write the answer without ending it: the connection has to stay open until the client has
         read it, and Tornado ends it when the method returns."""
         self.limiter.give_back()
-        self.site.count("restore_error_count")
+        self.site.metrics.count("restore_error_count")
         self.site.log.warning(
             "restore.refused", client=self.origin.address, what=refusal.what, mend=refusal.mend
         )
@@ -300,7 +297,7 @@ class RestoreHandler(ActionHandler):
             return
         except (OperatorError, OSError, TimeoutError) as error:
             self.limiter.give_back()
-            self.site.count("restore_error_count")
+            self.site.metrics.count("restore_error_count")
             text = str(error).replace(str(self.path), BODY)
             self.say(500, error=text or "it timed out; see the server's log")
             return
@@ -308,7 +305,7 @@ class RestoreHandler(ActionHandler):
             file.close()
             remove_tree(self.path)
         seconds = time.monotonic() - began
-        self.site.took("restore_time", seconds)
+        self.site.metrics.took("restore_time", seconds)
         self.site.log.info("restore.by_http", client=self.address(), seconds=round(seconds, 3))
         self.say(200, last_zxid=zxid, before=before)
 
@@ -339,15 +336,11 @@ class RestoreHandler(ActionHandler):
                     return int(restored["zxid"]), restored["before"]
                 await asyncio.sleep(LOOK_EVERY_S)
 
-    def on_finish(self) -> None:
-        self._clear()
-
-    def on_connection_close(self) -> None:
-        self._clear()
-
     def _clear(self) -> None:
         if self.file is not None:  # the body has not come to its end
             self.limiter.give_back()
             self.file.close()
             self.file = None
             remove_tree(self.path)
+
+    on_finish = on_connection_close = _clear

@@ -8,15 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from zkd.base.bus.queries import Order, Part, Query, Reset, SetTraceMask, Statistics
 from zkd.config.gate import Need
 from zkd.server.admin.web import fields
 from zkd.server.admin.web.fields import CommandFailed, CommandInput, Fields
-
-if TYPE_CHECKING:
-    from zkd.telemetry.status.answers import Gathered
+from zkd.telemetry.status.answers import Gathered
 
 SET_TRACE_MASK: Final = "set_trace_mask"
 NOT_SERVING: Final = "This ZooKeeper instance is not currently serving requests"
@@ -26,9 +24,9 @@ class Parameter(NamedTuple):
     """A query parameter of a command. `kind` is a type of JSON Schema."""
 
     name: str
-    required: bool
-    kind: str
     about: str
+    kind: str = "boolean"
+    required: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +34,6 @@ class AdminCommand:
     """An admin command. The first of `names` is its name, and the others are aliases."""
 
     names: tuple[str, ...]
-    about: str
     need: Need
     make: Callable[[CommandInput], Fields] = fields.nothing
     parts: tuple[Part, ...] = ()
@@ -51,11 +48,17 @@ class AdminCommand:
     """Whether the answer has only states and numbers, and is given for any Host header."""
     post: bool = False
     # The remaining fields are only for /openapi.json.
+    summary: str = ""
     parameters: tuple[Parameter, ...] = ()
     body: tuple[str, dict[str, Any]] | None = None
     """The media type and the schema of the request's body."""
     errors: Mapping[int, str] = field(default_factory=dict)
     streams: bool = False
+
+    @property
+    def about(self) -> str:
+        """The description: `summary`, or else the first line of the docstring of `make`."""
+        return self.summary or (self.make.__doc__ or "").partition("\n")[0]
 
     @property
     def changes(self) -> bool:
@@ -74,127 +77,48 @@ DENIED: Final = {
     403: "The ACL of / does not grant the user all permissions, and the user lacks the role.",
 }
 COMMANDS: Final = (
-    AdminCommand(
-        ("configuration", "conf", "config"),
-        "The settings that affect clients.",
-        Need.NUMBERS,
-        fields.configuration,
-    ),
+    AdminCommand(("configuration", "conf", "config"), Need.NUMBERS, fields.configuration),
     AdminCommand(
         ("connection_stat_reset", "crst"),
-        "Reset the statistics of all connections.",
         Need.RESET,
+        summary="Reset the statistics of all connections.",
         order=Reset("connections"),
     ),
-    AdminCommand(
-        ("connections", "cons"),
-        "Every client connection with its statistics.",
-        Need.STATUS,
-        fields.connections,
-        ("connections",),
-    ),
-    AdminCommand(
-        ("dirs",),
-        "The size of the data and of the log, in bytes.",
-        Need.NUMBERS,
-        fields.dirs,
-        ("sizes",),
-        harmless=True,
-    ),
-    AdminCommand(
-        ("dump",),
-        "The sessions by expiry time, and their ephemeral znodes.",
-        Need.STATUS,
-        fields.dump,
-        ("sessions", "ephemerals"),
-    ),
-    AdminCommand(
-        ("environment", "env", "envi"),
-        "Versions, host, user and memory.",
-        Need.STATUS,
-        fields.environment_of,
-        serving=False,
-    ),
-    AdminCommand(
-        ("get_trace_mask", "gtmk"),
-        "The trace mask.",
-        Need.NUMBERS,
-        fields.trace_mask,
-        serving=False,
-    ),
-    AdminCommand(
-        ("hash",),
-        "Digests of the tree at selected zxids.",
-        Need.STATUS,
-        fields.hashes,
-        ("digests",),
-    ),
-    AdminCommand(
-        ("initial_configuration", "icfg"),
-        "The text of the configuration file, without secrets.",
-        Need.STATUS,
-        fields.initial_configuration,
-    ),
-    AdminCommand(
-        ("is_read_only", "isro"),
-        "Whether the server is in read-only mode.",
-        Need.NUMBERS,
-        fields.is_read_only,
-        harmless=True,
-    ),
-    AdminCommand(
-        ("last_snapshot", "lsnp"),
-        "The zxid and time of the latest snapshot.",
-        Need.NUMBERS,
-        fields.last_snapshot,
-        harmless=True,
-    ),
-    AdminCommand(
-        ("leader", "lead"),
-        "The leader of the ensemble.",
-        Need.NUMBERS,
-        fields.leader,
-        harmless=True,
-    ),
+    AdminCommand(("connections", "cons"), Need.STATUS, fields.connections, ("connections",)),
+    AdminCommand(("dirs",), Need.NUMBERS, fields.dirs, ("sizes",), harmless=True),
+    AdminCommand(("dump",), Need.STATUS, fields.dump, ("sessions", "ephemerals")),
+    AdminCommand(("environment", "env", "envi"), Need.STATUS, fields.environment_of, serving=False),
+    AdminCommand(("get_trace_mask", "gtmk"), Need.NUMBERS, fields.trace_mask, serving=False),
+    AdminCommand(("hash",), Need.STATUS, fields.hashes, ("digests",)),
+    AdminCommand(("initial_configuration", "icfg"), Need.STATUS, fields.initial_configuration),
+    AdminCommand(("is_read_only", "isro"), Need.NUMBERS, fields.is_read_only, harmless=True),
+    AdminCommand(("last_snapshot", "lsnp"), Need.NUMBERS, fields.last_snapshot, harmless=True),
+    AdminCommand(("leader", "lead"), Need.NUMBERS, fields.leader, harmless=True),
     AdminCommand(
         ("monitor", "mntr"),
-        "All metrics.",
         Need.NUMBERS,
         fields.monitor_of,
         ("metrics",),
-        serving=False,
+        serving=False,  # the metrics are needed most while no client is served
         harmless=True,
     ),
     AdminCommand(
         ("observer_connection_stat_reset", "orst"),
-        "Reset the statistics of observer connections.",
         Need.RESET,
+        summary="Reset the statistics of observer connections.",
         order=Reset("observers"),
     ),
-    AdminCommand(
-        ("observers", "obsr"),
-        "The observers that are connected to this server.",
-        Need.NUMBERS,
-        fields.observers,
-        ("ensemble",),
-    ),
+    AdminCommand(("observers", "obsr"), Need.NUMBERS, fields.observers, ("ensemble",)),
     AdminCommand(
         ("restore", "rest"),
-        "Replace the tree with a snapshot. A standalone server restarts; an ensemble is restored "
-        "as a whole while it keeps serving. Requires all permissions on /, or role.admin.",
         Need.ALL,
+        summary="Replace the tree with a snapshot. A standalone server restarts; an ensemble is "
+        "restored as a whole while it keeps serving. Requires all permissions on /, or role.admin.",
         special=True,
         post=True,
         parameters=(
-            Parameter(
-                "other_ensemble", False, "boolean", "true: accept a snapshot of another ensemble."
-            ),
-            Parameter(
-                "delete_ephemerals",
-                False,
-                "boolean",
-                "true: delete ephemeral znodes that block the restore.",
-            ),
+            Parameter("other_ensemble", "true: accept a snapshot of another ensemble."),
+            Parameter("delete_ephemerals", "true: delete ephemeral znodes that block the restore."),
         ),
         body=("application/octet-stream", {"type": "string", "format": "binary"}),
         errors=DENIED
@@ -206,11 +130,13 @@ COMMANDS: Final = (
         },
     ),
     AdminCommand(
-        ("ruok",), "Succeeds while the server is serving clients.", Need.NUMBERS, harmless=True
+        ("ruok",),
+        Need.NUMBERS,
+        summary="Succeeds while the server is serving clients.",
+        harmless=True,
     ),
     AdminCommand(
         ("server_stats", "srvr"),
-        "Version, role, latencies, request counts and znode count.",
         Need.NUMBERS,
         fields.server_stats,
         ("metrics", "sizes"),
@@ -218,17 +144,19 @@ COMMANDS: Final = (
     ),
     AdminCommand(
         (SET_TRACE_MASK, "stmk"),
-        "Set the trace mask.",
         Need.RESET,
         fields.trace_mask,
+        summary="Set the trace mask.",
         serving=False,
-        parameters=(Parameter("traceMask", True, "integer", "The mask, a signed number."),),
+        parameters=(
+            Parameter("traceMask", "The mask, a signed number.", "integer", required=True),
+        ),
     ),
     AdminCommand(
         ("shed_connections", "shed"),
-        "Close about this percentage of the client connections. Requires all permissions on /, or "
-        "role.admin.",
         Need.ALL,
+        summary="Close about this percentage of the client connections. Requires all permissions "
+        "on /, or role.admin.",
         special=True,
         post=True,
         body=(
@@ -243,15 +171,11 @@ COMMANDS: Final = (
     ),
     AdminCommand(
         ("snapshot", "snap"),
-        "Take a snapshot in Apache ZooKeeper's format and return it. Requires all permissions on "
-        "/, or role.backup.",
         Need.SNAPSHOT,
+        summary="Take a snapshot in Apache ZooKeeper's format and return it. Requires all "
+        "permissions on /, or role.backup.",
         special=True,
-        parameters=(
-            Parameter(
-                "streaming", False, "boolean", "false: take the snapshot but do not return it."
-            ),
-        ),
+        parameters=(Parameter("streaming", "false: take the snapshot but do not return it."),),
         errors=DENIED
         | {
             429: "Too soon after the previous snapshot (a thousandth of "
@@ -263,60 +187,20 @@ COMMANDS: Final = (
     ),
     AdminCommand(
         ("stat_reset", "srst"),
-        "Reset the server's statistics.",
         Need.RESET,
+        summary="Reset the server's statistics.",
         order=Reset("server"),
     ),
+    AdminCommand(("stats", "stat"), Need.STATUS, fields.stats, ("metrics", "sizes", "connections")),
     AdminCommand(
-        ("stats", "stat"),
-        "server_stats, and a line for each connection.",
-        Need.STATUS,
-        fields.stats,
-        ("metrics", "sizes", "connections"),
+        ("system_properties", "sysp"), Need.STATUS, fields.system_properties, serving=False
     ),
+    AdminCommand(("voting_view",), Need.NUMBERS, fields.voting_view, ("ensemble",)),
+    AdminCommand(("watch_summary", "wchs"), Need.NUMBERS, fields.watch_summary, harmless=True),
+    AdminCommand(("watches", "wchc"), Need.STATUS, fields.watches, ("watches",)),
+    AdminCommand(("watches_by_path", "wchp"), Need.STATUS, fields.watches_by_path, ("watches",)),
     AdminCommand(
-        ("system_properties", "sysp"),
-        "The configuration keys that are set, without secrets.",
-        Need.STATUS,
-        fields.system_properties,
-        serving=False,
-    ),
-    AdminCommand(
-        ("voting_view",),
-        "The voters and their addresses.",
-        Need.NUMBERS,
-        fields.voting_view,
-        ("ensemble",),
-    ),
-    AdminCommand(
-        ("watch_summary", "wchs"),
-        "The number of watches.",
-        Need.NUMBERS,
-        fields.watch_summary,
-        harmless=True,
-    ),
-    AdminCommand(
-        ("watches", "wchc"),
-        "The watched paths of each session.",
-        Need.STATUS,
-        fields.watches,
-        ("watches",),
-    ),
-    AdminCommand(
-        ("watches_by_path", "wchp"),
-        "The sessions that watch each path.",
-        Need.STATUS,
-        fields.watches_by_path,
-        ("watches",),
-    ),
-    AdminCommand(
-        ("zabstate",),
-        "The state of this server in the Zab protocol.",
-        Need.NUMBERS,
-        fields.zabstate,
-        ("ensemble",),
-        serving=False,
-        harmless=True,
+        ("zabstate",), Need.NUMBERS, fields.zabstate, ("ensemble",), serving=False, harmless=True
     ),
 )
 BY_NAME: Final = {name: command for command in COMMANDS for name in command.names}

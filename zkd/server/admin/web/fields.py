@@ -1,42 +1,43 @@
 """The fields of each command's JSON, as Apache ZooKeeper 3.9 names them. Pure.
 
 Each function takes a `CommandInput` and gives the fields in Apache's order, without `command` and
-`error`, which every answer has. Session ids are signed, as Java's long.
+`error`, which every answer has. Session ids are signed, as Java's long. The first line of a
+function's docstring describes its command in /openapi.json and in the manual.
 (`server/admin/Commands.java`, `ServerCnxn.getConnectionInfo`, `ServerStats.java`)
 """
 
 from __future__ import annotations
 
 import os
+import re
 import tempfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from zkd.base.jute.codec import wrap_long
 from zkd.base.system import textfiles
 from zkd.base.units import hexadecimal
+from zkd.config import Config
 from zkd.config.derived import own_line
 from zkd.config.redaction import shown, shown_file
-from zkd.config.servers import Membership, PeerAddress, ServerLine, parse_membership
+from zkd.config.servers import Membership, ServerLine, parse_membership
 from zkd.telemetry.metrics.names import without_names
 from zkd.telemetry.metrics.registry import merge
 from zkd.telemetry.metrics.render import monitor
+from zkd.telemetry.status.answers import Connection, Gathered, Peer
 from zkd.telemetry.status.environment import environment, full_version, or_unknown
-from zkd.telemetry.status.four_letter_words import by_path, latencies, monitor_head, socket_address
+from zkd.telemetry.status.four_letter_words import by_path, latencies, monitor_head
 from zkd.telemetry.status.four_letter_words import socket_address as address
 from zkd.tree.digest import DIGEST_VERSION
 from zkd.zab.zxid import counter_of, epoch_of
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.telemetry.status.answers import Connection, Gathered, Peer
 
 Fields = dict[str, Any]
 
 NO_SIZES: Final = (-1, -1, -1)
 LONG: Final = 1 << 63
+HEX: Final = re.compile("[0-9a-f]*")
 
 
 def everything(paths: list[str], readable: bool) -> set[str]:
@@ -70,6 +71,7 @@ class CommandFailed(Exception):
 
 
 def configuration(seen: CommandInput) -> Fields:
+    """The settings that affect clients."""
     config = seen.config
     return {
         "client_port": config.listen_port,
@@ -86,7 +88,7 @@ def configuration(seen: CommandInput) -> Fields:
 
 def _connection(c: Connection, *, brief: bool) -> Fields:
     fields = {
-        "remote_socket_address": socket_address(c["address"], c["port"]),
+        "remote_socket_address": address(c["address"], c["port"]),
         "interest_ops": c["interest"],
         "outstanding_requests": c["queued"],
         "packets_received": c["recved"],
@@ -110,6 +112,7 @@ def _connection(c: Connection, *, brief: bool) -> Fields:
 
 
 def connections(seen: CommandInput, *, brief: bool = False) -> Fields:
+    """Every client connection with its statistics."""
     fields: Fields = {"connections": [], "secure_connections": []}
     for connection in seen.gathered.connections:
         kind = "secure_connections" if connection.get("secure") else "connections"
@@ -118,11 +121,13 @@ def connections(seen: CommandInput, *, brief: bool = False) -> Fields:
 
 
 def dirs(seen: CommandInput) -> Fields:
+    """The size of the data and of the log, in bytes."""
     data_size, log_size = seen.gathered.sizes
     return {"datadir_size": data_size, "logdir_size": log_size}
 
 
 def dump(seen: CommandInput) -> Fields:
+    """The sessions by expiry time, and their ephemeral znodes."""
     expiries: dict[str, list[int]] = {}
     for session in seen.peer.get("sessions", []):
         expiries.setdefault(str(session["expires_ms"]), []).append(session["sid"])
@@ -143,10 +148,12 @@ def _visible(
 
 
 def environment_of(seen: CommandInput) -> Fields:
+    """Versions, host, user and memory."""
     return dict(environment(wait_s=1))
 
 
 def hashes(seen: CommandInput) -> Fields:
+    """Digests of the tree at selected zxids."""
     return {
         "digests": [
             {"zxid": zxid, "digest": wrap_long(digest), "digest_version": DIGEST_VERSION}
@@ -156,6 +163,7 @@ def hashes(seen: CommandInput) -> Fields:
 
 
 def trace_mask(seen: CommandInput) -> Fields:
+    """The trace mask."""
     return {"tracemask": seen.gathered.trace_mask}
 
 
@@ -172,7 +180,7 @@ def asked_mask(arguments: Mapping[str, str]) -> int:
 
 
 def initial_configuration(seen: CommandInput) -> Fields:
-    """The file's text as it is now, what is secret left out; null without a file."""
+    """The text of the configuration file, without secrets."""
     source = seen.config.source
     try:
         text = textfiles.decode(source.read_bytes()) if source is not None else None
@@ -182,16 +190,20 @@ def initial_configuration(seen: CommandInput) -> Fields:
 
 
 def is_read_only(seen: CommandInput) -> Fields:
+    """Whether the server is in read-only mode."""
     return {"read_only": seen.peer["read_only"]}
 
 
 def last_snapshot(seen: CommandInput) -> Fields:
-    """The newest snapshot file; without such a file, the tree on disk, which is a complete snapshot
-    at every moment. `timestamp` is Unix time in seconds."""
+    """The zxid and time of the latest snapshot.
+
+    Without a snapshot file, the tree on disk counts, because it is a complete snapshot
+    at every moment. `timestamp` is Unix time in seconds.
+    """
     snapshots = [
         (int(path.name.split(".")[1], 16), int(path.stat().st_mtime))
         for path in (seen.config.data_dir / "snapshots").glob("snapshot.[0-9a-f]*")
-        if not path.name.endswith((".tmp", ".part")) and _is_hex(path.name.split(".")[1])
+        if not path.name.endswith((".tmp", ".part")) and HEX.fullmatch(path.name.split(".")[1])
     ]
     if snapshots:
         zxid, taken_s = max(snapshots)
@@ -201,12 +213,8 @@ def last_snapshot(seen: CommandInput) -> Fields:
     return {"zxid": f"{zxid & (2 * LONG - 1):x}", "timestamp": int(max(trees, default=-1))}
 
 
-def _is_hex(text: str) -> bool:
-    return all(digit in "0123456789abcdef" for digit in text)
-
-
 def monitor_of(seen: CommandInput) -> Fields:
-    """Return the metrics, also while no client is served: they are needed most then."""
+    """All metrics."""
     merged = merge([seen.own_metrics or {}, *seen.gathered.dumps()])
     metrics = monitor(merged if seen.shows_names else without_names(merged))
     return {**monitor_head(seen.gathered), **metrics}
@@ -218,6 +226,7 @@ def nothing(seen: CommandInput) -> Fields:
 
 
 def server_stats(seen: CommandInput) -> Fields:
+    """Version, role, latencies, request counts and znode count."""
     peer, frontends = seen.peer, seen.gathered.answered
     metrics = merge(seen.gathered.dumps())
     sizes = _sizes(metrics.get("client_response_size", NO_SIZES))
@@ -260,12 +269,13 @@ def _sizes(value: tuple[int, int, int]) -> Fields:
 
 
 def stats(seen: CommandInput) -> Fields:
+    """server_stats, and a line for each connection."""
     return server_stats(seen) | connections(seen, brief=True)
 
 
 def system_properties(seen: CommandInput) -> Fields:
-    """The keys that are set, without secrets, named as Apache ZooKeeper's -Dzookeeper.*
-    properties."""
+    """The configuration keys that are set, without secrets."""
+    # The names are those of Apache ZooKeeper's -Dzookeeper.* properties.
     system = os.uname()
     properties = {f"zookeeper.{name}": shown(name, text) for name, text in seen.config.raw.items()}
     properties |= {
@@ -279,16 +289,19 @@ def system_properties(seen: CommandInput) -> Fields:
 
 
 def watches(seen: CommandInput) -> Fields:
+    """The watched paths of each session."""
     listed = {str(sid): paths for sid, paths in _visible(seen, seen.gathered.watches())}
     return {"session_id_to_watched_paths": listed}
 
 
 def watches_by_path(seen: CommandInput) -> Fields:
+    """The sessions that watch each path."""
     return {"path_to_session_ids": by_path(_visible(seen, seen.gathered.watches()))}
 
 
 def watch_summary(seen: CommandInput) -> Fields:
-    """A path that is watched on two front-ends counts twice: the lists would cost too much."""
+    """The number of watches."""
+    # A path that is watched on two front-ends counts twice: the lists would cost too much.
     frontends = seen.gathered.answered
     return {
         "num_connections": sum(f["watch_connections"] for f in frontends),
@@ -313,6 +326,7 @@ def _membership(seen: CommandInput) -> Membership:
 
 
 def leader(seen: CommandInput) -> Fields:
+    """The leader of the ensemble."""
     if not seen.config.distributed:
         raise CommandFailed("server is not initialized")
     peer = seen.peer
@@ -324,6 +338,7 @@ def leader(seen: CommandInput) -> Fields:
 
 
 def observers(seen: CommandInput) -> Fields:
+    """The observers that are connected to this server."""
     connected = seen.peer.get("observers", [])
     return {"synced_observers": len(connected), "observers": connected}
 
@@ -338,8 +353,8 @@ def _client(seen: CommandInput, line: ServerLine) -> str:
 
 
 def voting_view(seen: CommandInput) -> Fields:
-    if not seen.config.distributed:
-        return {"current_config": {}}
+    """The voters and their addresses."""
+    voters = _membership(seen).voters() if seen.config.distributed else ()
     return {
         "current_config": {
             str(line.id): {
@@ -348,7 +363,7 @@ def voting_view(seen: CommandInput) -> Fields:
                 "client_address": _client(seen, line),
                 "learner_type": line.role,
             }
-            for line in _membership(seen).voters()
+            for line in voters
         }
     }
 
@@ -372,18 +387,17 @@ def _addresses(pairs: Sequence[tuple[str, int]]) -> Fields:
 
 
 def zabstate(seen: CommandInput) -> Fields:
-    """Needs no serving server: while one looks for a leader the phase is `election`."""
+    """The state of this server in the Zab protocol."""
     peer, config = seen.gathered.peer, seen.config
     if not config.distributed or peer is None or config.my_id is None:
         return {"voting": False, "zabstate": ""}
     line = _membership(seen).servers.get(config.my_id) or own_line(config)
-    addresses: tuple[PeerAddress, ...] = line.addresses
     words = peer.get("state", "").split(" - ")
     return {
         "myid": config.my_id,
         "is_leader": peer["mode"] == "leader",
-        "quorum_address": _addresses([(a.host, a.quorum_port) for a in addresses]),
-        "election_address": _addresses([(a.host, a.election_port) for a in addresses]),
+        "quorum_address": _addresses([(a.host, a.quorum_port) for a in line.addresses]),
+        "election_address": _addresses([(a.host, a.election_port) for a in line.addresses]),
         "client_address": _client(seen, line),
         "voting": line in _membership(seen).voters(),
         "last_zxid": hexadecimal(peer["zxid"]),

@@ -82,9 +82,9 @@ class Guesses:
         return hmac.digest(self._key, repr((address, scheme, data)).encode(), "sha256")
 
 
-def remember(table: OrderedDict[K, V], key: K, value: V) -> None:
-    """Put an entry into a table as its newest, and drop the oldest beyond KEPT_MAX."""
+def remember(table: OrderedDict[K, V], key: K, value: V, most: int = KEPT_MAX) -> None:
+    """Put an entry into a table as its newest, and drop the oldest beyond `most`."""
     table[key] = value
     table.move_to_end(key)
-    if len(table) > KEPT_MAX:
+    if len(table) > most:
         table.popitem(last=False)

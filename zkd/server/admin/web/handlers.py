@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from tornado.web import HTTPError, RequestHandler, stream_request_body
 
@@ -21,11 +21,13 @@ from zkd.base.addresses import is_within, parse_ip
 from zkd.base.bus.queries import Query
 from zkd.base.bus.questions import ANSWER_LIMIT_S
 from zkd.base.http_guard import HttpRefusal
-from zkd.config import gate
+from zkd.config import Config, gate
 from zkd.config.gate import Denied, Need, Requester
+from zkd.config.kinds import Network
 from zkd.plugins.api import Origin, Page
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import FrontEnds
+from zkd.server.admin.metrics import AdminMetrics
 from zkd.server.admin.own_views import OwnViews
 from zkd.server.admin.questions import SLACK_S, ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
@@ -34,12 +36,8 @@ from zkd.server.admin.web.guesses import GUESS_EVERY_S
 from zkd.server.admin.web.logins import AdminLogin, AdminLogins
 from zkd.server.admin.web.schemes import Credentials, Schemes
 from zkd.server.admin.web.trail import Done, Trail
+from zkd.telemetry.logs import Log
 from zkd.telemetry.status.answers import Gathered
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.config.kinds import Network
-    from zkd.telemetry.logs import Log
 
 HSTS: Final = "max-age=86400; includeSubDomains"
 """The value that Apache ZooKeeper's admin server sends under TLS."""
@@ -70,28 +68,26 @@ class Site:
     log: Log
     questions: ThreadQuestions
     schemes: Schemes
-    trail: Trail
     snapshots: Snapshots
-    count: Callable[[str], None]
-    """Increments the counter of this name."""
-    took: Callable[[str, float], None]
-    """Adds a duration in seconds to the summary of this name."""
+    metrics: AdminMetrics
     restart: Callable[[], None]
     """Restarts the front-ends, the peer and storage."""
+    runtime_dir: Callable[[], Path]
+    """Returns the present directory of the server's sockets."""
+    views: OwnViews
     pages: dict[str, Page] | None = None
     """The pages of plugins by path; None until the plugins have been loaded."""
     busy: int = 0
     """Requests that pages are answering."""
-    runtime_dir: Callable[[], Path] = Path
-    """Returns the present directory of the server's sockets."""
-    views: OwnViews = field(kw_only=True)
+    trail: Trail = field(init=False)
     logins: AdminLogins = field(init=False)
     frontends: FrontEnds = field(init=False)
     gate_threads: ThreadPoolExecutor = field(init=False)
 
     def __post_init__(self) -> None:
+        self.trail = Trail(self.config, self.log, self.schemes)
         self.logins = AdminLogins(self.config, self.schemes)
-        self.frontends = FrontEnds(self.config, self.questions)
+        self.frontends = self.views.frontends
         self.gate_threads = ThreadPoolExecutor(GATE_THREADS, thread_name_prefix="gate")
 
     async def gather(self, query: Query) -> tuple[Gathered, dict[str, Any]]:
@@ -217,10 +213,13 @@ class Handler(RequestHandler):
         logged, so that guessing cannot fill the audit log."""
         if denied.code == "login_required" and not self.route.changes:
             return
-        name = self.route.name
-        self.site.log.warning("web.denied", client=self.address(), command=name, why=str(denied))
+        self.log_denial(str(denied))
         if denied.status in (401, 403):
             self.report(denied.status, succeeded=False)
+
+    def log_denial(self, why: str) -> None:
+        """Log that this request is refused, without an audit event."""
+        self.site.log.warning("web.denied", client=self.address(), command=self.route.name, why=why)
 
     def report(self, status: int, *, succeeded: bool) -> None:
         """Write the result of this request to the log and the audit log."""

@@ -1,12 +1,8 @@
 """The logins of the admin port: of one request, of a stream, and of a browser's sign-in.
 
 A login that outlasts a request, in a cookie or in an open stream, is checked again while it is
-used. `zkd/config/gate.py` decides what the identities allow.
-
-No login has a timer. It is checked at each request, before each piece of a stream, and when an idle
-stream yields. A sign-in by redirect keeps no credentials: only `expires_at`, `recheck` and
-`console.login.timeout` end it. The credentials of other sign-ins are encrypted with a key derived
-from the cookie, of which the server keeps only a hash.
+used. `zkd/config/gate.py` decides what the identities allow. No login has a timer.
+docs/development/logins.md, "The admin port", has the rules.
 """
 
 from __future__ import annotations
@@ -21,9 +17,10 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.escape import printable
+from zkd.config import Config
 from zkd.config.gate import Denied, Identities
 from zkd.plugins import api
 from zkd.plugins.api import AuthFailed, Disconnect, Expired, Origin, Unavailable
@@ -31,9 +28,6 @@ from zkd.plugins.auth import SASL
 from zkd.server.admin.web.guesses import Guesses, remember
 from zkd.server.admin.web.redirects import Begun, ConsolePage, Redirects
 from zkd.server.admin.web.schemes import BY_CONNECTION, Credentials, Schemes
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 FAILURE_DELAY_S: Final = 0.3
 CHECK_EVERY_S: Final = 120.0

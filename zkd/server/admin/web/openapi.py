@@ -132,7 +132,7 @@ def _command(command: AdminCommand) -> Json:
     if command.parameters:
         operation["parameters"] = [
             _parameter(key, required=required, description=about, schema={"type": kind})
-            for key, required, kind, about in command.parameters
+            for key, about, kind, required in command.parameters
         ]
     if command.body:
         media_type, schema = command.body

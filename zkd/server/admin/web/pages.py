@@ -41,11 +41,11 @@ class PageHandler(Handler):
 
     needs_caller = True
     page: Page
+    gone = False
 
     def initialize(self, threads: ThreadPoolExecutor, **common: Any) -> None:  # type: ignore[override]
         super().initialize(**common)
         self.threads = threads
-        self.gone = False
 
     def on_connection_close(self) -> None:
         self.gone = True
@@ -101,8 +101,7 @@ class PageHandler(Handler):
                 return True
         except Denied:
             pass
-        why = "the login of this reader has ended or changed"
-        self.site.log.warning("web.denied", client=self.address(), command=self.route.name, why=why)
+        self.log_denial("the login of this reader has ended or changed")
         return False
 
     async def _in_thread(self, call: Callable[[], T]) -> T:

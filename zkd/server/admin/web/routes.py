@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import unquote
 
 from tornado.httputil import HTTPServerRequest
@@ -17,6 +17,7 @@ from tornado.web import Application, RequestHandler
 
 from zkd.base import http_guard
 from zkd.base.system.known_names import add_machine_names
+from zkd.config import Config
 from zkd.config.gate import Need
 from zkd.server.admin.console.handler import (
     ApiHandler,
@@ -32,9 +33,6 @@ from zkd.server.admin.web.actions import Limiter
 from zkd.server.admin.web.commands import BY_NAME
 from zkd.server.admin.web.handlers import Handler, NoRouteHandler, RefusalHandler, Route, Site
 from zkd.server.admin.web.pages import PAGES_MAX, PageHandler, page_route
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 ACTIONS: Final = {
     action.command: action
@@ -81,15 +79,8 @@ def _console_routes() -> Iterator[Route]:
     for api_route in ROUTES:
         name, changes = f"console_{api_route.name}", api_route.method != "GET"
         handler = ReturnHandler if api_route is RETURN else ApiHandler
-        yield Route(
-            api_route.method,
-            PREFIX + api_route.path,
-            api_route.need,
-            name,
-            handler,
-            api_route,
-            changes=changes,
-        )
+        path, need = PREFIX + api_route.path, api_route.need
+        yield Route(api_route.method, path, need, name, handler, api_route, changes=changes)
 
 
 class Paths:

@@ -14,10 +14,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, TypeVar
 
 from zkd.base.sasl import digest
 from zkd.base.sasl.mechanism import SaslFailed
+from zkd.config import Config
 from zkd.config.gate import LATE, Denied, Identities, Requester
 from zkd.plugins import api, loader
 from zkd.plugins.api import AuthFailed, Disconnect, Expired, Identity, Origin, Unavailable
@@ -27,9 +28,6 @@ from zkd.server.admin.web.redirects import Begun
 from zkd.telemetry.audit.events import Described
 from zkd.tree import acl as acls
 from zkd.tree.errors import Undecided
-
-if TYPE_CHECKING:
-    from zkd.config import Config
 
 V = TypeVar("V")
 
@@ -147,6 +145,10 @@ class Schemes:
         with self._lock:
             return registry.without_groups(identities)
 
+    def providers(self) -> dict[str, loader.Loaded[api.AuthProvider]]:
+        """The providers by their schemes. Raises OperatorError."""
+        return {provider.item.scheme: provider for provider in self.registry().providers()}
+
     def bearers(self) -> list[str]:
         """The schemes that take `Authorization: Bearer`; none until the plugins are imported. This
         method does not block."""
@@ -222,14 +224,7 @@ class Schemes:
     ) -> api.Redirect:
         """Ask a provider where the browser must go. `fresh`: whether the user must authenticate
         there again. Raises AuthFailed or Disconnect."""
-        loaded = next(
-            (
-                provider
-                for provider in self.registry().providers()
-                if provider.item.scheme == scheme
-            ),
-            None,
-        )
+        loaded = self.providers().get(scheme)
         if loaded is None or not loaded.item.sign_in_label:
             raise AuthFailed("this scheme has no sign-in by redirect")
         method = "begin_fresh_sign_in" if fresh else "begin_sign_in"

@@ -10,15 +10,12 @@ import asyncio
 import contextlib
 import errno
 import socket
-import ssl
 import threading
 from collections import Counter
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Sequence
 from typing import Any, Final
 
 from tornado.httpserver import HTTPServer
-from tornado.httputil import HTTPServerConnectionDelegate
 from tornado.iostream import IOStream, SSLIOStream, StreamClosedError
 
 from zkd.base.errors import OperatorError
@@ -27,7 +24,6 @@ from zkd.config.tls.contexts import admin_context
 from zkd.server.admin.console.state import Console
 from zkd.server.admin.web.handlers import Site
 from zkd.server.admin.web.routes import AdminApplication
-from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.descriptors import Reserve
 
 RETRY_S: Final = 2.0
@@ -74,15 +70,7 @@ class WebServer:
         self._loop = asyncio.get_running_loop()
         config = self._config
         console = Console(self._site)
-        port = AdminPort(
-            AdminApplication(self._site, console),
-            log=self._log,
-            tls=self._tls(),
-            plain=not config.admin_force_https,
-            insecure=partial(self._site.count, "insecure_admin_count"),
-            idle_timeout_s=config.admin_idle_timeout / 1000 or UNLIMITED_S,
-            body_max=BODY_MAX,
-        )
+        port = AdminPort(AdminApplication(self._site, console), self._site)
         sockets = await self._bind()
         port.add_sockets(sockets)
         if sockets:
@@ -97,10 +85,6 @@ class WebServer:
         console.monitor.stop()
         port.stop()
         self._site.trail.stop()
-
-    def _tls(self) -> Callable[[], ssl.SSLContext] | None:
-        context = admin_context(self._config, self._log)
-        return None if context is None else lambda: context
 
     async def _bind(self) -> list[socket.socket]:
         """The port's sockets; none if the server ends before it is free."""
@@ -124,10 +108,8 @@ class WebServer:
                         mend=f"set admin.server{key} to a {value}, or admin.enableServer=false",
                     )
                     warned = True
-            try:
+            with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._ending.wait(), RETRY_S)
-            except TimeoutError:
-                continue
         return []
 
 
@@ -150,35 +132,20 @@ PLAIN_REFUSED: Final = (
 class AdminPort(HTTPServer):
     """An HTTP server whose connections may be under TLS."""
 
-    def initialize(  # type: ignore[override]
-        self,
-        request_callback: HTTPServerConnectionDelegate,
-        *,
-        log: Log,
-        tls: Callable[[], ssl.SSLContext] | None,
-        plain: bool,
-        insecure: Callable[[], None],
-        idle_timeout_s: float,
-        body_max: int,
-    ) -> None:
-        """`tls`: gives the context; None: no TLS. `plain`: also without TLS, each of
-        which `insecure` counts."""
+    def initialize(self, application: AdminApplication, site: Site) -> None:  # type: ignore[override]
+        idle_s = site.config.admin_idle_timeout / 1000 or UNLIMITED_S
         super().initialize(
-            request_callback,
-            idle_connection_timeout=idle_timeout_s,
-            body_timeout=idle_timeout_s,
-            max_body_size=body_max,
+            application, idle_connection_timeout=idle_s, body_timeout=idle_s, max_body_size=BODY_MAX
         )
-        self._log = log
-        self._tls = tls
-        self._plain = plain
-        self._insecure = insecure
-        self._reserve = Reserve(log)
+        self._site = site
+        self._log = site.log
+        self._tls = admin_context(site.config, site.log)
+        self._accepts_plain = not site.config.admin_force_https
+        self._reserve = Reserve(site.log)
         self._open: Counter[str] = Counter()
         """Connections by address."""
 
     def handle_stream(self, stream: IOStream, address: tuple[Any, ...]) -> Any:
-        """A connection has been accepted."""
         client = address[0]
         if reason := self._reserve.refusal(stream.socket.fileno()):
             self._log.warning("web.too_many_connections", client=client, reason=reason)
@@ -196,8 +163,7 @@ class AdminPort(HTTPServer):
             return None
         self._open[client] += 1
         if self._tls is None:
-            super().handle_stream(stream, address)
-            return None
+            return super().handle_stream(stream, address)
         return self._begin(stream, address)
 
     def on_close(self, server_conn: object) -> None:
@@ -217,13 +183,13 @@ class AdminPort(HTTPServer):
             async with asyncio.timeout(FIRST_BYTE_WITHIN_S):
                 if await _first_byte(stream.socket) == HANDSHAKE:
                     # After `start_tls` has failed or was canceled, no stream could be closed.
-                    secured = self._tls().wrap_socket(
+                    secured = self._tls.wrap_socket(
                         stream.socket, server_side=True, do_handshake_on_connect=False
                     )
                     stream = SSLIOStream(secured, max_buffer_size=stream.max_buffer_size)
                     await stream.wait_for_handshake()
-                elif self._plain:
-                    self._insecure()
+                elif self._accepts_plain:
+                    self._site.metrics.count("insecure_admin_count")
                 else:
                     await stream.write(PLAIN_REFUSED)
                     raise ConnectionError("plain HTTP on a port that accepts only HTTPS")

@@ -12,17 +12,15 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from zkd.base.addresses import java_form
 from zkd.base.jute.protocol import Err
+from zkd.config import Config
 from zkd.plugins.api import AuditEvent, Identity
+from zkd.server.admin.web.schemes import Schemes
 from zkd.telemetry.audit.sinks import AuditDispatcher
-
-if TYPE_CHECKING:
-    from zkd.config import Config
-    from zkd.server.admin.web.schemes import Schemes
-    from zkd.telemetry.logs import Log
+from zkd.telemetry.logs import Log
 
 STOP_LIMIT_S: Final = 0.2
 CODES: Final = {401: int(Err.AUTH_FAILED), 403: int(Err.NO_AUTH)}
