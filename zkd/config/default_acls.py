@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from ipaddress import ip_network
 from typing import Final
 
-from zkd.base.jute.protocol import Perm
 from zkd.config import roles
 from zkd.config.findings import Finding, Level
+from zkd.config.gate import LETTERS
 from zkd.tree import acl as acls
 from zkd.tree.default_acls import DefaultAcl
 from zkd.tree.paths import SYSTEM, is_below, is_valid
@@ -21,9 +21,6 @@ PREFIX: Final = "acl.default."
 _KEY: Final = re.compile(r"([A-Za-z0-9][A-Za-z0-9_-]{0,63})\.(?:path|acl)")
 _NETWORK: Final = re.compile(r"[0-9A-Fa-f:.]+(/[0-9]+)?")
 _NOT_LITERAL: Final = re.compile(r"[*?]|[\s,;]/|\s#")
-_BITS: Final = {
-    "c": Perm.CREATE, "d": Perm.DELETE, "r": Perm.READ, "w": Perm.WRITE, "a": Perm.ADMIN,
-}  # fmt: skip
 _EXAMPLES: Final = {"path": "/app", "acl": "sasl:app:cdrwa,world:anyone:r"}
 
 
@@ -36,8 +33,8 @@ def read(texts: Mapping[str, str]) -> tuple[tuple[DefaultAcl, ...], list[Finding
 
     names = set()
     for rest in texts:
-        if found := _KEY.fullmatch(rest):
-            names.add(found[1])
+        if match := _KEY.fullmatch(rest):
+            names.add(match[1])
         else:
             mend = f"use {PREFIX}NAME.path or .acl; NAME has up to 64 letters, digits, - and _"
             report(rest, "this is not a key of a default ACL", mend)
@@ -68,12 +65,7 @@ def read(texts: Mapping[str, str]) -> tuple[tuple[DefaultAcl, ...], list[Finding
 
 
 def _acl(text: str) -> bytes:
-    entries = []
-    for number, entry in enumerate(roles.split_entries(text), 1):
-        try:
-            entries.append(_entry(entry))
-        except ValueError as error:
-            raise ValueError(f"entry {number} {error}") from None
+    entries = roles.parse_entries(text, _entry)
     if not entries:
         raise ValueError("the ACL is empty")
     return acls.encode(entries)
@@ -83,7 +75,7 @@ def _entry(text: str) -> acls.AclEntry:
     """Raises ValueError with a sentence that lacks its subject."""
     identity, _, letters = text.rpartition(":")
     scheme, colon, id_ = identity.partition(":")
-    if not colon or not letters or not set(letters) <= _BITS.keys():
+    if not colon or not letters or not set(letters) <= LETTERS.keys():
         raise ValueError("is not SCHEME:ID:PERMISSIONS, with permissions out of cdrwa")
     if scheme in ("world", "auth"):
         if identity not in ("world:anyone", "auth:"):
@@ -95,7 +87,7 @@ def _entry(text: str) -> acls.AclEntry:
         raise ValueError("is not digest:USER:HASH:PERMISSIONS; it needs the hash, not the password")
     else:
         roles.parse_member(identity)
-    return sum(_BITS[letter] for letter in set(letters)), scheme, id_
+    return sum(LETTERS[letter] for letter in set(letters)), scheme, id_
 
 
 def _is_network(text: str) -> bool:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from zkd.config import keys
 from zkd.config.key import Action, Key
-from zkd.config.pending import is_pending
+from zkd.config.keys import is_pending
 
 _WIDTH = 96
 _SAMPLE_HEAD = """\
@@ -64,15 +64,9 @@ def _markdown_row(key: Key) -> str:
     default = key.shown_default() or "none"
     if key.apache:
         default += f" (Apache ZooKeeper: {key.apache})"
+    remark = f"Not supported. {key.note}" if key.action is Action.REFUSE else key.note
     reload = "yes" if key.reloadable else "no"
-    return _row(names, key.kind.name, default, reload, f"{key.help} {_remark(key)}".rstrip())
-
-
-def _remark(key: Key) -> str:
-    """What the meaning does not say; most keys need nothing."""
-    if key.action is Action.REFUSE:
-        return f"Not supported. {key.note}"
-    return key.note
+    return _row(names, key.kind.name, default, reload, f"{key.help} {remark}".rstrip())
 
 
 def _row(*cells: str) -> str:
@@ -89,9 +83,7 @@ def sample() -> str:
 
 
 def _sample_key(key: Key) -> str:
-    words = key.help
-    if key.note:
-        words += f" {key.note}"
+    words = f"{key.help} {key.note}" if key.note else key.help
     if key.default_text or key.name in _SAMPLE_SET:
         words += f" Default: {key.shown_default()}."
     comment = textwrap.fill(

@@ -12,9 +12,9 @@ from typing import Any
 
 from zkd.config import keys
 from zkd.config.key import Action, Key
+from zkd.config.keys import is_pending
 from zkd.config.loader import Examination
 from zkd.config.model import Config
-from zkd.config.pending import is_pending
 from zkd.config.redaction import HIDDEN, shown, shown_harmless
 
 
@@ -33,12 +33,8 @@ class KeyRow:
 
 def rows(examined: Examination, *, everything: bool = False) -> list[KeyRow]:
     """The keys that are set, in the table's order; with `everything` the defaults, too."""
-    found: list[KeyRow] = []
-    for key in keys.TABLE:
-        found += _of_key(key, examined, everything)
-    if examined.config is not None:
-        found += _members(examined.config)
-    return found
+    listed = [row for key in keys.TABLE for row in _of_key(key, examined, everything)]
+    return listed if examined.config is None else [*listed, *_members(examined.config)]
 
 
 def _of_key(key: Key, examined: Examination, everything: bool) -> Iterator[KeyRow]:
@@ -72,24 +68,17 @@ def _value(key: Key, config: Config | None, text: str) -> str:
 
 
 def _members(config: Config) -> Iterator[KeyRow]:
+    def row(key: str, value: object, meaning: str) -> KeyRow:
+        return KeyRow(key, str(value), False, "", meaning, "applied", False)
+
     for sid, line in config.servers.items():
         mine = " (this server)" if sid == config.my_id else ""
-        meaning = f"A member of the ensemble{mine}."
-        yield KeyRow(f"server.{sid}", str(line), False, "", meaning, "applied", False)
+        yield row(f"server.{sid}", line, f"A member of the ensemble{mine}.")
     for gid, ids in config.membership.groups.items():
         listed = ":".join(map(str, ids))
-        yield KeyRow(
-            f"group.{gid}",
-            listed,
-            False,
-            "",
-            "A group of servers in a hierarchical quorum.",
-            "applied",
-            False,
-        )
+        yield row(f"group.{gid}", listed, "A group of servers in a hierarchical quorum.")
     for sid, weight in config.membership.weights.items():
-        meaning = "Weight of a server's vote."
-        yield KeyRow(f"weight.{sid}", str(weight), False, "", meaning, "applied", False)
+        yield row(f"weight.{sid}", weight, "Weight of a server's vote.")
 
 
 def what_zkd_does(key: Key) -> str:

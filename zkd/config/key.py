@@ -89,7 +89,15 @@ class Key:
 
 
 def setting(name: str, kind: Kind, default: Any, help: str, **row: Any) -> Any:
-    """A dataclass field that carries its `Key`; `row` as the fields of `Key`."""
+    """A dataclass field that carries its `Key`; `row` as the fields of `Key`.
+
+    `raised_to=N` makes N the minimum, and every lower number counts as N. A key that is unset by
+    default has the `default_text` "none", unless the row has another.
+    """
+    if "raised_to" in row:
+        row["minimum"] = row["below"] = row.pop("raised_to")
+    if default in (None, ()) or (kind is TEXT and not default):
+        row.setdefault("default_text", "none")
     key = Key(name, kind, help, default, **row)
     if key.note and "action" not in row and not key.own:
         key = dataclasses.replace(key, action=Action.OWN)
@@ -104,6 +112,7 @@ def own(name: str, kind: Kind, default: Any, help: str, **row: Any) -> Any:
 def pattern(name: str, kind: Kind, help: str, **row: Any) -> Any:
     """A key whose name ends in `*`; the attribute maps the rest of the name to the value.
     The values may contain secrets, so `repr` omits them."""
+    row.setdefault("default_text", "none")
     return dataclasses.field(
         default_factory=dict, repr=False, metadata={"key": Key(name, kind, help, None, **row)}
     )
@@ -114,16 +123,4 @@ def group(settings: type, prefix: str, section: str, needs: str) -> Any:
     return dataclasses.field(
         default_factory=settings,
         metadata={"group": settings, "prefix": prefix, "section": section, "needs": needs},
-    )
-
-
-def ignored(name: str, section: str, note: str) -> Key:
-    """A key that is accepted and reported, and has no effect; `note`: what takes its place."""
-    return Key(
-        name,
-        TEXT,
-        "Applies only to the Java server.",
-        section=section,
-        action=Action.IGNORE,
-        note=note,
     )

@@ -9,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 import re
 from collections.abc import Iterator
+from fnmatch import fnmatchcase
 from typing import Any
 
 from zkd.config.key import Key
@@ -69,17 +70,12 @@ def _rows(
     settings: Any, section: str, prefix: str = "", path: str = "", needs: str = ""
 ) -> Iterator[Key]:
     for field in dataclasses.fields(settings):
-        inner = field.metadata.get("group")
-        if inner is not None:
-            yield from _rows(
-                inner,
-                field.metadata["section"],
-                field.metadata["prefix"],
-                f"{path}{field.name}.",
-                field.metadata["needs"],
-            )
+        row = field.metadata
+        if "group" in row:
+            inner = f"{path}{field.name}."
+            yield from _rows(row["group"], row["section"], row["prefix"], inner, row["needs"])
             continue
-        key: Key = field.metadata["key"]
+        key: Key = row["key"]
         yield dataclasses.replace(
             key,
             name=prefix + key.name,
@@ -101,8 +97,6 @@ for _key in TABLE:
 _PATTERNS = sorted(
     (key for key in TABLE if key.is_pattern), key=lambda key: len(key.name), reverse=True
 )
-
-BY_ATTRIBUTE: dict[str, Key] = {key.attribute: key for key in TABLE if key.attribute}
 
 
 def find(name: str) -> Key | None:
@@ -143,3 +137,14 @@ def nearest(name: str) -> str | None:
 
     found = difflib.get_close_matches(bare.lower(), list(lowered), n=1, cutoff=0.7)
     return lowered[found[0]] if found else None
+
+
+PENDING: tuple[str, ...] = ("IPAuthenticationProvider.*",)
+"""Keys that are validated but have no effect. A test compares them with what the server reads."""
+ENSEMBLE_ONLY = "Ensemble"
+"""Section whose keys mean nothing to a standalone server: there they are not worth a warning."""
+
+
+def is_pending(key: Key) -> bool:
+    """Whether nothing acts on a key yet, apart from checking it."""
+    return any(fnmatchcase(key.name, pattern) for pattern in PENDING)

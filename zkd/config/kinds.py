@@ -165,10 +165,6 @@ def _path(text: str) -> ParsedValue:
     return ParsedValue(Path(text))
 
 
-def _optional_path(text: str) -> ParsedValue:
-    return _path(text) if text else ParsedValue(None)
-
-
 def _address(text: str) -> ParsedValue:
     """Java's InetAddress.getByName gives the loopback address for an empty name."""
     if not text:
@@ -176,12 +172,13 @@ def _address(text: str) -> ParsedValue:
     return ParsedValue(without_brackets(text))
 
 
-def _words(text: str) -> ParsedValue:
-    return ParsedValue(tuple(word.strip() for word in text.split(",") if word.strip()))
+def split_words(text: str) -> tuple[str, ...]:
+    """Return the items of a list with commas, without blanks and empty items."""
+    return tuple(word.strip() for word in text.split(",") if word.strip())
 
 
 def _server_numbers(text: str) -> ParsedValue:
-    words = _words(text).value
+    words = split_words(text)
     if not all(word.isascii() and word.isdigit() for word in words):
         raise ValueError("not a list of server IDs such as 2,1")
     return ParsedValue(tuple(int(word) for word in words))
@@ -189,7 +186,7 @@ def _server_numbers(text: str) -> ParsedValue:
 
 def _networks(text: str) -> ParsedValue:
     try:
-        return ParsedValue(tuple(map(ip_network, _words(text).value)))
+        return ParsedValue(tuple(map(ip_network, split_words(text))))
     except ValueError as error:
         raise ValueError(f"not a list of networks such as 10.0.0.0/8: {error}") from None
 
@@ -239,8 +236,8 @@ YES_UNLESS_NO = Kind("yes/no", _yes_no("no"), _show_yes_no)
 INT = Kind("number", _integer, str)
 REAL = Kind("real number", _real, str)
 PATH = Kind("path", _path, str)
-OPTIONAL_PATH = Kind("path", _optional_path, str)
-WORDS = Kind("list", _words, _show_words)
+OPTIONAL_PATH = Kind("path", lambda text: _path(text) if text else ParsedValue(None), str)
+WORDS = Kind("list", lambda text: ParsedValue(split_words(text)), _show_words)
 SERVER_NUMBERS = Kind("server IDs", _server_numbers, _show_words)
 NETWORKS = Kind("networks", _networks, _show_words)
 
@@ -278,15 +275,14 @@ def choice(*words: str, aliases: Mapping[str, str] | None = None) -> Kind:
     """One of `words`, in any case; `aliases` (lowercase) name some of them differently."""
     known = {word.lower(): word for word in words}
     known.update(aliases or {})
+    shown = ", ".join(word or "(empty)" for word in words)
 
     def read(text: str) -> ParsedValue:
-        found = known.get(text.lower())
-        if found is None:
-            shown = ", ".join(word or "(empty)" for word in words)
+        if text.lower() not in known:
             raise ValueError(f"'{text}' is not one of {shown}")
-        return ParsedValue(found)
+        return ParsedValue(known[text.lower()])
 
-    return Kind("one of " + ", ".join(word or "(empty)" for word in words), read, str)
+    return Kind(f"one of {shown}", read, str)
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from typing import Any
 from zkd.base.addresses import WILDCARDS
 from zkd.base.errors import OperatorError
 from zkd.base.system import rights, textfiles
-from zkd.config import jaas_lines, needs, reader, regions, remembered, resolve
+from zkd.config import jaas_lines, needs, reader, remembered, resolve
 from zkd.config.findings import ConfigError, Finding, Level, UnknownKey
 from zkd.config.model import Config
 from zkd.config.reader import COMMAND_LINE, GivenKey, Settings
@@ -173,42 +173,34 @@ def _build(settings: Settings, source: Path | None) -> Config | None:
         agreed=agreed,
     )
     mine = None if my_id is None else _with_client_port(settings, my_id, membership, listed)
-    if mine is None and my_id is not None and agreed and not _has_port_key(settings):
+    if mine is None and my_id is not None and agreed and not settings.has_port_key:
         mine = _earlier_line(settings, my_id, listed.version)
     unknown_line = distributed and my_id is None  # reported already, and it may have the port
     in_line = any(line.serves_clients for line in membership.servers.values())
     is_nobody = whole and not distributed and my_id not in membership.servers
-    if is_nobody and in_line and mine is None and not _has_port_key(settings):
+    if is_nobody and in_line and mine is None and not settings.has_port_key:
         resolve.check_my_id(settings, membership.servers, my_id)  # only myid leads to the port
         unknown_line = True
     resolve.check(settings, distributed, mine is not None or not whole or unknown_line)
-    for doubt in regions.doubts(settings.values.get("regions", {}), membership):
-        settings.add(Level.WARNING, doubt.key, doubt.what, doubt.mend)
+    resolve.check_region_members(settings, membership)
     needs.judge(settings, membership, distributed=distributed or not whole)
     listening = _listening(
         settings, mine, listed=remembered.alike(membership, listed), agreed=agreed
     )
     if any(finding.level is Level.ERROR for finding in settings.findings):
         return None
+    # Plugins know no defaults, so `raw` always has both directories, as absolute paths.
+    folders = {"dataDir": str(values["data_dir"]), "dataLogDir": str(values["data_log_dir"])}
     return Config(
         **_arguments(values),
         source=source.absolute() if source else None,
-        raw=MappingProxyType(_raw(settings)),
+        raw=MappingProxyType(settings.texts() | folders),
         listed=listed,
         membership=membership,
         my_id=my_id,
         distributed=distributed,
         **listening,
     )
-
-
-def _raw(settings: Settings) -> dict[str, str]:
-    """The texts for plugins, which know no defaults: the directories are always there, absolute."""
-    folders = {
-        "dataDir": str(settings.values["data_dir"]),
-        "dataLogDir": str(settings.values["data_log_dir"]),
-    }
-    return {**settings.texts(), **folders}
 
 
 def _arguments(values: Mapping[str, Any]) -> dict[str, Any]:
@@ -250,7 +242,7 @@ def _membership(settings: Settings) -> Membership:
             settings.add(Level.WARNING, "version", what, "remove the line", line.where)
     wanted = [line for line in lines if reader.is_dynamic(line.name)]
     if not wanted:
-        level = Level.WARNING if _has_port_key(settings) else Level.ERROR
+        level = Level.WARNING if settings.has_port_key else Level.ERROR
         what = f"{dynamic} has no server lines, so this server is not a member of an ensemble"
         mend = (
             "restore the server lines from another member; only for a standalone server, remove "
@@ -278,14 +270,10 @@ def _with_client_port(
     line = membership.servers.get(my_id)
     if line is not None and line.serves_clients:
         return line
-    if line is not None and _has_port_key(settings):
+    if line is not None and settings.has_port_key:
         return None
     line = listed.servers.get(my_id)
     return line if line is not None and line.serves_clients else None
-
-
-def _has_port_key(settings: Settings) -> bool:
-    return "clientPort" in settings.raw or "secureClientPort" in settings.raw
 
 
 def _earlier_line(settings: Settings, my_id: int, version: int) -> ServerLine | None:
@@ -341,14 +329,10 @@ def _listening(
     which a reconfiguration cannot rewrite."""
     values = settings.values
     out: dict[str, Any] = {}
+    plain, secure = (mine.client, mine.secure_client) if mine else (None, None)
     for prefix, key, attribute, endpoint in (
-        ("listen", "clientPort", "client_port", mine.client if mine else None),
-        (
-            "secure_listen",
-            "secureClientPort",
-            "secure_client_port",
-            mine.secure_client if mine else None,
-        ),
+        ("listen", "clientPort", "client_port", plain),
+        ("secure_listen", "secureClientPort", "secure_client_port", secure),
     ):
         address: str = values.get(f"{attribute}_address", "")
         port: int = values.get(attribute, -1)

@@ -92,12 +92,8 @@ class Config(
     @property
     def host_names(self) -> frozenset[str]:
         """The host names that the configuration gives this server and the other members."""
-        names = {
-            self.admin_server_address,
-            self.listen_address,
-            self.secure_listen_address,
-            self.metrics_http_host,
-        }
+        names = {self.listen_address, self.secure_listen_address}
+        names |= {self.admin_server_address, self.metrics_http_host}
         for line in self.servers.values():
             names |= {address.host for address in line.addresses}
             if line.client is not None:

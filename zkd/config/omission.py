@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from zkd.config.kinds import Kind, ParsedValue
+from zkd.config.kinds import Kind, ParsedValue, split_words
 from zkd.tree.paths import ROOT, SYSTEM, SYSTEM_PREFIX, is_below, is_valid
 
 _MISTAKES: Final = (
@@ -41,7 +41,7 @@ class Omission:
 
 def read_paths(text: str) -> tuple[str, ...]:
     """Return the paths in a list with commas. Raises ValueError."""
-    paths = tuple(word.strip() for word in text.split(",") if word.strip())
+    paths = split_words(text)
     for path in paths:
         for mistake, problem in _MISTAKES:
             if re.search(mistake, path):

@@ -21,6 +21,10 @@ from zkd.base.system import textfiles
 _BLANKS = " \t\f"
 _LINE = re.compile(r"[^\r\n]*(?:\r\n|\r|\n)|[^\r\n]+")
 """A natural line with its end."""
+_LINE_END = re.compile(r"\r\n|\r|\n")
+"""The ends of a natural line; `str.splitlines` knows more ends than Java."""
+_KEY = re.compile(r"(?:\\.?|[^\\=: \t\f])*+", re.DOTALL)
+_ESCAPE = re.compile(r"\\(u.{0,4}|.?)", re.DOTALL)
 _ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 
 
@@ -72,15 +76,10 @@ def pieces(text: str) -> Iterator[str]:
         yield piece
 
 
-def _natural_lines(text: str) -> Iterator[str]:
-    """Lines ended by LF, CR or CRLF only (str.splitlines knows more ends than Java)."""
-    return iter(text.replace("\r\n", "\n").replace("\r", "\n").split("\n"))
-
-
 def _logical_lines(text: str) -> Iterator[tuple[int, str]]:
     joined: str | None = None
     start = 0
-    for number, natural in enumerate(_natural_lines(text), 1):
+    for number, natural in enumerate(_LINE_END.split(text), 1):
         line = natural.lstrip(_BLANKS)
         if joined is None:
             if not line or line[0] in "#!":
@@ -101,58 +100,26 @@ def _ends_in_odd_backslashes(line: str) -> bool:
 
 
 def _entry(logical: str, line: int) -> Entry:
-    end = _key_end(logical)
-    rest = logical[end:].lstrip(_BLANKS)
+    rest = _KEY.sub("", logical, count=1)
+    end = len(logical) - len(rest)
+    rest = rest.lstrip(_BLANKS)
     if rest and rest[0] in "=:":
         rest = rest[1:].lstrip(_BLANKS)
     return Entry(_unescape(logical[:end], line), _unescape(rest, line), line)
 
 
-def _key_end(logical: str) -> int:
-    escaped = False
-    for position, char in enumerate(logical):
-        if escaped:
-            escaped = False
-        elif char == "\\":
-            escaped = True
-        elif char in "=:" or char in _BLANKS:
-            return position
-    return len(logical)
-
-
 def _unescape(text: str, line: int) -> str:
+    def character(escape: re.Match[str]) -> str:
+        code = escape[1]
+        if not code.startswith("u"):
+            return _ESCAPES.get(code, code)
+        if not re.fullmatch("u[0-9a-fA-F]{4}", code):
+            what = f"\\{code} is not a valid escape: four hexadecimal digits are required"
+            raise BadProperty(what, line)
+        return chr(int(code[1:], 16))
+
     if "\\" not in text:
         return text
-    out: list[str] = []
-    position = 0
-    while position < len(text):
-        char = text[position]
-        position += 1
-        if char != "\\":
-            out.append(char)
-            continue
-        if position == len(text):
-            break
-        char = text[position]
-        position += 1
-        if char == "u":
-            out.append(_unicode(text[position : position + 4], line))
-            position += 4
-        else:
-            out.append(_ESCAPES.get(char, char))
-    return _join_surrogates("".join(out))
-
-
-def _unicode(digits: str, line: int) -> str:
-    if len(digits) != 4 or any(digit not in "0123456789abcdefABCDEF" for digit in digits):
-        raise BadProperty(
-            f"\\u{digits} is not a valid escape: four hexadecimal digits are required", line
-        )
-    return chr(int(digits, 16))
-
-
-def _join_surrogates(text: str) -> str:
-    r"""`\ud83d\ude00` is one character in Java; a lone half becomes the replacement character."""
-    if text.isascii():
-        return text
-    return text.encode("utf-16-be", "surrogatepass").decode("utf-16-be", "replace")
+    # Two surrogates are one character in Java; a lone half becomes the replacement character.
+    units = _ESCAPE.sub(character, text).encode("utf-16-be", "surrogatepass")
+    return units.decode("utf-16-be", "replace")

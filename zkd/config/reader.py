@@ -5,7 +5,7 @@ Pure: the caller brings text and gets values by attribute, the dynamic lines and
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -17,6 +17,7 @@ from zkd.config.kinds import java_number
 from zkd.config.servers import (
     Membership,
     ServerLine,
+    by_number,
     parse_group,
     parse_server,
     parse_version,
@@ -58,6 +59,10 @@ class Settings:
     findings: list[Finding] = field(default_factory=list)
     taken: dict[str, str | None] = field(default_factory=dict)
     doubtful: list[tuple[str, Finding]] = field(default_factory=list)
+
+    @property
+    def has_port_key(self) -> bool:
+        return "clientPort" in self.raw or "secureClientPort" in self.raw
 
     def texts(self) -> dict[str, str]:
         """The text in force of each key that is set."""
@@ -127,14 +132,12 @@ def _take(settings: Settings, line: GivenKey, *, overriding: bool) -> None:
         what = f"unknown key {line.name}"
         settings.findings.append(UnknownKey(Level.WARNING, line.name, what, line.where, mend))
         return
-    if line.name.startswith(keys.PREFIX) and line.where != COMMAND_LINE:
-        bare = line.name.removeprefix(keys.PREFIX)
-        if keys.takes_protection_away(key, line.text):
-            what = f"{line.name} has no effect in a file, as in Apache ZooKeeper"
-            settings.add(
-                Level.WARNING, key.name, what, f"to make it take effect, write {bare}", line.where
-            )
-            return
+    is_prefixed_in_file = line.name.startswith(keys.PREFIX) and line.where != COMMAND_LINE
+    if is_prefixed_in_file and keys.takes_protection_away(key, line.text):
+        what = f"{line.name} has no effect in a file, as in Apache ZooKeeper"
+        mend = f"to make it take effect, write {line.name.removeprefix(keys.PREFIX)}"
+        settings.add(Level.WARNING, key.name, what, mend, line.where)
+        return
     if key.action is Action.IGNORE:
         what = f"{line.name} has no effect: {key.note}"
         lacks = key.protects and line.text.lower() == "true"
@@ -273,7 +276,7 @@ def membership(settings: Settings, lines: Iterable[GivenKey], *, version: int = 
         except ValueError as error:
             what = f"{line.name}: {error}"
             settings.add(Level.ERROR, line.name, what, _comment(line), line.where)
-    return Membership(_sorted(servers), _sorted(groups), _sorted(weights), version)
+    return Membership(by_number(servers), by_number(groups), by_number(weights), version)
 
 
 def _check_repetition(settings: Settings, earlier: GivenKey | None, line: GivenKey) -> None:
@@ -303,7 +306,3 @@ def _number(head: str, suffix: str) -> int:
     if not suffix.isascii() or not suffix.isdigit():
         raise ValueError(f"'{suffix}' is not the ID of {_NUMBERED[head]}")
     return int(suffix)
-
-
-def _sorted(mapping: dict[int, Any]) -> Mapping[int, Any]:
-    return dict(sorted(mapping.items()))

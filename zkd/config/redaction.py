@@ -275,3 +275,7 @@ def _names_file(name: str, value: str) -> bool:
 def _in_urls(value: str) -> Iterator[str]:
     yield from (login.partition(":")[2] for login in _IN_URL.findall(value) if login)
     yield from (query for _, query in _QUERY.findall(value) if query)
+
+
+CONCEALED: Final = Redactor()
+"""The secrets that this process knows and hides in its log and in the errors of plugins."""

@@ -94,9 +94,8 @@ def read(data_dir: Path) -> Remembered | None:
         return None
     except OSError as error:
         what = f"cannot be read: {error.strerror or error}"
-        raise OperatorError(
-            what, str(path), "make the file readable by the server's user"
-        ) from error
+        mend = "make the file readable by the server's user"
+        raise OperatorError(what, str(path), mend) from error
     try:
         kept = json.loads(text)
         seen, given = kept["seen"], kept.get("given")

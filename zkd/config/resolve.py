@@ -13,14 +13,14 @@ from typing import Any
 
 from zkd.base.errors import OperatorError
 from zkd.base.system import cgroup
-from zkd.config import default_acls, keys, memory, needs, regions, tenants
+from zkd.config import default_acls, keys, memory, needs, tenants
 from zkd.config.findings import Level
 from zkd.config.key import Action
+from zkd.config.keys import ENSEMBLE_ONLY, is_pending
 from zkd.config.kinds import INT_MAX, show_ms
-from zkd.config.pending import ENSEMBLE_ONLY, is_pending
 from zkd.config.reader import COMMAND_LINE, Settings
 from zkd.config.runtime import default_runtime_dir
-from zkd.config.servers import Membership, ServerLine, faults
+from zkd.config.servers import OBSERVER, Membership, ServerLine, faults
 
 _PLAUSIBLE = (
     ("election.wait", "election_wait", range(100_000), "ms"),
@@ -42,14 +42,11 @@ ID_MAX_EXTENDED = 254
 """The first byte of a session id is the server's id; 255 there marks the owner of a TTL znode."""
 STANDALONE_NAME = "standalone"
 METRICS_PORT = 7000
-BUILT_IN_PROVIDERS: Mapping[str, str] = {
-    "org.apache.zookeeper.server.auth.SASLAuthenticationProvider": "sasl",
-    "org.apache.zookeeper.server.auth.X509AuthenticationProvider": "x509",
-    "org.apache.zookeeper.server.auth.IPAuthenticationProvider": "ip",
-    "org.apache.zookeeper.server.auth.DigestAuthenticationProvider": "digest",
-    "org.apache.zookeeper.server.auth.EnsembleAuthenticationProvider": "ensemble",
-    "org.apache.zookeeper.server.auth.KeyAuthenticationProvider": "key",
+JAVA_PROVIDERS: Mapping[str, str] = {
+    f"org.apache.zookeeper.server.auth.{name}AuthenticationProvider": name.lower()
+    for name in ("Digest", "IP", "SASL", "X509", "Ensemble", "Key")
 }
+"""The auth plugin for each Apache ZooKeeper class that `authProvider.N` may specify."""
 _PLUGIN = "plugin:"
 _APACHE = "org.apache.zookeeper."
 """Apache ZooKeeper starts without a provider of its own that it does not have."""
@@ -154,18 +151,13 @@ def check(settings: Settings, distributed: bool, has_client_address: bool) -> No
     _check_ports(settings, has_client_address)
     if values["min_session_timeout"] > values["max_session_timeout"]:
         what = "minSessionTimeout is larger than maxSessionTimeout"
-        settings.add(
-            Level.ERROR,
-            "minSessionTimeout",
-            what,
-            "increase maxSessionTimeout, or decrease minSessionTimeout",
-        )
+        mend = "increase maxSessionTimeout, or decrease minSessionTimeout"
+        settings.add(Level.ERROR, "minSessionTimeout", what, mend)
     elif values["max_session_timeout"] < 2 * values.get("tick_time", 3000):
         shown = show_ms(values["max_session_timeout"])
         what = f"maxSessionTimeout={shown} is less than two ticks: sessions will expire repeatedly"
-        settings.add(
-            Level.WARNING, "maxSessionTimeout", what, "the value is in milliseconds, not in ticks"
-        )
+        mend = "the value is in milliseconds, not in ticks"
+        settings.add(Level.WARNING, "maxSessionTimeout", what, mend)
     _check_units(settings)
     _check_sasl(settings)
     _check_providers(settings)
@@ -175,10 +167,9 @@ def check(settings: Settings, distributed: bool, has_client_address: bool) -> No
         settings.add(Level.ERROR, fault.key, fault.what, fault.mend)
     for fault in tenants.doubts(known_tenants):
         settings.add(Level.WARNING, fault.key, fault.what, fault.mend)
-    for one in default_acls.read(values.get("default_acl_settings", {}))[1]:
-        settings.add(one.level, one.key, one.what, one.mend)
-    for wrong in regions.faults(values.get("regions", {})):
-        settings.add(Level.ERROR, wrong.key, wrong.what, wrong.mend)
+    for finding in default_acls.read(values.get("default_acl_settings", {}))[1]:
+        settings.add(finding.level, finding.key, finding.what, finding.mend)
+    _check_regions(settings)
     if distributed:
         for key in ("initLimit", "syncLimit"):
             if key not in settings.raw:
@@ -221,8 +212,7 @@ def _check_ports(settings: Settings, has_client_address: bool) -> None:
         if values.get(address) and port == -1 and key not in settings.raw:
             what = f"{key}Address is set but {key} is not"
             settings.add(Level.ERROR, f"{key}Address", what, f"set {key}")
-    has_port = "clientPort" in settings.raw or "secureClientPort" in settings.raw
-    if plain == -1 and secure == -1 and not has_port and not has_client_address:
+    if plain == -1 and secure == -1 and not settings.has_port_key and not has_client_address:
         what = "no client port is set"
         settings.add(Level.ERROR, "clientPort", what, "add the line clientPort=2181")
     if plain > 0 and plain == secure:
@@ -252,7 +242,7 @@ def _check_sasl(settings: Settings) -> None:
 
 def _check_providers(settings: Settings) -> None:
     for suffix, text in settings.values.get("auth_providers", {}).items():
-        if text not in BUILT_IN_PROVIDERS and not text.startswith(_PLUGIN):
+        if text not in JAVA_PROVIDERS and not text.startswith(_PLUGIN):
             key = f"authProvider.{suffix}"
             what = f"{key}: the Java class {text} cannot be loaded"
             mend = "use plugin:NAME for a zkd plugin, or one of Apache ZooKeeper's classes"
@@ -269,15 +259,9 @@ def _check_providers(settings: Settings) -> None:
         settings.doubt("audit.enable=true", "audit.impl.class", what, mend)
 
 
-def _acts(name: str) -> bool:
-    """Whether the server acts on a key: there is no danger in one on which it does not."""
-    key = keys.find(name)
-    return key is not None and not is_pending(key)
-
-
 def _check_dangers(settings: Settings) -> None:
     values = settings.values
-    if not values.get("force_sync", True) and _acts("forceSync"):
+    if not values.get("force_sync", True):
         what = "forceSync=no: acknowledged writes can be lost if the machine loses power"
         settings.add(Level.DANGER, "forceSync", what, "remove the line")
     if values.get("skip_acl", False):
@@ -285,7 +269,7 @@ def _check_dangers(settings: Settings) -> None:
             "skipACL=yes: ACLs are not checked; every client can read, change and delete everything"
         )
         settings.add(Level.DANGER, "skipACL", what, "remove the line")
-    if values.get("snapshot_trust_empty", False) and _acts("snapshot.trust.empty"):
+    if values.get("snapshot_trust_empty", False):
         what = "snapshot.trust.empty=true hides the loss of snapshots"
         settings.add(Level.DANGER, "snapshot.trust.empty", what, "remove it after the migration")
     data_dir = values.get("data_dir")
@@ -345,9 +329,8 @@ def check_membership(
         return distributed
     if not distributed and len(voters) == 1:
         what = "there is only one server line; the server runs standalone"
-        settings.add(
-            Level.WARNING, "server", what, "set standaloneEnabled=false for an ensemble of one"
-        )
+        mend = "set standaloneEnabled=false for an ensemble of one"
+        settings.add(Level.WARNING, "server", what, mend)
     elif len(voters) == 2:
         what = "an ensemble of two voters stops if one of them fails"
         settings.add(Level.WARNING, "server", what, "use three servers")
@@ -413,3 +396,38 @@ def check_my_id(settings: Settings, servers: Mapping[int, ServerLine], my_id: in
             what = f"peerType differs from the server.{my_id} line, which takes precedence: {role}"
             settings.add(Level.WARNING, "peerType", what)
         values["peer_type"] = role
+
+
+def _check_regions(settings: Settings) -> None:
+    homes: dict[int, str] = {}
+    spellings: dict[str, str] = {}
+    for name, sids in settings.values.get("regions", {}).items():
+        key = f"region.{name}"
+        if not tenants.NAME.fullmatch(name):
+            mend = "use up to 64 letters, digits, _ and -, beginning with a letter or a digit"
+            settings.add(Level.ERROR, key, f"{key}: '{name}' is not a valid region name", mend)
+        first = spellings.setdefault(name.lower(), name)
+        if first != name:
+            what = f"{key} and region.{first} differ only in letter case"
+            settings.add(Level.ERROR, key, what, "list all servers of a region on one line")
+        for sid in sids:
+            home = homes.setdefault(sid, name)
+            if home != name:
+                what = f"{key}: server {sid} is also in region.{home}"
+                settings.add(Level.ERROR, key, what, "list each server in one region only")
+
+
+def check_region_members(settings: Settings, members: Membership) -> None:
+    """Probable typing errors: a region lists an unknown server while an observer has no region."""
+    regions = settings.values.get("regions", {})
+    listed = {sid for sids in regions.values() for sid in sids}
+    observers = (sid for sid, line in members.servers.items() if line.role == OBSERVER)
+    left_out = min((sid for sid in observers if sid not in listed), default=None)
+    if left_out is None:
+        return
+    for name, sids in regions.items():
+        unknown = min((sid for sid in sids if sid not in members.servers), default=None)
+        if unknown is not None:
+            key = f"region.{name}"
+            what = f"{key}: server {unknown} is not a member, and observer {left_out} has no region"
+            settings.add(Level.WARNING, key, what, "check the server IDs")

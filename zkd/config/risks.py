@@ -1,8 +1,7 @@
 """The security risks of a configuration, graded A to F for `zkd config check --security`.
 
 A risk has the grade that a server with it can have at best; the worst decides. Each says which
-lines of zoo.cfg fix it. A key that is set and on which this version does not act protects nobody,
-and counts as not set.
+lines of zoo.cfg fix it.
 
 With the grade A a stranger gets no name and no value from any port. A stranger is a caller who
 proves no identity, also on the server's own machine.
@@ -22,27 +21,24 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 
 from zkd.base.system import rights
-from zkd.config import exposures, keys
+from zkd.config import exposures
 from zkd.config.logins import (
-    UNPROVED,
-    callers_show_certificates,
-    login_required,
-    strangers_are_refused,
-    weak_schemes,
-)
-from zkd.config.model import Config
-from zkd.config.pending import is_pending
-from zkd.config.redaction import is_secret
-from zkd.config.roles import REQUIRE_ROLES
-from zkd.config.sections.security import StoreSettings
-from zkd.config.words import (
     CHANGING_WORDS,
     NUMBER_WORDS,
     PATH_WORDS,
     SETTING_WORDS,
+    UNPROVED,
+    callers_show_certificates,
     lacks_role,
+    login_required,
+    strangers_are_refused,
+    weak_schemes,
     withheld_from_strangers,
 )
+from zkd.config.model import Config
+from zkd.config.redaction import is_secret
+from zkd.config.roles import REQUIRE_ROLES
+from zkd.config.sections.security import StoreSettings
 
 ANY_CLIENT = "any client"
 """A common name that only a wildcard matches."""
@@ -74,17 +70,9 @@ def risks(config: Config, share_a_ca: StoreComparison = _same_file) -> list[Risk
 
     `share_a_ca` compares two trust stores. The default is for files that do not exist yet.
     """
-    found = [risk for look in CHECKS for risk in look(config)]
+    found = [risk for check in CHECKS for risk in check(config)]
     found += _clients_as_members(config, share_a_ca)
     return sorted(found, key=lambda risk: risk.grade, reverse=True)
-
-
-def _on(config: Config, attribute: str) -> bool:
-    """Whether a protection is on and works in this version."""
-    value: object = config
-    for name in attribute.split("."):
-        value = getattr(value, name)
-    return bool(value) and not is_pending(keys.BY_ATTRIBUTE[attribute])
 
 
 def _open(address: str) -> bool:
@@ -93,12 +81,6 @@ def _open(address: str) -> bool:
         return not ip_address(address).is_loopback
     except ValueError:
         return address != "localhost"
-
-
-def _secure_port(config: Config) -> bool:
-    return config.secure_listen_port >= 0 and not is_pending(
-        keys.BY_ATTRIBUTE["secure_client_port"]
-    )
 
 
 def _acls(config: Config) -> Iterator[Risk]:
@@ -110,7 +92,7 @@ def _acls(config: Config) -> Iterator[Risk]:
 def _without_certificate(config: Config) -> dict[str, str]:
     """The client ports that accept a connection without a certificate: their addresses by key."""
     ports = {"clientPort": config.listen_address} if config.listen_port >= 0 else {}
-    if _secure_port(config) and config.client_tls.client_auth != "need":
+    if config.secure_listen_port >= 0 and config.client_tls.client_auth != "need":
         ports["ssl.clientAuth"] = config.secure_listen_address
     return ports
 
@@ -127,7 +109,7 @@ def _clients(config: Config) -> Iterator[Risk]:
         what = "passwords and data cross the network unencrypted"
         mend = "secureClientPort=2281 with ssl.keyStore.location=FILE; clientPortAddress=127.0.0.1"
         yield Risk("C", "clientPort", what, mend)
-    if _on(config, "allow_sasl_failed_clients"):
+    if config.allow_sasl_failed_clients:
         what = "clients stay connected after failed authentication"
         yield Risk("C", "allowSaslFailedClients", what, "allowSaslFailedClients=false")
 
@@ -136,25 +118,18 @@ def _members(config: Config) -> Iterator[Risk]:
     if not config.distributed:
         return
     mine = config.servers.get(config.my_id or 0)
-    reached = (
-        config.quorum_listen_on_all_ips
-        or mine is None
-        or any(_open(a.host) for a in mine.addresses)
-    )
-    tls = _on(config, "ssl_quorum") and not _on(config, "port_unification")
-    sasl = _on(config, "quorum_auth_server_require_sasl")
+    is_open = mine is None or any(_open(address.host) for address in mine.addresses)
+    reached = config.quorum_listen_on_all_ips or is_open
+    tls = config.ssl_quorum and not config.port_unification
+    sasl = config.quorum_auth_server_require_sasl
     if not sasl and not (tls and config.quorum_tls.client_auth == "need"):
-        who = (
-            "any program that can reach the quorum and election ports"
-            if reached
-            else "any user on this machine"
-        )
-        key, mend = "sslQuorum", (
-            "sslQuorum=true with ssl.quorum.keyStore.location=FILE and trustStore.location"
-        )  # fmt: skip
+        anybody = "any program that can reach the quorum and election ports"
+        who = anybody if reached else "any user on this machine"
+        key = "sslQuorum"
+        mend = "sslQuorum=true with ssl.quorum.keyStore.location=FILE and trustStore.location"
         if tls:
             key, mend = "ssl.quorum.clientAuth", "ssl.quorum.clientAuth=need"
-        elif _on(config, "ssl_quorum"):
+        elif config.ssl_quorum:
             key, mend = "portUnification", "portUnification=false"
         what = f"{who} can join the ensemble and replace all data"
         yield Risk("F" if reached else "D", key, what, mend)
@@ -174,9 +149,9 @@ def _members(config: Config) -> Iterator[Risk]:
 def _clients_as_members(config: Config, share_a_ca: StoreComparison) -> Iterator[Risk]:
     """Whether the ports between servers accept the certificates of clients."""
     own = config.quorum_tls
-    tls = config.distributed and _on(config, "ssl_quorum") and not _on(config, "port_unification")
+    tls = config.distributed and config.ssl_quorum and not config.port_unification
     checks_hosts = own.hostname_verification and own.client_hostname_verification
-    if not tls or checks_hosts or _on(config, "quorum_auth_server_require_sasl"):
+    if not tls or checks_hosts or config.quorum_auth_server_require_sasl:
         return
     if share_a_ca(own, config.client_tls) or share_a_ca(own, config.metrics_tls):
         name = "clientHostname" if own.hostname_verification else "hostname"
@@ -236,13 +211,13 @@ def _metrics(config: Config) -> Iterator[Risk]:
 
 
 def _http(config: Config) -> Iterator[Risk]:
-    reached = _on(config, "admin_enable_server") and _open(config.admin_server_address)
-    if reached and not _on(config, "admin_force_https"):
+    reached = config.admin_enable_server and _open(config.admin_server_address)
+    if reached and not config.admin_force_https:
         what = "the admin server accepts unencrypted passwords from other machines"
         mend = "admin.serverAddress=127.0.0.1, or admin.forceHttps=true"
         yield Risk("C", "admin.serverAddress", what, mend)
     shown = callers_show_certificates(config)
-    if reached and not shown and not _on(config, "admin_reading_auth"):
+    if reached and not shown and not config.admin_reading_auth:
         what = (
             "any machine on the network can query the admin server for clients, sessions and paths"
         )

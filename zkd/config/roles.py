@@ -7,13 +7,15 @@ contain a password or its hash.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import StrEnum
 from ipaddress import ip_network
-from typing import Final
+from typing import Final, TypeVar
 
 from zkd.config.kinds import Kind, ParsedValue
 
+T = TypeVar("T")
 _SCHEME: Final = r"[A-Za-z][\w.-]*"
 _ENTRY: Final = re.compile(rf"({_SCHEME}):(.*)", re.ASCII | re.DOTALL)
 _SECOND_ENTRY: Final = re.compile(rf"[\s;]{_SCHEME}:", re.ASCII)
@@ -89,18 +91,21 @@ def _prefix_length(text: str) -> int:
         raise ValueError("is not an address or a network, such as ip:10.0.0.0/8") from None
 
 
-def _read(text: str) -> ParsedValue:
-    members = []
+def parse_entries(text: str, parse: Callable[[str], T]) -> tuple[T, ...]:
+    """Parse each entry of a list. Raises ValueError with the number of the first invalid entry."""
+    parsed = []
     for number, entry in enumerate(split_entries(text), 1):
         try:
-            members.append(parse_member(entry))
+            parsed.append(parse(entry))
         except ValueError as error:
             raise ValueError(f"entry {number} {error}") from None
-    return ParsedValue(tuple(members))
+    return tuple(parsed)
 
 
 def _show(members: tuple[Member, ...]) -> str:
-    return ",".join(f"{one.scheme}:{one.id}" for one in members)
+    return ",".join(f"{member.scheme}:{member.id}" for member in members)
 
 
-MEMBERS: Final = Kind("identities", _read, _show)
+MEMBERS: Final = Kind(
+    "identities", lambda text: ParsedValue(parse_entries(text, parse_member)), _show
+)

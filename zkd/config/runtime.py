@@ -68,9 +68,8 @@ class InUse(OperatorError):
 
     def __init__(self, folder: Path) -> None:
         what = "a server with a different dataDir is using this runtime directory"
-        super().__init__(
-            what, str(folder), "set a different runtime.dir for each server, or leave it unset"
-        )
+        mend = "set a different runtime.dir for each server, or leave it unset"
+        super().__init__(what, str(folder), mend)
 
 
 def make_runtime_dir(candidates: Iterable[Path], data_dir: Path) -> Path:
@@ -116,29 +115,25 @@ def prepare_runtime_dir(directory: Path) -> None:
         directory.parent.mkdir(parents=True, exist_ok=True)
         with contextlib.suppress(FileExistsError):
             directory.mkdir(mode=0o700)
-        found = directory.lstat()
+        status = directory.lstat()
     except OSError as error:
         raise _not_created(directory, error) from error
-    _refuse_foreign(directory, found)
-    if stat.S_IMODE(found.st_mode) != 0o700:
+    _refuse_foreign(directory, status)
+    if stat.S_IMODE(status.st_mode) != 0o700:
         directory.chmod(0o700)
 
 
 def _not_created(directory: Path, error: OSError) -> OperatorError:
-    return OperatorError(
-        f"the runtime directory cannot be created: {error.strerror}",
-        str(directory),
-        "set runtime.dir to a directory that this user can create",
-    )
+    what = f"the runtime directory cannot be created: {error.strerror}"
+    mend = "set runtime.dir to a directory that this user can create"
+    return OperatorError(what, str(directory), mend)
 
 
-def _refuse_foreign(directory: Path, found: os.stat_result) -> None:
-    if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid():
-        raise OperatorError(
-            "the runtime directory is owned by another user or is not a directory",
-            str(directory),
-            "remove it, or set runtime.dir to a private directory",
-        )
+def _refuse_foreign(directory: Path, status: os.stat_result) -> None:
+    if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.getuid():
+        what = "the runtime directory is owned by another user or is not a directory"
+        mend = "remove it, or set runtime.dir to a private directory"
+        raise OperatorError(what, str(directory), mend)
 
 
 def _refuse_in_use(directory: Path, data_dir: Path) -> None:

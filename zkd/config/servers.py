@@ -16,10 +16,12 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from string import hexdigits
 from types import MappingProxyType
+from typing import TypeVar
 
 from zkd.base.addresses import WILDCARDS
 from zkd.config import properties
 
+T = TypeVar("T")
 PARTICIPANT = "participant"
 OBSERVER = "observer"
 _FORM = "host:port:port[:role][|...][;[host:]clientPort][;[host:]secureClientPort]"
@@ -137,18 +139,13 @@ def parse_server(sid: int, text: str) -> ServerLine:
     parts = text.split(";")
     if len(parts) > 3 or not parts[0].strip():
         raise ValueError(f"'{text}' does not have the form {_FORM}")
-    addresses: list[PeerAddress] = []
-    roles: set[str] = set()
-    for part in parts[0].split("|"):
-        address, role = _peer_address(part.strip())
-        addresses.append(address)
-        if role:
-            roles.add(role)
+    parsed = [_peer_address(part.strip()) for part in parts[0].split("|")]
+    roles = {role for _, role in parsed if role}
     if len(roles) > 1:
         raise ValueError("the addresses of one server have different roles")
     return ServerLine(
         sid,
-        tuple(addresses),
+        tuple(address for address, _ in parsed),
         roles.pop() if roles else PARTICIPANT,
         _endpoint(parts[1]) if len(parts) > 1 else None,
         _endpoint(parts[2]) if len(parts) > 2 else None,
@@ -193,7 +190,7 @@ def parse_group(text: str) -> tuple[int, ...]:
 
 def parse_weight(text: str) -> int:
     """A whole number from 0."""
-    if not text.isascii() or not text.isdigit():
+    if not _is_number(text):
         raise ValueError(f"'{text}' is not a valid weight: use an integer, 0 or greater")
     return int(text)
 
@@ -230,12 +227,12 @@ def parse_membership(text: str) -> Membership:
             groups[int(number)] = parse_group(value)
         else:
             weights[int(number)] = parse_weight(value)
-    return Membership(
-        dict(sorted(servers.items())),
-        dict(sorted(groups.items())),
-        dict(sorted(weights.items())),
-        version,
-    )
+    return Membership(by_number(servers), by_number(groups), by_number(weights), version)
+
+
+def by_number(lines: Mapping[int, T]) -> dict[int, T]:
+    """Return the lines of one kind in the order of their numbers."""
+    return dict(sorted(lines.items()))
 
 
 def _is_number(text: str) -> bool:

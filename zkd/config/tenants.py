@@ -7,13 +7,14 @@ from collections.abc import Callable, Iterator, Mapping
 from ipaddress import ip_network
 from typing import Any, NamedTuple
 
-from zkd.config.kinds import BYTES, INT, Kind
+from zkd.config.kinds import BYTES, INT, Kind, split_words
 from zkd.tree.paths import ROOT, SYSTEM, is_below, is_valid
 from zkd.tree.tenants import IP, Tenant, is_unproved
 
 TENANTS_MAX = 1000
 """A set of metrics has no more labels."""
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
+NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
+"""The name of a tenant or a region."""
 _BEFORE_SCHEME = re.compile(r",\s*(?=[A-Za-z][\w-]*:)")
 """Only such a comma ends an identity: the names in certificates have commas of their own."""
 _PATTERN = re.compile(r"[*?]")
@@ -31,7 +32,7 @@ class TenantFault(NamedTuple):
 
 
 def _paths(text: str) -> tuple[str, ...]:
-    paths = tuple(word.strip() for word in text.split(",") if word.strip())
+    paths = split_words(text)
     for path in paths:
         if not is_valid(path):
             raise ValueError(f"'{path}' is not a valid znode path")
@@ -92,7 +93,7 @@ def read(texts: Mapping[str, str]) -> tuple[tuple[Tenant, ...], list[TenantFault
         if not name or setting not in _SETTINGS:
             mend = f"use tenant.NAME. followed by one of {', '.join(_SETTINGS)}"
             faults.append(TenantFault(key, f"{key} is not a tenant key", mend))
-        elif not _NAME.fullmatch(name):
+        elif not NAME.fullmatch(name):
             mend = "use up to 64 letters, digits, - and _"
             faults.append(TenantFault(key, f"{key}: '{name}' is not a valid tenant name", mend))
         else:

@@ -352,13 +352,10 @@ class AuthRegistry(LoginCalls):
                 answer = [(UNDECIDED, slot.scheme)]
             checked = as_identities(answer)
             if checked is None:
-                self._faults.report(
-                    slot.source,
-                    "rubbish",
-                    "returned something other than identities from on_connect",
-                )
-                continue
-            identities += checked
+                text = "returned something other than identities from on_connect"
+                self._faults.report(slot.source, "rubbish", text)
+            else:
+                identities += checked
         return tuple(identities)
 
     def asks_on_connect(self) -> bool:

@@ -17,16 +17,15 @@ from pathlib import Path
 from typing import NamedTuple
 
 from zkd.config import default_acls
-from zkd.config.concealed import CONCEALED
 from zkd.config.findings import Finding, Level
 from zkd.config.loader import PluginKey
 from zkd.config.model import Config as ServerConfig
+from zkd.config.redaction import CONCEALED
 from zkd.plugins import declared, loader
 from zkd.plugins.api import ENTRY_POINT_GROUP, KINDS, AuthProvider, Config, settings
 from zkd.plugins.auth import AuthRegistry
 from zkd.plugins.contradictions import contradictions
-from zkd.plugins.guard import Late, described, run_limited
-from zkd.plugins.imports import Imports
+from zkd.plugins.guard import Imports, Late, described, run_limited
 from zkd.tree import acl as acls
 from zkd.tree.errors import Undecided
 

@@ -15,9 +15,8 @@ from typing import Any, Final
 from zkd.base.errors import OperatorError
 from zkd.base.system import rights, textfiles
 from zkd.config import kinds
-from zkd.config.concealed import CONCEALED
 from zkd.config.findings import Finding, Level
-from zkd.config.redaction import HIDDEN
+from zkd.config.redaction import CONCEALED, HIDDEN
 from zkd.plugins.setting import Setting, SettingError, SettingKind
 
 FROM_FILE: Final = ".file"
@@ -99,13 +98,13 @@ def problems(
 
 def wrong_declaration(declared: Sequence[Setting]) -> str:
     """Return a mistake of the plugin's author, or ""."""
-    keys = [key for one in declared for key in by_key([one])]
-    for one in declared:
-        if keys.count(one.name) > 1:
-            return f"declares {one.name} twice"
+    keys = [key for setting in declared for key in by_key([setting])]
+    for setting in declared:
+        if keys.count(setting.name) > 1:
+            return f"declares {setting.name} twice"
         try:
-            if one.default is not None:
-                _parsed(one, one.default)
+            if setting.default is not None:
+                _parsed(setting, setting.default)
         except SettingError as error:
             return f"has a wrong default for {error} ({error.mend})"
     return ""
@@ -145,8 +144,10 @@ def finding(plugin: str, error: SettingError) -> Finding:
 
 def by_key(declared: Sequence[Setting]) -> dict[str, Setting]:
     """Return each setting by its name, and each secret also by the name for its file."""
-    in_files = {one.name + FROM_FILE: one for one in declared if _is_secret_value(one)}
-    return {one.name: one for one in declared} | in_files
+    in_files = {
+        setting.name + FROM_FILE: setting for setting in declared if _is_secret_value(setting)
+    }
+    return {setting.name: setting for setting in declared} | in_files
 
 
 def _is_secret_value(setting: Setting) -> bool:

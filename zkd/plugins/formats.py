@@ -5,7 +5,7 @@ from __future__ import annotations
 import gzip
 import os
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from itertools import islice
 from pathlib import Path
 from typing import Any, BinaryIO, Final, cast
@@ -80,11 +80,8 @@ class ZkdFormat(SnapshotFormat):
         if found:
             findings = "; ".join(finding.what for finding in found[:FINDINGS_SHOWN])
             raise ValueError(f"{path}: {findings}")
-        source = self.read(path)
-        try:
+        with closing(self.read(path)) as source:
             return source.zxid
-        finally:
-            source.close()
 
     def read(self, path: Path) -> TreeSource:
         try:
@@ -95,8 +92,7 @@ class ZkdFormat(SnapshotFormat):
             raise ValueError(f"{path}: cannot be read: {error}") from error
 
     def _fill(self, source: SnapshotSource, path: Path) -> None:
-        db = apsw.Connection(str(path))
-        try:
+        with closing(apsw.Connection(str(path))) as db:
             # Nobody sees the file before it is complete: no journal, no sync but one at the end.
             db.pragma("page_size", PAGE_BYTES)
             db.pragma("journal_mode", "off")
@@ -107,19 +103,18 @@ class ZkdFormat(SnapshotFormat):
                 count, size = self._put_nodes(db, source.nodes())
                 sessions = [schema.session_row(*item) for item in source.sessions().items()]
                 db.executemany(schema.PUT_SESSION, sessions)
+                digest = schema.signed(source.digest or 0)
                 schema.put_tree_meta(
                     db,
                     {
                         "zxid": source.zxid,
-                        "digest": schema.signed(source.digest or 0),
+                        "digest": digest,
                         "node_count": count + 1,
                         "data_bytes": size,
                     },
                 )
                 if source.ensemble:
                     schema.put_meta(db, {META_KEY: source.ensemble})
-        finally:
-            db.close()
 
     def _put_nodes(self, db: apsw.Connection, nodes: Iterator[SnapshotNode]) -> tuple[int, int]:
         """Insert the znodes, and return their count and the total size of their paths and data."""
@@ -190,9 +185,7 @@ class ApacheFormat(SnapshotFormat):
     def verify(self, path: Path) -> int:
         """Verify the checksums, and the tree digest if the file has one, and return the zxid."""
         source = self.read(path)
-        digest = 0
-        for node in source.nodes():
-            digest += node_digest(node.path, node.data, node.stat)
+        digest = sum(node_digest(node.path, node.data, node.stat) for node in source.nodes())
         if source.digest is not None and source.digest != digest & MASK:
             raise ValueError(
                 f"{path}: its digest is {source.digest:x}, but the digest of its znodes is "

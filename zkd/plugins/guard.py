@@ -3,7 +3,7 @@
 A call that does not return is abandoned in a daemon thread, and an exception is raised in that
 thread to stop it. The exception interrupts Python code between two bytecodes, but never code that
 waits in C. Code that holds the GIL forever cannot be stopped from within the process; the
-supervisor's watchdog then kills the process (imports.py).
+supervisor's watchdog then kills the process (see `Imports`).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import ctypes
 import logging
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
 from queue import SimpleQueue
@@ -150,8 +150,9 @@ class Limited:
     def run(self, call: Callable[[], T], limit_s: float) -> T:
         """Run `call` and pass on its result or exception. Raises Late on a timeout."""
         if self._jobs is None:
-            self._start()
-        assert self._jobs is not None
+            self._jobs, name = SimpleQueue(), f"plugin {self._name}"
+            self._thread = threading.Thread(None, _serve, name, (self._jobs,), daemon=True)
+            self._thread.start()
         job: _Job[T] = _Job(call, threading.Event())
         self._jobs.put(job)  # type: ignore[arg-type]
         if not job.done.wait(min(limit_s / LOOKS, LOOK_MAX_S)) and not self._wait(job, limit_s):
@@ -186,13 +187,6 @@ class Limited:
         if self._jobs is not None:
             self._jobs.put(None)
             self._jobs = self._thread = None
-
-    def _start(self) -> None:
-        self._jobs = SimpleQueue()
-        self._thread = threading.Thread(
-            target=_serve, args=(self._jobs,), name=f"plugin {self._name}", daemon=True
-        )
-        self._thread.start()
 
     def _give_up(self) -> None:
         thread = self._thread
@@ -245,3 +239,41 @@ def run_limited(
         return limited.run(call, limit_s)
     finally:
         limited.close()
+
+
+class Imports:
+    """The plugins that one process is loading, as reported to the supervisor. Safe for threads.
+
+    A plugin can wait in C code that holds the GIL. The process then can neither abandon the plugin
+    nor log its name, and the watchdog kills the process. From these reports the supervisor knows
+    the name, and the next launch of the process skips the plugin. While other threads can run, the
+    reports are repeated, so that the watchdog leaves a slow plugin to the loader's own time limit.
+    """
+
+    def __init__(
+        self, tell: Callable[..., None] = lambda **_: None, hung: Collection[str] = ()
+    ) -> None:
+        """`tell(**message)` sends a message to the supervisor. `hung`: the plugins to skip."""
+        self._tell = tell
+        self._hung = hung
+        self._lock = threading.Lock()
+        self._loading: list[str] = []
+
+    def run(self, source: Provenance, load: Callable[[], T], limit_s: float) -> T:
+        """Run `load` in a helper thread. Raises Late after `limit_s`, or if the plugin has hung."""
+        if source.plugin in self._hung:
+            raise Late("blocked the previous process until watchdog.timeout")
+        # Built-in plugins do not hold the GIL, so a stalled machine must not cost their schemes.
+        suspects = [] if source.shipped else [source.plugin]
+        self._loading += suspects
+        self._report()
+        try:
+            return run_limited(source.plugin, load, limit_s, self._report)
+        finally:
+            for name in suspects:
+                self._loading.remove(name)
+            self._report()
+
+    def _report(self) -> None:
+        with self._lock:  # so that the last message is the current one
+            self._tell(loading=list(self._loading))

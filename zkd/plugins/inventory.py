@@ -60,9 +60,9 @@ def rows(config: Config) -> list[Row]:
         except OperatorError as error:
             missing.append(Row(key, "auth", value, "-", False, (), "refused", (), error.what))
     for kind in KINDS:
-        for one in loaded.of_kind(kind):
-            names = offers.setdefault(str(one.source), [])
-            name = one.item.scheme if kind == "auth" else one.item.name
+        for entry in loaded.of_kind(kind):
+            names = offers.setdefault(str(entry.source), [])
+            name = entry.item.scheme if kind == "auth" else entry.item.name
             if name not in names:
                 names.append(name)
     for refusal in loaded.refused:
@@ -72,14 +72,14 @@ def rows(config: Config) -> list[Row]:
             kind = refusal.source.plugin.partition(".")[0]
             row = _row(refusal.source, kind, "refused", (), refusal.reason)
             missing.append(replace(row, shipped=False))
-    found = []
+    listed = []
     for plugin in installed:
         reason = refused.get(str(plugin.source), "")
         is_on = plugin.enabled and plugin.source not in loaded.off
         state = "refused" if reason else "used" if is_on else "off"
         offered = tuple(offers.get(str(plugin.source), ()))
-        found.append(_row(plugin.source, plugin.kind, state, offered, reason))
-    return found + missing
+        listed.append(_row(plugin.source, plugin.kind, state, offered, reason))
+    return listed + missing
 
 
 def _row(source: Provenance, kind: str, state: str, offers: tuple[str, ...], reason: str) -> Row:

@@ -40,9 +40,9 @@ import pluggy
 
 from zkd.base.errors import OperatorError
 from zkd.base.installation import DISTRIBUTION, FORMER_DISTRIBUTION
-from zkd.config.concealed import CONCEALED
 from zkd.config.findings import Finding, Level
-from zkd.config.redaction import Redactor
+from zkd.config.redaction import CONCEALED, Redactor
+from zkd.config.resolve import JAVA_PROVIDERS
 from zkd.plugins import declared, hookspecs
 from zkd.plugins.api import (
     ENTRY_POINT_GROUP,
@@ -62,8 +62,7 @@ from zkd.plugins.api import (
     flag,
     settings,
 )
-from zkd.plugins.guard import Faults, Late, Provenance, described
-from zkd.plugins.imports import Imports
+from zkd.plugins.guard import Faults, Imports, Late, Provenance, described
 
 Role = Literal["frontend", "peer", "admin", "web", "snapshot", "traces"]
 
@@ -80,19 +79,6 @@ IMPORT_LIMIT_S: Final = 10.0
 """The time limit for importing one plugin and calling its hook."""
 CLOSE_LIMIT_S: Final = 0.3
 """The time limit for closing auth providers. A process has 1.7 s to stop."""
-
-JAVA_PROVIDERS: Final = {
-    f"org.apache.zookeeper.server.auth.{java}": name
-    for java, name in (
-        ("DigestAuthenticationProvider", "digest"),
-        ("IPAuthenticationProvider", "ip"),
-        ("SASLAuthenticationProvider", "sasl"),
-        ("X509AuthenticationProvider", "x509"),
-        ("EnsembleAuthenticationProvider", "ensemble"),
-        ("KeyAuthenticationProvider", "key"),
-    )
-}
-"""The auth plugin for each Apache ZooKeeper class that `authProvider.N` may specify."""
 
 NEEDING: Final = {
     "sasl.users": "auth.sasl",
@@ -197,7 +183,6 @@ class _Refused(Exception):
 
 class _WrongSettings(Exception):
     def __init__(self, errors: Sequence[SettingError]) -> None:
-        super().__init__()
         self.errors = errors
 
 
@@ -210,10 +195,10 @@ def _found(
     config: Config, points: Iterable[EntryPoint] | None
 ) -> list[tuple[Installed, EntryPoint]]:
     points = list(entry_points(group=ENTRY_POINT_GROUP) if points is None else points)
-    ours = {point.value for point in points if _distribution(point) == DISTRIBUTION}
+    ours = {point.value for point in points if source_of(point).distribution == DISTRIBUTION}
     found = []
     for point in points:
-        if point.value in ours and _distribution(point) == FORMER_DISTRIBUTION:
+        if point.value in ours and source_of(point).distribution == FORMER_DISTRIBUTION:
             continue  # the same module, by the metadata that an older version has left
         kind = point.name.partition(".")[0]
         enabled = _wanted(point.name, kind, config)
@@ -441,11 +426,8 @@ def _load_one(
     """Run `ask`, which imports the plugin and calls its hook, in a helper thread."""
     name = plugin.source.plugin
     if plugin.kind not in KINDS or not _NAME.fullmatch(name.partition(".")[2]):
-        raise _Refused(
-            "hook",
-            f"its entry point is named {name!r}, not KIND.NAME with KIND one of "
-            + ", ".join(KINDS),
-        )
+        what = f"its entry point is named {name!r}, not KIND.NAME with KIND one of "
+        raise _Refused("hook", what + ", ".join(KINDS))
     try:
         return imports.run(plugin.source, ask, limit_s)
     except (_Refused, _WrongSettings):
@@ -502,9 +484,8 @@ def _checked(answers: list[object], kind: str, hook: str) -> list[object]:
             raise _Refused("rubbish", f"{hook} returned {_short(answer)}, not a list")
         for item in answer:
             if not isinstance(item, cls):
-                raise _Refused(
-                    "rubbish", f"{hook} returned {_short(item)}, not an instance of {cls.__name__}"
-                )
+                what = f"{hook} returned {_short(item)}, not an instance of {cls.__name__}"
+                raise _Refused("rubbish", what)
             word = "scheme" if kind == "auth" else "name"
             name = getattr(item, word, None)
             if not isinstance(name, str) or not _NAME.fullmatch(name):
@@ -541,10 +522,6 @@ def source_of(point: EntryPoint) -> Provenance:
     name, version = _name_and_version(point.dist)
     shipped = name in (DISTRIBUTION, FORMER_DISTRIBUTION)
     return Provenance(point.name, name, version, shipped)
-
-
-def _distribution(point: EntryPoint) -> str:
-    return _name_and_version(point.dist)[0]
 
 
 @lru_cache(maxsize=32)

@@ -12,8 +12,9 @@ import inspect
 import math
 import threading
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
 
@@ -149,17 +150,10 @@ class LoginCalls:
         if active is None:
             raise AuthFailed(f"no provider for scheme {scheme}")
         source = active.loaded.source
-        try:
+        with self._translating_errors(active, f"in {method}"):
             answer = call(active.loaded.item)
             if inspect.isawaitable(answer):
                 answer = active.loop.result(answer, timeout_s)
-        except (AuthFailed, Disconnect):
-            raise
-        except TimeoutError:
-            raise Unavailable("the auth provider timed out") from None
-        except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            self._faults.report(source, "raised", f"raised an exception in {method}", error)
-            raise AuthFailed(f"the provider of scheme {scheme} failed") from None
         if not isinstance(answer, Login) and method == "authenticate":
             answer = Login(answer, state=PLAIN)  # type: ignore[arg-type]
         try:
@@ -184,26 +178,30 @@ class LoginCalls:
         if active is None:
             return None, None
         source = active.loaded.source
-        try:
+        with self._translating_errors(active, "during SASL authentication"):
             login = login or active.loaded.item.begin_exchange(origin)
             answer = login.step(token) if login is not None else None
-            found = login.identities if login is not None else None
-        except (AuthFailed, Disconnect):
-            raise
-        except TimeoutError:
-            raise Unavailable("the auth provider timed out") from None
-        except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            self._faults.report(
-                source, "raised", "raised an exception during SASL authentication", error
-            )
-            raise AuthFailed(f"the provider of scheme {SASL} failed") from None
-        known = found is None or as_identities(found) is not None
+            identities = login.identities if login is not None else None
+        known = identities is None or as_identities(identities) is not None
         if not known or not isinstance(answer, bytes | None):
             self._faults.report(
                 source, "rubbish", "returned an invalid value during SASL authentication"
             )
             raise AuthFailed(f"the provider of scheme {SASL} failed")
         return login, answer
+
+    @contextmanager
+    def _translating_errors(self, active: _Scheme, when: str) -> Iterator[None]:
+        try:
+            yield
+        except (AuthFailed, Disconnect):
+            raise
+        except TimeoutError:
+            raise Unavailable("the auth provider timed out") from None
+        except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
+            text = f"raised an exception {when}"
+            self._faults.report(active.loaded.source, "raised", text, error)
+            raise AuthFailed(f"the provider of scheme {active.name} failed") from None
 
     def count_late(self, scheme: str, method: str = "authenticate") -> None:
         """Log and count a call that timed out."""

@@ -8,13 +8,21 @@ the name, the help and the label of its family. A provider's `trouble` travels i
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from zkd.config.concealed import CONCEALED
-from zkd.plugins.api import AuthProvider, MetricFamily, MetricKind, Number, Value
-from zkd.plugins.families import is_countable
+from zkd.config.redaction import CONCEALED
+from zkd.plugins.api import (
+    AuthProvider,
+    HistogramValue,
+    MetricFamily,
+    MetricKind,
+    Number,
+    SummaryValue,
+    Value,
+)
 from zkd.plugins.guard import Faults, Late, Limited
 from zkd.plugins.loader import Loaded, PluginSet, overrides
 
@@ -137,3 +145,45 @@ def families_in(merged: Mapping[str, Any]) -> list[MetricFamily]:
             family, help_text, label, sample = json.loads(key)
             found.setdefault((family, kind, help_text, label), {})[sample] = value
     return [MetricFamily(*head, samples) for head, samples in found.items()]
+
+
+_NAME: Final = re.compile(r"zkd_[A-Za-z0-9_]+")
+_LABEL: Final = re.compile(r"[A-Za-z][A-Za-z0-9_]*|")
+_TYPES: Final[dict[str, type | tuple[type, ...]]] = {
+    "gauge": (int, float),
+    "counter": (int, float),
+    "summary": SummaryValue,
+    "histogram": HistogramValue,
+}
+
+
+def is_sound(family: object) -> bool:
+    """Whether this is a family of a plugin, with fields and samples of the right types.
+    Callers drop any other, so that one invalid family cannot break a whole response."""
+    if not isinstance(family, MetricFamily):
+        return False
+    kind, samples = family.kind, family.samples
+    return (
+        _matches(_NAME, family.name)
+        and _matches(_LABEL, family.label)
+        and isinstance(family.help, str)
+        and isinstance(kind, str)
+        and kind in _TYPES
+        and isinstance(samples, Mapping)
+        and all(isinstance(key, str) for key in samples)
+        and all(isinstance(value, _TYPES[kind]) for value in samples.values())
+    )
+
+
+def _matches(pattern: re.Pattern[str], text: object) -> bool:
+    return isinstance(text, str) and pattern.fullmatch(text) is not None
+
+
+def is_countable(family: object) -> bool:
+    """Whether this is a sound counter or gauge, whose values can be added up over processes."""
+    return (
+        isinstance(family, MetricFamily)
+        and is_sound(family)
+        and all(isinstance(n, (int, float)) and abs(n) < 2**63 for n in family.samples.values())
+        and family.kind in ("counter", "gauge")
+    )

@@ -17,12 +17,11 @@ from typing import Any, Final
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config
-from zkd.config.concealed import CONCEALED
+from zkd.config.redaction import CONCEALED
 from zkd.config.reloading import OUTDATED, RELOADED, RESTART, take_plugin_keys, with_keys_of
 from zkd.plugins import declared, loader
 from zkd.plugins.api import AuthProvider, SettingError, settings
-from zkd.plugins.guard import Late, described, run_limited
-from zkd.plugins.imports import Imports
+from zkd.plugins.guard import Imports, Late, described, run_limited
 from zkd.plugins.loader import Loaded, PluginSet, Role, overrides
 from zkd.plugins.provider_metrics import ProviderMetrics
 

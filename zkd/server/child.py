@@ -26,7 +26,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.system.heap import return_free_memory
 from zkd.base.system.parent import SupervisorGone as SupervisorGone
 from zkd.config.servers import parse_membership
-from zkd.plugins.imports import Imports
+from zkd.plugins.guard import Imports
 from zkd.plugins.running import RunningPlugins
 from zkd.server import stacks
 from zkd.telemetry import logs

@@ -37,8 +37,8 @@ from zkd.plugins.api import (
     settings,
 )
 from zkd.plugins.auth import BUILT_IN, PURE_LIMIT_S
-from zkd.plugins.families import is_countable
 from zkd.plugins.guard import Late, run_limited
+from zkd.plugins.provider_metrics import is_countable
 from zkd.testing.throwaway import Server, setting_text
 
 ORIGIN: Final = Origin("127.0.0.1", 50000)

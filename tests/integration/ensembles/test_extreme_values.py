@@ -36,7 +36,7 @@ ERRNO = re.compile(r"Errno 22|Invalid argument|OverflowError|timeout is too larg
 def extreme(number: int) -> dict[str, str]:
     """The keys that accept the number, with the number."""
     found = {}
-    for key in keys.BY_ATTRIBUTE.values():
+    for key in (key for key in keys.TABLE if key.attribute):
         is_refused = key.minimum is not None and number < key.minimum and key.below is None
         is_numeric = key.kind.name.startswith(NUMERIC) and not key.is_pattern
         if is_numeric and not is_refused and not key.name.endswith("Port"):

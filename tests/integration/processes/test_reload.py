@@ -22,7 +22,7 @@ from tests.harness.waiting import until
 from tests.harness.words import four_letters
 from zkd.base.jute.protocol import Err
 from zkd.config import keys
-from zkd.config.pending import is_pending
+from zkd.config.keys import is_pending
 
 FIRST = {
     "clientPortAddress": "127.0.0.1",

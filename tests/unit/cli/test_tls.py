@@ -13,9 +13,8 @@ from click.testing import CliRunner
 from tests.harness.certificates import Authority, client_context, handshake, settings, to_jks
 from zkd.base.errors import OperatorError
 from zkd.cli.tls import tls
-from zkd.config.tls.contexts import server_context
+from zkd.config.tls.contexts import Set, server_context
 from zkd.config.tls.examine import Finding, examine
-from zkd.config.tls.sets import Set
 
 
 def now() -> datetime.datetime:

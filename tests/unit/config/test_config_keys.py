@@ -12,11 +12,11 @@ import pytest
 from click.testing import CliRunner
 
 from zkd.cli.config import config as command
-from zkd.config import Config, Level, keys, load, pending
+from zkd.config import Config, Level, keys, load
 from zkd.config.document import sample
 from zkd.config.key import Action
-from zkd.config.pending import is_pending
-from zkd.config.resolve import BUILT_IN_PROVIDERS
+from zkd.config.keys import is_pending
+from zkd.config.resolve import JAVA_PROVIDERS
 from zkd.plugins import loader
 
 ROOT = Path(__file__).parents[3]
@@ -165,7 +165,7 @@ def used_limits(code: str) -> str:
 
 
 def test_what_is_not_acted_on_yet_is_said() -> None:
-    """Whoever makes the server read a key removes it from zkd/config/pending.py."""
+    """Whoever makes the server read a key removes it from `keys.PENDING`."""
     code = sources()
     everywhere = code + used_limits(code)
     attributes = set(re.findall(r"\.(\w+)", everywhere))
@@ -184,14 +184,14 @@ def test_what_is_not_acted_on_yet_is_said() -> None:
             silent.append(key.name)
         if is_pending(key) and re.search(rf"\b(config|settings)\.{leaf}\b", everywhere):
             stale.append(key.name)
-    assert silent == [], "nobody reads these: add them to pending.py"
-    assert stale == [], "these are read: remove them from pending.py"
+    assert silent == [], "nobody reads these: add them to keys.PENDING"
+    assert stale == [], "these are read: remove them from keys.PENDING"
 
 
 def test_a_key_that_is_not_acted_on_yet_warns_unless_it_says_the_default(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(pending, "PENDING", ("pathStats.*", "jvm.pause.*", "initLimit"))
+    monkeypatch.setattr(keys, "PENDING", ("pathStats.*", "jvm.pause.*", "initLimit"))
     told = {"dataDir": str(tmp_path), "pathStats.delay": "9", "jvm.pause.monitor": "true"}
     [warning] = load(None, {**told, "initLimit": "5"}).warnings
     words = "these keys have no effect in zkd: pathStats.delay, jvm.pause.monitor"
@@ -248,4 +248,5 @@ def test_check_knows_the_plugins(tmp_path: Path) -> None:
 
 
 def test_the_classes_that_are_known_are_those_of_the_plugins() -> None:
-    assert set(loader.JAVA_PROVIDERS) == set(BUILT_IN_PROVIDERS)
+    installed = {plugin.source.plugin for plugin in loader.installed({})}
+    assert {f"auth.{name}" for name in JAVA_PROVIDERS.values()} <= installed

@@ -358,7 +358,7 @@ def test_a_key_of_the_java_server_is_told_once_and_ignored(tmp_path: Path, line:
 def test_doubtful_values_are_told(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str, level: Level, words: str
 ) -> None:
-    monkeypatch.setattr("zkd.config.pending.PENDING", ())
+    monkeypatch.setattr("zkd.config.keys.PENDING", ())
     [finding] = findings(tmp_path, line + "\n")
     assert finding.level is level
     assert words in finding.what

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from zkd.config.concealed import CONCEALED
+from zkd.config.redaction import CONCEALED
 from zkd.plugins.api import Setting, SettingError, read_settings
 from zkd.plugins.declared import examine
 

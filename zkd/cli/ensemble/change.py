@@ -11,7 +11,7 @@ import click
 from zkd.base.escape import printable
 from zkd.cli import options
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership
-from zkd.config.tls.sets import sets_of
+from zkd.config.tls.contexts import sets_of
 from zkd.ops.client.target import Target
 from zkd.ops.ensemble import changes
 from zkd.ops.ensemble.changes import Grouping, MembershipChange

@@ -20,16 +20,10 @@ class MetricsTlsSettings(StoreSettings):
     """TLS of the port for metrics."""
 
     need_client_auth: bool = setting(
-        "need.client.auth",
-        FLAG,
-        True,
-        "Require a certificate from scrapers.",
+        "need.client.auth", FLAG, True, "Require a certificate from scrapers."
     )
     want_client_auth: bool = setting(
-        "want.client.auth",
-        FLAG,
-        True,
-        "Request a certificate from scrapers.",
+        "want.client.auth", FLAG, True, "Request a certificate from scrapers."
     )
 
 
@@ -47,10 +41,7 @@ class AdminSettings:
         reloadable=True,
     )
     admin_enable_server: bool = setting(
-        "admin.enableServer",
-        UNLESS_FALSE,
-        True,
-        "Run the HTTP admin server.",
+        "admin.enableServer", UNLESS_FALSE, True, "Run the HTTP admin server."
     )
     admin_server_address: str = setting(
         "admin.serverAddress",
@@ -74,33 +65,20 @@ class AdminSettings:
         MS,
         30_000,
         "Time after which an idle HTTP connection is closed; 0 means no limit.",
-        minimum=0,
-        below=0,
+        raised_to=0,
         java=Java.INT,
     )
     admin_command_url: str = setting(
-        "admin.commandURL",
-        TEXT,
-        "/commands",
-        "URL path prefix of the admin commands.",
+        "admin.commandURL", TEXT, "/commands", "URL path prefix of the admin commands."
     )
     admin_port_unification: bool = setting(
-        "admin.portUnification",
-        FLAG,
-        False,
-        "Accept both HTTP and HTTPS on the admin port.",
+        "admin.portUnification", FLAG, False, "Accept both HTTP and HTTPS on the admin port."
     )
     admin_force_https: bool = setting(
-        "admin.forceHttps",
-        FLAG,
-        False,
-        "Accept only HTTPS on the admin port.",
+        "admin.forceHttps", FLAG, False, "Accept only HTTPS on the admin port."
     )
     admin_need_client_auth: bool = setting(
-        "admin.needClientAuth",
-        FLAG,
-        False,
-        "Require a client certificate on the admin port.",
+        "admin.needClientAuth", FLAG, False, "Require a client certificate on the admin port."
     )
     admin_rate_limiter_interval: int = setting(
         "admin.rateLimiterIntervalInMS",
@@ -108,9 +86,8 @@ class AdminSettings:
         300_000,
         "Minimum time between two restores over HTTP. For snapshots, the minimum is one thousandth "
         "of this value.",
-        minimum=0,
+        raised_to=0,
         reloadable=True,
-        below=0,
         java=Java.USE,
         needs="admin.enableServer=true",
     )
@@ -144,7 +121,6 @@ class AdminSettings:
         "Additional host names by which browsers and scripts may reach the admin server; * is a "
         "wildcard. IP addresses, this machine's names and the names in this file are always "
         "accepted.",
-        default_text="none",
         reloadable=True,
     )
     admin_weak_schemes: tuple[str, ...] | None = own(
@@ -163,7 +139,6 @@ class AdminSettings:
         (),
         "Users and groups, as SCHEME:ID, who may read states, metrics, settings and connections "
         "on the admin port without permissions on /.",
-        default_text="none",
         reloadable=True,
     )
     role_backup: tuple[Member, ...] = own(
@@ -171,7 +146,6 @@ class AdminSettings:
         MEMBERS,
         (),
         "As role.monitor; they may also take and download snapshots, which contain every znode.",
-        default_text="none",
         reloadable=True,
     )
     role_admin: tuple[Member, ...] = own(
@@ -180,7 +154,6 @@ class AdminSettings:
         (),
         "As role.backup; they may also restore, reset statistics, set the trace mask, and close "
         "connections and sessions.",
-        default_text="none",
         reloadable=True,
     )
     roles_required: bool = own(
@@ -197,7 +170,6 @@ class AdminSettings:
         (),
         "With roles.required, the common names of the certificates that may send every whitelisted "
         "four-letter command; * is a wildcard, and alone needs no certificate.",
-        default_text="none",
         reloadable=True,
     )
     console_enabled: bool = own(
@@ -249,11 +221,7 @@ class AdminSettings:
         "metrics.exporters.",
     )
     metrics_exporters: tuple[str, ...] = own(
-        "metrics.exporters",
-        WORDS,
-        (),
-        "Names of plugins that export metrics.",
-        default_text="none",
+        "metrics.exporters", WORDS, (), "Names of plugins that export metrics."
     )
     metrics_sampling: bool = own(
         "metrics.sampling",
@@ -277,6 +245,7 @@ class AdminSettings:
         "Common names of the certificates that may see the names of znodes, users and tenants on "
         "the metrics port. Needed if clients must authenticate and that port trusts a CA that also "
         "signs client certificates.",
+        default_text="",
     )
     metrics_counter_names: str = own(
         "metrics.counter.names",
@@ -286,10 +255,7 @@ class AdminSettings:
         "(commit_count_total), or both.",
     )
     metrics_http_host: str = setting(
-        "metricsProvider.httpHost",
-        ADDRESS,
-        "0.0.0.0",
-        "Address on which the metrics port listens.",
+        "metricsProvider.httpHost", ADDRESS, "0.0.0.0", "Address on which the metrics port listens."
     )
     metrics_http_port: int = setting(
         "metricsProvider.httpPort",
@@ -340,17 +306,9 @@ class AdminSettings:
         default_text="the sink selected by audit.impl.class",
     )
     audit_denied: bool = own(
-        "audit.denied",
-        FLAG,
-        True,
-        "Also audit reads denied by an ACL, and failed authentication.",
+        "audit.denied", FLAG, True, "Also audit reads denied by an ACL, and failed authentication."
     )
-    audit_reads: bool = own(
-        "audit.reads",
-        FLAG,
-        False,
-        "Audit every read. This slows down reads.",
-    )
+    audit_reads: bool = own("audit.reads", FLAG, False, "Audit every read. This slows down reads.")
     pause_monitor: bool = setting(
         "jvm.pause.monitor",
         BOOL,
@@ -363,16 +321,14 @@ class AdminSettings:
         MS,
         1000,
         "Minimum pause that is logged at level info.",
-        minimum=0,
+        raised_to=0,
         note="Applies to the event loops.",
-        below=0,
     )
     pause_warn_threshold: int = setting(
         "jvm.pause.warn-threshold.ms",
         MS,
         10_000,
         "Minimum pause that is logged as a warning.",
-        minimum=0,
+        raised_to=0,
         note="Applies to the event loops.",
-        below=0,
     )

@@ -21,7 +21,6 @@ class BackupSettings:
         None,
         "Absolute path of the backup directory, which must exist. Set either this key or "
         "backup.put.",
-        default_text="none",
     )
     backup_put: str = own(
         "backup.put",
@@ -29,14 +28,12 @@ class BackupSettings:
         "",
         "Shell command that stores its standard input as the file {name}, replacing any existing "
         "file.",
-        default_text="none",
     )
     backup_get: str = own(
         "backup.get",
         TEXT,
         "",
         "Shell command that prints the file {name}. Required to verify and to restore.",
-        default_text="none",
     )
     backup_list: str = own(
         "backup.list",

@@ -107,9 +107,8 @@ class BasicSettings:
         -1,
         "Minimum session timeout that a client can negotiate; 0 means no minimum.",
         default_text="-1 (2 ticks)",
-        minimum=0,
+        raised_to=0,
         special=-1,
-        below=0,
         maximum=INT_MAX,
     )
     max_session_timeout: int = setting(
@@ -126,10 +125,9 @@ class BasicSettings:
         KILOBYTES,
         64 * MIB,
         "Disk space that the transaction log preallocates.",
-        minimum=0,
+        raised_to=0,
         note="A value below 32 MB shrinks the log's write-ahead file; larger values have no "
         "effect.",
-        below=0,
         java=Java.WORD,
     )
     snap_count: int = setting(
@@ -138,9 +136,8 @@ class BasicSettings:
         100_000,
         "Number of changed znodes after which they are flushed to the tree database.",
         default_text="unset: a flush is due after 50000 changed znodes",
-        minimum=2,
+        raised_to=2,
         note="Apache ZooKeeper takes a snapshot after this many transactions, by default 100000.",
-        below=2,
         java=Java.INT,
     )
     snap_size_limit_bytes: int = setting(
@@ -168,8 +165,7 @@ class BasicSettings:
         500,
         "A learner that is at most this many transactions behind catches up from the log instead "
         "of a snapshot.",
-        minimum=500,
-        below=500,
+        raised_to=500,
         java=Java.INT,
     )
     snapshot_size_factor: float = setting(
@@ -188,9 +184,8 @@ class BasicSettings:
         INT,
         3,
         "Number of most recent snapshots that purging always keeps.",
-        minimum=3,
+        raised_to=3,
         reloadable=True,
-        below=3,
     )
     autopurge_purge_interval: int = setting(
         "autopurge.purgeInterval",
@@ -198,9 +193,8 @@ class BasicSettings:
         HOUR,
         "Time between purges. A number without a unit means hours; 0 disables purging.",
         apache="0 (off)",
-        minimum=0,
+        raised_to=0,
         reloadable=True,
-        below=0,
     )
     snapshot_compression_method: str = setting(
         "snapshot.compression.method",
@@ -224,10 +218,7 @@ class BasicSettings:
         "Write the last zxid at the end of snapshots in Apache ZooKeeper's format.",
     )
     digest_enabled: bool = setting(
-        "digest.enabled",
-        FLAG,
-        True,
-        "Store a digest of the tree with each transaction.",
+        "digest.enabled", FLAG, True, "Store a digest of the tree with each transaction."
     )
     force_sync: bool = setting(
         "forceSync",
@@ -241,9 +232,8 @@ class BasicSettings:
         MS,
         1000,
         "Threshold at which an fsync of the transaction log is logged as slow.",
-        minimum=0,
+        raised_to=0,
         reloadable=True,
-        below=0,
         java=Java.LONG,
     )
     flush_delay: int = setting(
@@ -251,9 +241,8 @@ class BasicSettings:
         MS,
         0,
         "How long a write waits for other writes to share its fsync; 0 means no wait.",
-        minimum=0,
+        raised_to=0,
         reloadable=True,
-        below=0,
         java=Java.LONG,
     )
     max_write_queue_poll_time: int = setting(
@@ -262,9 +251,8 @@ class BasicSettings:
         -1,
         "If flushDelay is set, how long the log waits for another write before it syncs.",
         default_text="flushDelay / 3",
-        minimum=0,
+        raised_to=0,
         reloadable=True,
-        below=0,
         java=Java.LONG,
     )
     max_batch_size: int = setting(
@@ -272,22 +260,15 @@ class BasicSettings:
         INT,
         1000,
         "Maximum number of transactions in one fsync; 0 means no limit.",
-        minimum=0,
+        raised_to=0,
         reloadable=True,
-        below=0,
         java=Java.INT,
     )
     force_snapshot_sync: bool = setting(
-        "forceSnapshotSync",
-        FLAG,
-        False,
-        "Always send learners a full snapshot (for testing).",
+        "forceSnapshotSync", FLAG, False, "Always send learners a full snapshot (for testing)."
     )
     datadir_autocreate: bool = setting(
-        "datadir.autocreate",
-        FLAG,
-        True,
-        "Create dataDir and dataLogDir if they are missing.",
+        "datadir.autocreate", FLAG, True, "Create dataDir and dataLogDir if they are missing."
     )
     db_autocreate: bool = setting(
         "db.autocreate",
@@ -312,8 +293,7 @@ class BasicSettings:
         -1,
         "Number of bytes by which a record created by a server may exceed jute.maxbuffer.",
         default_text="jute.maxbuffer",
-        minimum=1024,
-        below=1024,
+        raised_to=1024,
         java=Java.INT,
     )
     close_session_txn_enabled: bool = setting(
@@ -329,10 +309,7 @@ class BehaviorSettings:
     """What the server does beyond limits: kinds of sessions and znodes."""
 
     enforce_quota: bool = setting(
-        "enforceQuota",
-        FLAG,
-        False,
-        "Reject writes that exceed a hard quota.",
+        "enforceQuota", FLAG, False, "Reject writes that exceed a hard quota."
     )
     enable_eager_acl_check: bool = setting(
         "enableEagerACLCheck",
@@ -389,8 +366,7 @@ class BehaviorSettings:
         MS,
         0,
         "Age at which a container that never had a child is deleted; 0 means never.",
-        minimum=0,
-        below=0,
+        raised_to=0,
         java=Java.LONG,
     )
     read_only_mode_enabled: bool = setting(
@@ -400,16 +376,10 @@ class BehaviorSettings:
         "Serve reads while the server is cut off from a quorum.",
     )
     tcp_keep_alive: bool = setting(
-        "tcpKeepAlive",
-        FLAG,
-        False,
-        "Use TCP keep-alive between servers.",
+        "tcpKeepAlive", FLAG, False, "Use TCP keep-alive between servers."
     )
     client_tcp_keep_alive: bool = setting(
-        "clientTcpKeepAlive",
-        FLAG,
-        False,
-        "Use TCP keep-alive on client connections.",
+        "clientTcpKeepAlive", FLAG, False, "Use TCP keep-alive on client connections."
     )
     sessionless_cnxn_timeout: int = setting(
         "nio.sessionlessCnxnTimeout",
@@ -432,8 +402,7 @@ class BehaviorSettings:
         INT,
         60,
         "Number of time slots of path statistics to keep.",
-        minimum=1,
-        below=1,
+        raised_to=1,
         java=Java.INT,
     )
     path_stats_slot_duration: int = setting(
@@ -450,8 +419,7 @@ class BehaviorSettings:
         INT,
         6,
         "Number of path components that path statistics distinguish.",
-        minimum=1,
-        below=1,
+        raised_to=1,
         java=Java.INT,
     )
     path_stats_initial_delay: int = setting(
@@ -459,8 +427,7 @@ class BehaviorSettings:
         duration("m"),
         300_000,
         "Time before the busiest paths are first logged.",
-        minimum=0,
-        below=0,
+        raised_to=0,
         java=Java.LONG,
     )
     path_stats_delay: int = setting(
@@ -477,8 +444,7 @@ class BehaviorSettings:
         INT,
         20,
         "Number of busiest paths to report.",
-        minimum=0,
-        below=0,
+        raised_to=0,
         java=Java.INT,
     )
     message_tracker_enabled: bool = setting(

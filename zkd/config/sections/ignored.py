@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from zkd.config.key import Key, ignored
+from zkd.config.key import Action, Key
+from zkd.config.kinds import TEXT
 
+_HELP = "Applies only to the Java server."
 _THREADS = "each task runs in its own process: see frontends."
 _ASYNC = "zkd's sockets never block."
 _WATCHES = "zkd has a single watch manager, limited by watch.limit.connection and watch.limit.path."
@@ -14,7 +16,7 @@ _JVM = "there is no Java VM; cache.bytes controls memory use."
 _KERBEROS = "MIT's Kerberos library manages tickets: see sasl.keytab and krb5.conf."
 
 INTERNALS: tuple[Key, ...] = tuple(
-    ignored(name, "Java server internals", note)
+    Key(name, TEXT, _HELP, section="Java server internals", action=Action.IGNORE, note=note)
     for name, note in (
         ("serverCnxnFactory", _THREADS),
         ("nio.numSelectorThreads", _THREADS),

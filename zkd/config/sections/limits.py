@@ -25,9 +25,8 @@ class LimitSettings:
         0,
         "Maximum total number of connections; 0 means no limit. TLS connections are counted "
         "separately.",
-        minimum=0,
+        raised_to=0,
         reloadable=True,
-        below=0,
         java=Java.INT,
     )
     global_outstanding_limit: int = setting(
@@ -36,9 +35,8 @@ class LimitSettings:
         1000,
         "Number of outstanding requests above which the server stops reading from busy "
         "connections.",
-        minimum=0,
+        raised_to=0,
         reloadable=True,
-        below=0,
         java=Java.INT,
     )
     request_throttle_max_requests: int = setting(
@@ -47,9 +45,8 @@ class LimitSettings:
         0,
         "Number of outstanding requests above which new requests wait; 0 means no limit.",
         aliases=("requestThrottleLimit",),
-        minimum=0,
+        raised_to=0,
         reloadable=True,
-        below=0,
         java=Java.INT,
     )
     request_throttle_stall_time: int = setting(
@@ -59,9 +56,8 @@ class LimitSettings:
         "Maximum time before a waiting request is checked again; 0 means until another request "
         "completes.",
         aliases=("requestThrottleStallTime",),
-        minimum=0,
+        raised_to=0,
         reloadable=True,
-        below=0,
         java=Java.INT,
     )
     request_throttle_drop_stale: bool = setting(
@@ -104,9 +100,8 @@ class LimitSettings:
         0,
         "Waiting time after which a request is rejected with THROTTLEDOP; 0 means no limit.",
         aliases=("throttledOpWaitTime",),
-        minimum=0,
+        raised_to=0,
         reloadable=True,
-        below=0,
         java=Java.INT,
     )
     large_request_threshold: int = setting(
@@ -186,10 +181,9 @@ class LimitSettings:
         "Time between adjustments of the drop probability; -1 disables random dropping of "
         "sessions.",
         aliases=("connectionFreezeTime",),
-        minimum=0,
+        raised_to=0,
         special=-1,
         reloadable=True,
-        below=0,
         java=Java.INT,
     )
     connection_throttle_drop_increase: float = setting(
@@ -198,10 +192,9 @@ class LimitSettings:
         0.02,
         "Amount by which the drop probability rises when the bucket is empty.",
         aliases=("connectionDropIncrease",),
-        minimum=0,
+        raised_to=0,
         maximum=1,
         reloadable=True,
-        below=0,
         above=1,
     )
     connection_throttle_drop_decrease: float = setting(
@@ -282,8 +275,5 @@ class LimitSettings:
         "Skip all ACL checks, so that every client can read, change and delete everything.",
     )
     leader_serves: bool = setting(
-        "leaderServes",
-        YES_UNLESS_NO,
-        True,
-        "Accept client connections on the leader.",
+        "leaderServes", YES_UNLESS_NO, True, "Accept client connections on the leader."
     )

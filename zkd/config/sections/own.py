@@ -110,7 +110,6 @@ class OwnSettings:
         SERVER_NUMBERS,
         (),
         "IDs of the preferred leaders, in order of preference. Use the same value on all servers.",
-        default_text="none",
         reloadable=True,
     )
     leader_preferred_after: int = own(
@@ -127,7 +126,6 @@ class OwnSettings:
         SERVER_NUMBERS,
         "IDs of the servers in a region, as in region.east=4,5,6. The observers of a region share "
         "one replication stream. Use the same lines on all servers.",
-        default_text="none",
         own=True,
     )
     quorum_compression: bool = own(
@@ -173,7 +171,6 @@ class OwnSettings:
         (),
         "Subtrees whose values the history and the change stream omit, for example: "
         "/secrets,/app/keys.",
-        default_text="none",
         note="The log, the tree, snapshots and backups still contain the values.",
     )
     history_ask: str = own(
@@ -182,7 +179,6 @@ class OwnSettings:
         "",
         "Shell command that `zkd history` runs to look up clients that are still unknown on member "
         "{id} on {host}, for example: ssh {host} zkd history callers.",
-        default_text="none",
         reloadable=True,
     )
     reserve_bytes: int = own(
@@ -215,16 +211,9 @@ class OwnSettings:
         None,
         "File with the DIGEST-MD5 users, both clients and other servers. Manage it with `zkd "
         "users`.",
-        default_text="none",
         note="The file is reloaded when it changes.",
     )
-    sasl_keytab: Path | None = own(
-        "sasl.keytab",
-        PATH,
-        None,
-        "Kerberos keytab of this server.",
-        default_text="none",
-    )
+    sasl_keytab: Path | None = own("sasl.keytab", PATH, None, "Kerberos keytab of this server.")
     sasl_principal: str = own(
         "sasl.principal",
         TEXT,
@@ -285,7 +274,6 @@ class OwnSettings:
         TEXT,
         "Defines a default ACL. At and below acl.default.NAME.path, acl.default.NAME.acl replaces "
         "the open ACL in creates and in setACL.",
-        default_text="none",
         own=True,
         reloadable=True,
     )
@@ -320,7 +308,6 @@ class OwnSettings:
         NETWORKS,
         (),
         "Networks that are exempt from address.connections.rate and address.requests.rate.",
-        default_text="none",
         reloadable=True,
     )
     four_letter_loopback_whitelist: frozenset[str] = own(
@@ -371,14 +358,12 @@ class OwnSettings:
         WORDS,
         (),
         "Names of installed plugins that must not be loaded; * is a wildcard.",
-        default_text="none",
     )
     plugin_settings: Mapping[str, str] = pattern(
         "plugin.*",
         TEXT,
         "Plugin settings, in the form plugin.KIND.NAME.KEY. See the plugin's documentation, which "
         "also says whether it can reload them.",
-        default_text="none",
         own=True,
     )
     snapshot_interval: int = own(
@@ -458,7 +443,6 @@ class OwnSettings:
         NETWORKS,
         (),
         "Networks of proxies whose X-Forwarded-For header the admin server trusts.",
-        default_text="none",
         reloadable=True,
     )
 
@@ -500,7 +484,6 @@ class TenantSettings:
         "Defines a tenant. tenant.NAME.paths and tenant.NAME.identities select its subtrees and "
         "clients. tenant.NAME.requests (per second), .znodes, .bytes, .metadata and .watches set "
         "its limits.",
-        default_text="none",
         own=True,
         reloadable=True,
     )

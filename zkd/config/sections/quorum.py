@@ -39,8 +39,7 @@ class QuorumSettings:
         0,
         "Number of ticks within which a learner must connect to the leader after an election.",
         default_text="initLimit",
-        minimum=0,
-        below=0,
+        raised_to=0,
     )
     peer_type: str = setting(
         "peerType",
@@ -49,11 +48,7 @@ class QuorumSettings:
         "Whether this server votes. The server's own server.N line takes precedence.",
     )
     dynamic_config_file: Path | None = setting(
-        "dynamicConfigFile",
-        PATH,
-        None,
-        "File with the server, group and weight lines.",
-        default_text="none",
+        "dynamicConfigFile", PATH, None, "File with the server, group and weight lines."
     )
     standalone_enabled: bool = setting(
         "standaloneEnabled",
@@ -73,7 +68,6 @@ class QuorumSettings:
         OPTIONAL_PATH,
         None,
         "File that decides which server of a two-server ensemble may continue alone.",
-        default_text="none",
     )
     election_alg: int = setting(
         "electionAlg",
@@ -120,10 +114,7 @@ class QuorumSettings:
         "Listen on all addresses on the quorum and election ports.",
     )
     multi_address_enabled: bool = setting(
-        "multiAddress.enabled",
-        BOOL,
-        False,
-        "Allow multiple addresses for each server.",
+        "multiAddress.enabled", BOOL, False, "Allow multiple addresses for each server."
     )
     multi_address_reachability_check_timeout: int = setting(
         "multiAddress.reachabilityCheckTimeoutMs",
@@ -175,8 +166,7 @@ class QuorumSettings:
         MS,
         0,
         "Upper bound of the random delay after an observer has tried every observer master.",
-        minimum=0,
-        below=0,
+        raised_to=0,
         java=Java.LONG,
     )
     observer_election_delay: int = setting(
@@ -184,8 +174,7 @@ class QuorumSettings:
         MS,
         200,
         "Maximum time that an observer waits before it looks for a new leader.",
-        minimum=0,
-        below=0,
+        raised_to=0,
         java=Java.LONG,
     )
     fastleader_min_notification_interval: int = setting(
@@ -193,8 +182,7 @@ class QuorumSettings:
         MS,
         200,
         "Initial time to wait for votes in an election.",
-        minimum=1,
-        below=1,
+        raised_to=1,
         java=Java.INT,
     )
     fastleader_max_notification_interval: int = setting(
@@ -203,8 +191,7 @@ class QuorumSettings:
         60_000,
         "Maximum time to wait for votes in an election. An observer waits at most four times the "
         "minimum.",
-        minimum=1,
-        below=1,
+        raised_to=1,
         java=Java.INT,
     )
     leader_max_time_to_wait_for_epoch: int = setting(
@@ -244,27 +231,17 @@ class QuorumSettings:
         MS,
         100,
         "Delay between attempts to connect to the leader.",
-        minimum=0,
+        raised_to=0,
         java=Java.INT,
-        below=0,
     )
     leader_nodelay: bool = setting(
-        "leader.nodelay",
-        FLAG,
-        True,
-        "Set TCP_NODELAY on the leader's connections to learners.",
+        "leader.nodelay", FLAG, True, "Set TCP_NODELAY on the leader's connections to learners."
     )
     follower_nodelay: bool = setting(
-        "follower.nodelay",
-        FLAG,
-        True,
-        "Set TCP_NODELAY on a learner's connection to the leader.",
+        "follower.nodelay", FLAG, True, "Set TCP_NODELAY on a learner's connection to the leader."
     )
     quorum_auth_enable_sasl: bool = setting(
-        "quorum.auth.enableSasl",
-        BOOL,
-        False,
-        "Enable SASL authentication between servers.",
+        "quorum.auth.enableSasl", BOOL, False, "Enable SASL authentication between servers."
     )
     quorum_auth_learner_require_sasl: bool = setting(
         "quorum.auth.learnerRequireSasl",

@@ -24,7 +24,6 @@ class StoreSettings:
         OPTIONAL_PATH,
         None,
         "File with this server's private key and certificates.",
-        default_text="none",
         reloadable=True,
     )
     key_store_password: str = setting(
@@ -35,11 +34,7 @@ class StoreSettings:
         secret=True,
     )
     key_store_password_path: Path | None = setting(
-        "keyStore.passwordPath",
-        OPTIONAL_PATH,
-        None,
-        "File with the password of the key store.",
-        default_text="none",
+        "keyStore.passwordPath", OPTIONAL_PATH, None, "File with the password of the key store."
     )
     key_store_type: str = setting(
         "keyStore.type",
@@ -55,7 +50,6 @@ class StoreSettings:
         OPTIONAL_PATH,
         None,
         "File with the trusted certificates.",
-        default_text="none",
         reloadable=True,
     )
     trust_store_password: str = setting(
@@ -66,11 +60,7 @@ class StoreSettings:
         secret=True,
     )
     trust_store_password_path: Path | None = setting(
-        "trustStore.passwordPath",
-        OPTIONAL_PATH,
-        None,
-        "File with the password of the trust store.",
-        default_text="none",
+        "trustStore.passwordPath", OPTIONAL_PATH, None, "File with the password of the trust store."
     )
     trust_store_type: str = setting(
         "trustStore.type",
@@ -159,6 +149,7 @@ class TlsSettings(StoreSettings):
         "Java class that creates the TLS context.",
         action=Action.REFUSE,
         note="Use keyStore.location and trustStore.location.",
+        default_text="",
     )
     handshake_detection_timeout: int = setting(
         "handshakeDetectionTimeoutMillis",
@@ -246,10 +237,7 @@ class SecuritySettings:
         "zkd plugin. Other classes are rejected.",
     )
     digest_provider_enabled: bool = setting(
-        "DigestAuthenticationProvider.enabled",
-        FLAG,
-        True,
-        "Enable the digest scheme.",
+        "DigestAuthenticationProvider.enabled", FLAG, True, "Enable the digest scheme."
     )
     super_digest: str = setting(
         "DigestAuthenticationProvider.superDigest",
@@ -265,24 +253,13 @@ class SecuritySettings:
         "Hash algorithm of the digest scheme.",
     )
     x509_super_user: str = setting(
-        "X509AuthenticationProvider.superUser",
-        TEXT,
-        "",
-        "Subject of the superuser's certificate.",
-        default_text="none",
+        "X509AuthenticationProvider.superUser", TEXT, "", "Subject of the superuser's certificate."
     )
-    super_user: str = setting(
-        "superUser",
-        TEXT,
-        "",
-        "SASL ID of the superuser.",
-        default_text="none",
-    )
+    super_user: str = setting("superUser", TEXT, "", "SASL ID of the superuser.")
     super_users: Mapping[str, str] = pattern(
         "superUser.*",
         TEXT,
         "Additional superusers: a SASL ID, or a user or group of a plugin, such as ldap:@admins.",
-        default_text="none",
     )
     sasl_super_password: str = setting(
         "SASLAuthenticationProvider.superPassword",
@@ -292,11 +269,7 @@ class SecuritySettings:
         secret=True,
     )
     let_any_sasl_user_do: str = setting(
-        "letAnySaslUserDoX",
-        TEXT,
-        "",
-        "ACL ID that matches every SASL user.",
-        default_text="none",
+        "letAnySaslUserDoX", TEXT, "", "ACL ID that matches every SASL user."
     )
     allow_sasl_failed_clients: bool = setting(
         "allowSaslFailedClients",
@@ -305,10 +278,7 @@ class SecuritySettings:
         "Keep a client connected after its SASL authentication fails.",
     )
     session_require_client_sasl_auth: bool = setting(
-        "sessionRequireClientSASLAuth",
-        FLAG,
-        False,
-        "Require clients to authenticate with SASL.",
+        "sessionRequireClientSASLAuth", FLAG, False, "Require clients to authenticate with SASL."
     )
     enforce_auth_enabled: bool = setting(
         "enforce.auth.enabled",
@@ -321,7 +291,6 @@ class SecuritySettings:
         WORDS,
         (),
         "Authentication schemes that satisfy enforce.auth.enabled.",
-        default_text="none",
     )
     ensemble_auth_names: tuple[str, ...] = setting(
         "ensembleAuthName",
@@ -338,10 +307,7 @@ class SecuritySettings:
         note="X-Forwarded-For is trusted only from the networks in trusted.proxies.",
     )
     kerberos_remove_host_from_principal: bool = setting(
-        "kerberos.removeHostFromPrincipal",
-        FLAG,
-        False,
-        "Remove the host from Kerberos principals.",
+        "kerberos.removeHostFromPrincipal", FLAG, False, "Remove the host from Kerberos principals."
     )
     kerberos_remove_realm_from_principal: bool = setting(
         "kerberos.removeRealmFromPrincipal",
@@ -361,7 +327,6 @@ class SecuritySettings:
         OPTIONAL_PATH,
         None,
         "JAAS file with the SASL credentials.",
-        default_text="none",
         action=Action.MAP,
         note="The sections Server, QuorumServer and QuorumLearner are read: the users from "
         "DigestLoginModule, and the keytab and principal from Krb5LoginModule.",
@@ -370,7 +335,6 @@ class SecuritySettings:
         "jaas.property.*",
         SECRET,
         "Java property that the JAAS file uses as ${name}. The prefix is optional.",
-        default_text="none",
         secret=True,
         own=True,
     )

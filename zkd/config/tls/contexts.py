@@ -14,20 +14,23 @@ contexts stay as they were. Nothing here needs a thread or a timer.
 from __future__ import annotations
 
 import os
+import re
 import ssl
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
+from zkd.base.addresses import parse_ip
 from zkd.base.errors import OperatorError
 from zkd.base.system import syscalls
 from zkd.config import Config
+from zkd.config.derived import serves_tls
 from zkd.config.sections.admin import MetricsTlsSettings
 from zkd.config.sections.security import StoreSettings, TlsSettings
-from zkd.config.tls import ciphers
 from zkd.config.tls.stores import Store, key_store, read_identity, read_trusted, trust_store
 
 LOOK_EVERY_S = 1.0
@@ -199,7 +202,7 @@ class Stores:
                 where=key,
                 mend="set it to TLSv1.3,TLSv1.2",
             )
-        new, old = ciphers.split(self.settings.ciphersuites)
+        new, old = split_suites(self.settings.ciphersuites)
         if new and not old:
             versions = [ssl.TLSVersion.TLSv1_3]
         if old and not new:
@@ -230,13 +233,12 @@ class Stores:
                 where=f"{self.prefix}trustStore.location",
                 mend="set it to the CA's certificate, or do not require certificates",
             )
-        crl = getattr(self.settings, "crl", False)
         with in_memory(read_trusted(trusted)) as path:
             try:
                 context.load_verify_locations(cafile=path)
             except ssl.SSLError as e:
                 raise _unusable(trusted, e) from None
-        if crl:
+        if getattr(self.settings, "crl", False):
             context.verify_flags |= ssl.VerifyFlags.VERIFY_CRL_CHECK_LEAF
 
 
@@ -281,10 +283,8 @@ def load_identity(context: ssl.SSLContext, store: Store) -> None:
 
 def _unusable(store: Store, e: ssl.SSLError) -> OperatorError:
     if e.reason == "KEY_VALUES_MISMATCH":
-        what, mend = (
-            "the key does not match the first certificate in the file",
-            "put that certificate first",
-        )
+        what = "the key does not match the first certificate in the file"
+        mend = "put that certificate first"
     elif e.reason in _WEAK:
         what, mend = _WEAK[e.reason], REISSUE
     elif b"ENCRYPTED" in read_identity(store)[0]:
@@ -292,3 +292,67 @@ def _unusable(store: Store, e: ssl.SSLError) -> OperatorError:
     else:
         what, mend = f"OpenSSL cannot use it: {e}", "restore the file, or export it again"
     return OperatorError(what=f"{store.key}: {what}", where=str(store.path), mend=mend)
+
+
+TLS_1_3 = ("TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256", "TLS_AES_128_GCM_SHA256")
+"""The cipher suites of TLS 1.3, which have the same names in Java and in OpenSSL."""
+
+_SUITE = re.compile(r"TLS_(?P<exchange>\w+)_WITH_(?P<cipher>\w+?)_(?P<mac>SHA\d*|MD5|CCM(?:_8)?)")
+
+
+def openssl_name(iana: str) -> str:
+    """`TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256` is `ECDHE-RSA-AES128-GCM-SHA256`. What follows no
+    rule of IANA's is returned as it is: it may be OpenSSL's name already."""
+    match = _SUITE.fullmatch(iana)
+    if match is None:
+        return iana
+    cipher = re.sub(r"(AES|CAMELLIA|ARIA)_(\d+)", r"\1\2", match["cipher"])
+    cipher = cipher.removesuffix("_CBC").replace("3DES_EDE", "DES_CBC3")
+    mac = match["mac"]
+    if cipher.startswith("CHACHA20"):
+        mac = ""  # OpenSSL leaves it out
+    exchange = "" if match["exchange"] == "RSA" else match["exchange"]
+    parts = (part for part in (exchange, cipher, mac) if part)
+    return "-".join(parts).replace("_", "-").replace("CCM-8", "CCM8")
+
+
+def split_suites(names: Iterable[str]) -> tuple[list[str], list[str]]:
+    """Suites of TLS 1.3, and those of older versions by OpenSSL's names."""
+    given = list(names)
+    new = [name for name in given if name in TLS_1_3]
+    return new, [openssl_name(name) for name in given if name not in TLS_1_3]
+
+
+@dataclass(frozen=True)
+class Set:
+    """One set of stores, and what its own certificate must stand for. `prefix`: what its keys in
+    the configuration begin with."""
+
+    prefix: str
+    settings: StoreSettings
+    hosts: tuple[str, ...] = ()
+    mutual: bool = False
+    """Whether those of the set connect to each other."""
+
+
+def sets_of(config: Config) -> list[Set]:
+    """The sets that a server uses: none without TLS."""
+    sets = []
+    if serves_tls(config):
+        sets.append(Set("ssl.", config.client_tls))
+    between = config.ssl_quorum or config.port_unification
+    admin = config.admin_force_https or config.admin_port_unification
+    if between or (admin and config.admin_enable_server):
+        line = config.membership.servers.get(config.my_id or 0)
+        is_verified = between and config.quorum_tls.hostname_verification
+        places = line.addresses if line and is_verified else ()
+        hosts = tuple(place.host for place in places if not _is_wildcard(place.host))
+        sets.append(Set("ssl.quorum.", config.quorum_tls, hosts, mutual=between))
+    if config.metrics_https_port > 0:
+        sets.append(Set("metricsProvider.ssl.", config.metrics_tls))
+    return sets
+
+
+def _is_wildcard(host: str) -> bool:
+    address = parse_ip(host)
+    return address is not None and address.is_unspecified

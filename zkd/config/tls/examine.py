@@ -20,9 +20,8 @@ from zkd.base.addresses import parse_ip
 from zkd.base.errors import OperatorError
 from zkd.base.system.rights import open_to_others
 from zkd.config.sections.security import StoreSettings
-from zkd.config.tls.contexts import REISSUE, Stores
+from zkd.config.tls.contexts import REISSUE, Set, Stores
 from zkd.config.tls.names import stands_for
-from zkd.config.tls.sets import Set
 from zkd.config.tls.stores import Store, key_store, read_identity, read_trusted, trust_store
 
 SOON = datetime.timedelta(days=30)
@@ -87,10 +86,13 @@ def _has_issued(ca: x509.Certificate, certificate: x509.Certificate) -> bool:
     return True
 
 
-def ends(one: Set) -> dict[Path, datetime.datetime]:
+def ends(store_set: Set) -> dict[Path, datetime.datetime]:
     """When the first certificate of each file of a set ends. Raises OperatorError, ValueError."""
     found = {}
-    own, trusted = key_store(one.settings, one.prefix), trust_store(one.settings, one.prefix)
+    own, trusted = (
+        key_store(store_set.settings, store_set.prefix),
+        trust_store(store_set.settings, store_set.prefix),
+    )
     for store, pem in (
         (own, own and read_identity(own)[0]),
         (trusted, trusted and read_trusted(trusted)),
@@ -100,25 +102,28 @@ def ends(one: Set) -> dict[Path, datetime.datetime]:
     return found
 
 
-def examine(one: Set, now: datetime.datetime) -> list[Finding]:
+def examine(store_set: Set, now: datetime.datetime) -> list[Finding]:
     """Return the findings about a set of stores, the worst first."""
-    own = key_store(one.settings, one.prefix)
-    stores = Stores(one.settings, one.prefix)
+    own = key_store(store_set.settings, store_set.prefix)
+    stores = Stores(store_set.settings, store_set.prefix)
     try:
         _ = stores.server
         assert own is not None
         chain = certificates(read_identity(own)[0])
-        trusted = trust_store(one.settings, one.prefix)
-        believed = anchors(one.settings, one.prefix)
+        trusted = trust_store(store_set.settings, store_set.prefix)
+        believed = anchors(store_set.settings, store_set.prefix)
     except OperatorError as e:
         return [Finding(True, e.what, e.where, e.mend)]
     except ValueError as e:
-        where = f"{one.prefix}*"
+        where = f"{store_set.prefix}*"
         return [Finding(True, f"a certificate cannot be read: {e}", where, "reissue it")]
-    found = [*dates(chain, own.path, now), *_own(chain[0], own, one), *_rights(own)]
+    found = [*dates(chain, own.path, now), *_own(chain[0], own, store_set)]
+    if open_to_others(own.path):
+        what = "any user on this machine can read the key"
+        found.append(Finding(True, what, str(own.path), f"chmod 600 {own.path}"))
     if trusted is not None:
         found += [*dates(believed, trusted.path, now), *weak_anchors(believed, trusted.path)]
-    if one.mutual and not any(finding.wrong for finding in found):
+    if store_set.mutual and not any(finding.wrong for finding in found):
         found += _tried(stores, own)
     return sorted(found, key=lambda finding: not finding.wrong)
 
@@ -141,32 +146,32 @@ def dates(
             yield Finding(False, what, str(path), mend)
 
 
-def _own(certificate: x509.Certificate, store: Store, one: Set) -> Iterator[Finding]:
+def _own(certificate: x509.Certificate, store: Store, store_set: Set) -> Iterator[Finding]:
     if _has_short_key(certificate):
         yield Finding(True, "its key is too short", str(store.path), REISSUE)
     has_names = bool(names_of(certificate))
-    if has_names or one.mutual:
-        yield from misnamed(certificate, store.path, one)
+    if has_names or store_set.mutual:
+        yield from misnamed(certificate, store.path, store_set)
     if not has_names:
         what = "its certificate has no subject alternative name"
         yield Finding(False, what, str(store.path), "clients that verify host names will reject it")
 
 
-def misnamed(certificate: x509.Certificate, path: Path, one: Set) -> Iterator[Finding]:
+def misnamed(certificate: x509.Certificate, path: Path, store_set: Set) -> Iterator[Finding]:
     """The hosts of a set for which its own certificate is not valid."""
     names = names_of(certificate)
-    if not names or (one.mutual and all(kind != "DNS" for kind, _ in names)):
+    if not names or (store_set.mutual and all(kind != "DNS" for kind, _ in names)):
         common = certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
         names += [("DNS", str(name.value)) for name in common]  # OpenSSL's fallback
     shown = ", ".join(name for _, name in names) or "no host"
-    for host in one.hosts:
+    for host in store_set.hosts:
         if stands_for({"subjectAltName": names}, host):
             continue
         mend = f"reissue it with {host} as a subject alternative name"
-        if one.mutual:
+        if store_set.mutual:
             if parse_ip(host) is not None:
                 mend += ", or use its name in the server line, because zkd uses no reverse DNS"
-            mend += f"; {one.prefix}hostnameVerification=false on all members skips the check"
+            mend += f"; {store_set.prefix}hostnameVerification=false on all members skips the check"
         what = f"its certificate is not valid for {host}, only for {shown}"
         yield Finding(True, what, str(path), mend)
 
@@ -177,7 +182,7 @@ def weak_anchors(trusted: Sequence[x509.Certificate], path: Path) -> Iterator[Fi
         what = f"zkd refuses the peers of a CA whose key is too short: {subjects(short)}"
         yield Finding(False, what, str(path), REISSUE)
     # An anchor's own signature is not verified, but it shows how the CA signs.
-    if old := [one for one in trusted if one.signature_algorithm_oid in _WEAK_SIGNATURES]:
+    if old := [ca for ca in trusted if ca.signature_algorithm_oid in _WEAK_SIGNATURES]:
         what = f"zkd refuses peers that are signed with SHA-1 or MD5, as is {subjects(old)}"
         yield Finding(False, what, str(path), f"for each such peer, {REISSUE}")
 
@@ -206,12 +211,6 @@ def names_of(certificate: x509.Certificate) -> list[tuple[str, str]]:
     return names + [("IP Address", str(a)) for a in found.get_values_for_type(x509.IPAddress)]
 
 
-def _rights(store: Store) -> Iterator[Finding]:
-    if open_to_others(store.path):
-        what = "any user on this machine can read the key"
-        yield Finding(True, what, str(store.path), f"chmod 600 {store.path}")
-
-
 def _tried(stores: Stores, store: Store) -> Iterator[Finding]:
     """Connect the set to itself."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -229,11 +228,7 @@ def _tried(stores: Stores, store: Store) -> Iterator[Finding]:
             except ssl.SSLError as e:
                 reason = getattr(e, "verify_message", "") or str(e)
                 mend = "the trust store must contain the CA that signed this certificate"
-                yield Finding(
-                    True,
-                    f"servers with this configuration would reject each other: {reason}",
-                    str(store.path),
-                    mend,
-                )
+                what = f"servers with this configuration would reject each other: {reason}"
+                yield Finding(True, what, str(store.path), mend)
                 return
             waiting.remove(side)

@@ -42,22 +42,14 @@ class Store:
 
 def key_store(settings: StoreSettings, prefix: str) -> Store | None:
     """The key store that is configured, None if none is. `prefix`: `ssl.` or the like."""
-    return _configured(
-        f"{prefix}keyStore",
-        settings.key_store_location,
-        settings.key_store_password,
-        settings.key_store_password_path,
-    )
+    password, file = settings.key_store_password, settings.key_store_password_path
+    return _configured(f"{prefix}keyStore", settings.key_store_location, password, file)
 
 
 def trust_store(settings: StoreSettings, prefix: str) -> Store | None:
     """The trust store that is configured, None if none is."""
-    return _configured(
-        f"{prefix}trustStore",
-        settings.trust_store_location,
-        settings.trust_store_password,
-        settings.trust_store_password_path,
-    )
+    password, file = settings.trust_store_password, settings.trust_store_password_path
+    return _configured(f"{prefix}trustStore", settings.trust_store_location, password, file)
 
 
 def _configured(key: str, path: Path | None, password: str, file: Path | None) -> Store | None:

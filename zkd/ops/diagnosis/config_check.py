@@ -17,7 +17,7 @@ from zkd.base.system.cgroup import ControlGroup
 from zkd.config import Config, Examination, Finding, Level, examine, memory
 from zkd.config.advice import Measured, advise
 from zkd.config.servers import ServerLine
-from zkd.config.tls.sets import Set, sets_of
+from zkd.config.tls.contexts import Set, sets_of
 from zkd.ops.local.service_files import closed_files
 from zkd.plugins.checking import check_plugins, with_contradictions
 from zkd.plugins.loader import check_required

@@ -10,7 +10,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.system import rights, service_user
 from zkd.config import Config
 from zkd.config.exposures import Exposure
-from zkd.config.tls.sets import Set, sets_of
+from zkd.config.tls.contexts import Set, sets_of
 from zkd.ops.local.units import HIDDEN, STATE
 
 if TYPE_CHECKING:

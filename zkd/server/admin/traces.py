@@ -20,8 +20,7 @@ from zkd.base.bus.questions import OpenQuestion
 from zkd.config import Config
 from zkd.plugins import loader
 from zkd.plugins.api import TraceExporter
-from zkd.plugins.guard import described
-from zkd.plugins.imports import Imports
+from zkd.plugins.guard import Imports, described
 from zkd.server.admin.exporters import exporter_settings
 from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.registry import Metrics

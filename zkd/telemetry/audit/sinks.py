@@ -12,14 +12,12 @@ from collections.abc import Callable, Sequence
 from queue import SimpleQueue
 from typing import Final
 
+from zkd.config.gate import letters
 from zkd.plugins.api import AuditEvent, AuditSink
 from zkd.plugins.guard import Faults
 from zkd.plugins.loader import Loaded
 
 QUEUE_MAX: Final = 10_000
-
-PERMISSIONS: Final = ((4, "c"), (8, "d"), (1, "r"), (2, "w"), (16, "a"))
-"""In the order in which Apache ZooKeeper writes them."""
 
 
 class AuditDispatcher:
@@ -50,11 +48,8 @@ class AuditDispatcher:
                 continue
             self.dropped += 1
             name = line.loaded.item.name
-            self._faults.report(
-                line.loaded.source,
-                "dropped",
-                f"sink {name} is too slow: an audit event was dropped",
-            )
+            text = f"sink {name} is too slow: an audit event was dropped"
+            self._faults.report(line.loaded.source, "dropped", text)
             if self._on_drop is not None:
                 self._on_drop(name)
 
@@ -66,13 +61,9 @@ class AuditDispatcher:
         for line in self._lines:
             line.thread.join(max(0.0, deadline - time.monotonic()))
             if line.thread.is_alive():
-                left = line.queue.qsize()
-                self._faults.report(
-                    line.loaded.source,
-                    "late",
-                    f"sink {line.loaded.item.name} did not stop in time; {left} audit events were "
-                    "lost",
-                )
+                name, left = line.loaded.item.name, line.queue.qsize()
+                text = f"sink {name} did not stop in time; {left} audit events were lost"
+                self._faults.report(line.loaded.source, "late", text)
         self._lines = []
 
 
@@ -89,18 +80,13 @@ class _SinkQueue:
         self.thread.start()
 
     def _run(self) -> None:
-        sink = self.loaded.item
+        source, sink = self.loaded.source, self.loaded.item
         while (event := self.queue.get()) is not None:
             try:
                 sink.write(event)
             except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-                self._faults.report(
-                    self.loaded.source, "raised", "raised an exception in write", error
-                )
-        try:
-            sink.close()
-        except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
-            self._faults.report(self.loaded.source, "raised", "raised an exception in close", error)
+                self._faults.report(source, "raised", "raised an exception in write", error)
+        self._faults.attempt(source, "close", sink.close)
 
 
 def acl_text(entries: Sequence[tuple[int, str | None, str | None]]) -> str:
@@ -109,6 +95,5 @@ def acl_text(entries: Sequence[tuple[int, str | None, str | None]]) -> str:
     Hand in redacted ids. (`ZKUtil.aclToString`)
     """
     return "".join(
-        f"{scheme or ''}:{own_id or ''}:" + "".join(c for bit, c in PERMISSIONS if perms & bit)
-        for perms, scheme, own_id in entries
+        f"{scheme or ''}:{own_id or ''}:{letters(perms)}" for perms, scheme, own_id in entries
     )

@@ -16,8 +16,7 @@ from datetime import UTC, datetime
 from types import MappingProxyType
 from typing import Any
 
-from zkd.config.concealed import CONCEALED
-from zkd.config.redaction import HIDDEN, SECRET_NAME, hide
+from zkd.config.redaction import CONCEALED, HIDDEN, SECRET_NAME, hide
 
 LEVELS: Mapping[str, int] = MappingProxyType(
     {"debug": 10, "info": 20, "warning": 30, "error": 40, "critical": 50}
@@ -74,12 +73,14 @@ def stamp(seconds: float) -> str:
 
 def as_text(event: Event, *, with_time: bool = True) -> str:
     """The line without its end. The blanks of a process's name become hyphens."""
-    parts = [stamp(event.time)] if with_time else []
-    parts.append(f"{NAMES[event.level].upper():<8}")
-    parts.append(event.process.replace(" ", "-"))
-    parts.append(event.name)
-    parts += [f"{key}={_quoted(_text(key, value))}" for key, value in _shown(event)]
-    return " ".join(parts)
+    time = [stamp(event.time)] if with_time else []
+    level, process = f"{NAMES[event.level].upper():<8}", event.process.replace(" ", "-")
+    return " ".join([*time, level, process, _message(event)])
+
+
+def _message(event: Event) -> str:
+    pairs = (f"{key}={_quoted(_text(key, value))}" for key, value in _shown(event))
+    return " ".join([event.name, *pairs])
 
 
 def _shown(event: Event) -> list[tuple[str, Any]]:
@@ -104,9 +105,8 @@ def as_json(event: Event) -> str:
 
 def as_fields(event: Event) -> dict[str, str]:
     """As journald keeps it: each field of the event apart, as ZKD_NAME."""
-    pairs = " ".join(f"{key}={_quoted(_text(key, value))}" for key, value in _shown(event))
     fields = {
-        "MESSAGE": f"{event.name} {pairs}".rstrip(),
+        "MESSAGE": _message(event),
         "PRIORITY": str(PRIORITIES[event.level]),
         "ZKD_EVENT": event.name,
         "ZKD_PROCESS": event.process,
@@ -121,12 +121,8 @@ def plain(key: str, value: Any) -> Any:
     """The value of a field as JSON has it, with secrets hidden."""
     if isinstance(value, Rows):
         return [{name: plain(name, one) for name, one in row.items()} for row in value.items]
-    is_plain = value is None or (isinstance(value, bool | int) and not _is_hexadecimal(key))
+    is_plain = value is None or (isinstance(value, bool | int) and not key.endswith(_HEXADECIMAL))
     return value if is_plain and not SECRET_NAME.search(key) else _text(key, value)
-
-
-def _is_hexadecimal(key: str) -> bool:
-    return key.endswith(_HEXADECIMAL)
 
 
 def _text(key: str, value: Any) -> str:
@@ -136,7 +132,7 @@ def _text(key: str, value: Any) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, int):
-        return f"0x{value & 0xFFFFFFFFFFFFFFFF:x}" if _is_hexadecimal(key) else str(value)
+        return f"0x{value & 0xFFFFFFFFFFFFFFFF:x}" if key.endswith(_HEXADECIMAL) else str(value)
     if isinstance(value, float):
         return f"{value:.6g}"
     if value is None:
@@ -144,7 +140,8 @@ def _text(key: str, value: Any) -> str:
     is_message = key in _MESSAGES or isinstance(value, BaseException)
     text = _composed(value)
     searched = (CONCEALED.text if is_message else hide)(text[:_SEARCHED_MAX])
-    return _cut(searched, max(0, len(text) - _SEARCHED_MAX))
+    more = max(0, len(searched) - VALUE_MAX) + max(0, len(text) - _SEARCHED_MAX)
+    return f"{searched[:VALUE_MAX]}...({more} more)" if more else searched
 
 
 def _composed(value: Any) -> str:
@@ -157,11 +154,6 @@ def _composed(value: Any) -> str:
     if isinstance(value, tuple | list | set | frozenset):
         return ",".join(_composed(item) for item in value)
     return str(value)
-
-
-def _cut(text: str, omitted: int = 0) -> str:
-    more = max(0, len(text) - VALUE_MAX) + omitted
-    return f"{text[:VALUE_MAX]}...({more} more)" if more else text
 
 
 def _quoted(text: str) -> str:

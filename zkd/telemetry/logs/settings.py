@@ -63,9 +63,8 @@ def read_settings(path: Path) -> LogSettings:
         where = f"{path}:{error.problem_mark.line + 1}" if error.problem_mark else str(path)
         raise OperatorError(f"is not valid YAML: {error.problem}", where) from error
     except yaml.YAMLError as error:
-        raise OperatorError(
-            f"is not valid YAML: {str(error).splitlines()[0]}", str(path)
-        ) from error
+        what = f"is not valid YAML: {str(error).splitlines()[0]}"
+        raise OperatorError(what, str(path)) from error
     return parse_settings({} if content is None else content, str(path))
 
 

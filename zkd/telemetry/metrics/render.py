@@ -20,7 +20,8 @@ from typing import Any, Final
 
 from zkd.base.escape import printable
 from zkd.plugins.api import HistogramValue, MetricFamily, MetricKind, SummaryValue, Value
-from zkd.telemetry.metrics.names import has_names
+from zkd.telemetry.metrics.instruments import Number
+from zkd.telemetry.metrics.registry import Dump
 from zkd.telemetry.metrics.table import (
     BY_NAME,
     HISTOGRAMS,
@@ -31,9 +32,6 @@ from zkd.telemetry.metrics.table import (
     Kind,
     Spec,
 )
-
-Number = int | float
-Dump = dict[str, Any]
 
 PERCENTILES: Final = (("p50", 0.5), ("p95", 0.95), ("p99", 0.99), ("p999", 0.999))
 
@@ -256,3 +254,30 @@ def _shown(spec: Spec, value: Any) -> Value:
         return HistogramValue(tuple(zip(bounds, accumulate(value[0]), strict=True)), value[1])
     number: Number = value
     return number
+
+
+NAMING_LABELS: Final = frozenset({"path", "session", "tenant", "user"})
+
+
+def has_names(metric: str, label: str) -> bool:
+    """Whether the values of this metric's label are names of znodes, users, sessions or tenants."""
+    return (
+        label in NAMING_LABELS or metric.startswith("zkd_top_") or metric.endswith("_per_namespace")
+    )
+
+
+def without_names(merged: dict[str, Any]) -> dict[str, Any]:
+    """A merged dump without the metrics that contain names.
+
+    Where clients must log in, names are only for callers who have proved an identity, unless
+    `metrics.top.public` is set.
+    The highest counter of sequential znodes stays, without its path, because an alert needs it.
+    """
+    kept = {}
+    for metric, value in merged.items():
+        spec = BY_NAME.get(metric)
+        if metric == "zkd_sequence_highest" and value:
+            kept[metric] = {"": max(value.values())}
+        elif spec is not None and not has_names(metric, spec.label):
+            kept[metric] = value
+    return kept

@@ -182,8 +182,8 @@ def latest_events(data_dir: Path) -> tuple[list[Event], list[Event]]:
             with path.open("rb") as file:
                 file.seek(max(0, file.seek(0, os.SEEK_END) - END_BYTES))
                 end = file.read()
-    slow = [one for one in parse_events(end, joined=False) if one.kind == "request"]
-    return [one for one in parse_events(end) if one.kind != "request"], slow
+    slow = [entry for entry in parse_events(end, joined=False) if entry.kind == "request"]
+    return [entry for entry in parse_events(end) if entry.kind != "request"], slow
 
 
 def text_without_paths(event: Event) -> str:
@@ -211,12 +211,12 @@ def _events_in(
 ) -> list[Event]:
     entries = _mark_unclean_starts(filter(None, map(_entry, lines)))
     wanted = (
-        one
-        for one in entries
-        if one.until_ms >= since_ms and (until_ms is None or one.time_ms <= until_ms)
+        entry
+        for entry in entries
+        if entry.until_ms >= since_ms and (until_ms is None or entry.time_ms <= until_ms)
     )
-    events = sorted(_join_storms(wanted) if joined else wanted, key=lambda one: one.time_ms)
-    return [replace(one, text=_text(one)) for one in events]
+    events = sorted(_join_storms(wanted) if joined else wanted, key=lambda entry: entry.time_ms)
+    return [replace(entry, text=_text(entry)) for entry in events]
 
 
 def _entry(line: bytes) -> Event | None:
@@ -238,12 +238,12 @@ def _entry(line: bytes) -> Event | None:
 def _mark_unclean_starts(entries: Iterable[Event]) -> Iterator[Event]:
     """Add the field `unclean` to each start that follows a start without a stop between them."""
     running = False
-    for one in entries:
-        if one.event == "server.ready" and running:
-            yield replace(one, severity="warning", fields={**one.fields, "unclean": True})
+    for entry in entries:
+        if entry.event == "server.ready" and running:
+            yield replace(entry, severity="warning", fields={**entry.fields, "unclean": True})
         else:
-            yield one
-        running = one.event == "server.ready" or (running and one.event != "server.stopped")
+            yield entry
+        running = entry.event == "server.ready" or (running and entry.event != "server.stopped")
 
 
 def _join_storms(entries: Iterable[Event]) -> list[Event]:
@@ -251,23 +251,23 @@ def _join_storms(entries: Iterable[Event]) -> list[Event]:
     different processes can be slightly out of order."""
     joined: list[Event] = []
     places: dict[str, int] = {}
-    for one in entries:
-        storm = joined[places[one.event]] if one.event in places else None
+    for entry in entries:
+        storm = joined[places[entry.event]] if entry.event in places else None
         if (
             storm is None
-            or max(one.time_ms - storm.until_ms, storm.time_ms - one.until_ms) > STORM_GAP_MS
-            or one.time_ms - storm.time_ms > STORM_MS_MAX
+            or max(entry.time_ms - storm.until_ms, storm.time_ms - entry.until_ms) > STORM_GAP_MS
+            or entry.time_ms - storm.time_ms > STORM_MS_MAX
         ):
-            if one.event in COUNTED:
-                places[one.event] = len(joined)
-            joined.append(one)
+            if entry.event in COUNTED:
+                places[entry.event] = len(joined)
+            joined.append(entry)
             continue
-        slowest = max(storm, one, key=lambda event: event.fields.get("ms", 0))
-        joined[places[one.event]] = replace(
+        slowest = max(storm, entry, key=lambda event: event.fields.get("ms", 0))
+        joined[places[entry.event]] = replace(
             slowest,
-            time_ms=min(storm.time_ms, one.time_ms),
-            until_ms=max(storm.until_ms, one.until_ms),
-            count=storm.count + one.count,
+            time_ms=min(storm.time_ms, entry.time_ms),
+            until_ms=max(storm.until_ms, entry.until_ms),
+            count=storm.count + entry.count,
         )
     return joined
 
@@ -292,28 +292,28 @@ def _cause(fields: Mapping[str, Any], prefix: str) -> str:
     return next((f"{other} {text}" for form, text in _LOST if form.fullmatch(reason)), reason)
 
 
-def _filled(one: Event, texts: Mapping[str, str], storm_texts: Mapping[str, str]) -> str:
+def _filled(entry: Event, texts: Mapping[str, str], storm_texts: Mapping[str, str]) -> str:
     """The text of an event by these tables. Raises KeyError for an unknown event or field."""
-    span = f"{max(0.1, (one.until_ms - one.time_ms) / 1000):.1f}"
-    values = {"process": one.process, **one.fields, "count": one.count, "span": span}
-    values["on_ports"] = _on_ports(one.fields)
-    if one.event == "request.slow":
-        values["op"] = op_name(str(one.fields["op"]))
-    elif one.event in ("role.ended", "election.finished"):
-        values["reason"] = _cause(one.fields, "" if one.event == "role.ended" else "former_")
-    if one.count > 1 and one.event in storm_texts:
-        return printable(storm_texts[one.event].format_map(values))
-    return printable(texts[one.event].format_map(values)) + _more(one)
+    span = f"{max(0.1, (entry.until_ms - entry.time_ms) / 1000):.1f}"
+    values = {"process": entry.process, **entry.fields, "count": entry.count, "span": span}
+    values["on_ports"] = _on_ports(entry.fields)
+    if entry.event == "request.slow":
+        values["op"] = op_name(str(entry.fields["op"]))
+    elif entry.event in ("role.ended", "election.finished"):
+        values["reason"] = _cause(entry.fields, "" if entry.event == "role.ended" else "former_")
+    if entry.count > 1 and entry.event in storm_texts:
+        return printable(storm_texts[entry.event].format_map(values))
+    return printable(texts[entry.event].format_map(values)) + _more(entry)
 
 
-def _more(one: Event) -> str:
-    return f" (and {one.count - 1} more like this)" if one.count > 1 else ""
+def _more(entry: Event) -> str:
+    return f" (and {entry.count - 1} more like this)" if entry.count > 1 else ""
 
 
-def _text(one: Event) -> str:
+def _text(entry: Event) -> str:
     try:
-        text = _filled(one, _TEXTS, _STORM_TEXTS)
+        text = _filled(entry, _TEXTS, _STORM_TEXTS)
     except KeyError:  # an event or a field of another release
-        pairs = (f"{key}={value}" for key, value in one.fields.items())
-        text = printable(" ".join([one.event, *pairs])) + _more(one)
-    return text + (_UNCLEAN if one.fields.get("unclean") else "")
+        pairs = (f"{key}={value}" for key, value in entry.fields.items())
+        text = printable(" ".join([entry.event, *pairs])) + _more(entry)
+    return text + (_UNCLEAN if entry.fields.get("unclean") else "")

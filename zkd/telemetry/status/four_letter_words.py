@@ -25,11 +25,10 @@ from zkd.base.addresses import java_form
 from zkd.base.escape import visible
 from zkd.base.jute.codec import wrap_long
 from zkd.base.units import hexadecimal
+from zkd.config.logins import withheld_from_strangers
 from zkd.config.servers import OBSERVER
-from zkd.config.words import withheld_from_strangers
-from zkd.telemetry.metrics.names import without_names
 from zkd.telemetry.metrics.registry import merge
-from zkd.telemetry.metrics.render import average, flatten, java_number
+from zkd.telemetry.metrics.render import average, flatten, java_number, without_names
 from zkd.telemetry.status.answers import (
     DEFAULT_TRACE_MASK,
     Connection,
@@ -68,28 +67,15 @@ CONNECTION_BUCKET_MS = 10_000
 _PARTS: Mapping[str, frozenset[Part]] = {
     "conf": frozenset({"sizes", "ensemble"}),
     "cons": frozenset({"connections"}),
-    "crst": frozenset(),
     "dirs": frozenset({"sizes"}),
     "dump": frozenset({"sessions", "ephemerals", "connections"}),
-    "envi": frozenset(),
-    "gtmk": frozenset(),
     "hash": frozenset({"digests"}),
     "info": frozenset({"metrics", "sizes"}),
-    "isro": frozenset(),
-    "lead": frozenset(),
     "mntr": frozenset({"metrics"}),
-    "ruok": frozenset(),
-    "srst": frozenset(),
-    "srvr": frozenset(),
     "stat": frozenset({"connections"}),
-    "stmk": frozenset(),
-    "uptm": frozenset(),
     "wchc": frozenset({"watches"}),
     "wchp": frozenset({"watches"}),
-    "wchs": frozenset(),
 }
-WORDS: Final[frozenset[str]] = frozenset(_PARTS)
-
 WITHOUT_GATHERING = frozenset({"ruok", "envi"})
 """Answered at once by the front-end that is asked, whatever the other processes do."""
 
@@ -101,14 +87,14 @@ def parts(word: str) -> frozenset[Part]:
     sessions, ephemerals, digests, ensemble (peer). Gather no more: they cost as much as they are
     long.
     """
-    return _PARTS[word]
+    return _PARTS.get(word, frozenset())
 
 
 def allowed(word: str, config: Config, peer_address: str, *, stranger: bool = False) -> bool:
     """Whether a client at this numeric address may send this word.
 
     `4lw.commands.whitelist` counts for everybody; without that key the harmless words are for
-    loopback alone (`zkd.config` has the rule). `stranger`: see `zkd.config.words.is_stranger`.
+    loopback alone (`zkd.config` has the rule). `stranger`: see `zkd.config.logins.is_stranger`.
     """
     if stranger and word in withheld_from_strangers(config):
         return False
@@ -284,14 +270,6 @@ def socket_address(address: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def _crst(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
-    return ["Connection stats reset."]
-
-
-def _srst(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
-    return ["Server stats reset."]
-
-
 def _conf(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
     data_size, log_size = gathered.sizes
     yield f"clientPort={config.listen_port}"
@@ -354,7 +332,7 @@ def _dump(gathered: Gathered, peer: Peer, config: Config) -> Iterable[Line]:
 
 
 def _session_expiries(sessions: Iterable[Session]) -> list[tuple[int, str]]:
-    return [(one["expires_ms"], hexadecimal(one["sid"])) for one in sessions]
+    return [(session["expires_ms"], hexadecimal(session["sid"])) for session in sessions]
 
 
 def _connection_expiries(gathered: Gathered) -> Iterable[tuple[int, str]]:
@@ -493,13 +471,13 @@ _UNBOUNDED = frozenset({"cons", "dump", "wchc", "wchp"})
 _RENDERERS: Mapping[str, Callable[[Gathered, Peer, Config], Iterable[Line]]] = {
     "conf": _conf,
     "cons": _cons,
-    "crst": _crst,
+    "crst": lambda *_: ["Connection stats reset."],
     "dirs": _dirs,
     "dump": _dump,
     "hash": _hash,
     "info": _info,
     "lead": _lead,
-    "srst": _srst,
+    "srst": lambda *_: ["Server stats reset."],
     "srvr": _server,
     "stat": _stat,
     "uptm": _uptm,
@@ -507,6 +485,7 @@ _RENDERERS: Mapping[str, Callable[[Gathered, Peer, Config], Iterable[Line]]] = {
     "wchp": _wchp,
     "wchs": _wchs,
 }
+WORDS: Final = frozenset({*_RENDERERS, "envi", "gtmk", "isro", "mntr", "ruok", "stmk"})
 
 
 # -- what Java prints differently ----------------------------------------------------------------

@@ -134,9 +134,9 @@ def identity_in(data: bytes | None) -> str | None:
 
 def related_paths(path: str, children: Sequence[Znode]) -> list[str]:
     """The other znodes whose children `lock_of` needs for a semaphore; empty for other recipes."""
-    if {one.name for one in children} in ({"leases"}, {"leases", "locks"}):
+    if {child.name for child in children} in ({"leases"}, {"leases", "locks"}):
         return [_join(path, "leases"), _join(path, "locks")]
-    if children and all(one.owner and _KAZOO_LEASE.fullmatch(one.name) for one in children):
+    if children and all(child.owner and _KAZOO_LEASE.fullmatch(child.name) for child in children):
         return [path + _KAZOO_QUEUE]
     return []
 
@@ -157,14 +157,14 @@ def lock_of(
         return Lock(path, SINGLE, (holder,), ())
     others = related_paths(path, children)
     if not others:
-        return _queue(path, (one for one in children if _may_be_sequential(one, znode)))
+        return _queue(path, (child for child in children if _may_be_sequential(child, znode)))
     if len(others) == 1 and related is not None and others[0] not in related:
         return None  # kazoo's DoubleBarrier has such children, too
     queue = _queue(others[-1], (related or {}).get(others[-1], ()))
     waiting = (*queue.holders, *queue.waiters) if queue else ()
-    waiters = tuple(replace(one, mode="lease") for one in waiting)
+    waiters = tuple(replace(waiter, mode="lease") for waiter in waiting)
     if len(others) == 1:
-        oldest_first = sorted(children, key=lambda one: one.created_ms)
+        oldest_first = sorted(children, key=lambda child: child.created_ms)
         return Lock(path, "kazoo semaphore", _leases(path, oldest_first), waiters)
     leases = _leases(others[0], in_order((related or {}).get(others[0], ())))
     if not leases:
@@ -187,15 +187,15 @@ def _may_be_sequential(child: Znode, parent: Znode) -> bool:
 
 def _queue(path: str, children: Iterable[Znode]) -> Lock | None:
     """The lock that is made of the sequential children of a znode."""
-    queue = [one for one in in_order(children) if may_contend(_join(path, one.name))]
+    queue = [child for child in in_order(children) if may_contend(_join(path, child.name))]
     if not queue:
         return None
-    stems = [one.name[:-10] for one in queue]
+    stems = [child.name[:-10] for child in queue]
     recipe = next((name for ending, name, _ in _ENDINGS if any(map(ending.search, stems))), QUEUE)
     exclusive = "write" if "read-write" in recipe else "exclusive"
     contenders = [
-        Contender(_join(path, one.name), one.owner, one.created_ms, _mode(stem) or exclusive)
-        for one, stem in zip(queue, stems, strict=True)
+        Contender(_join(path, child.name), child.owner, child.created_ms, _mode(stem) or exclusive)
+        for child, stem in zip(queue, stems, strict=True)
     ]
     # No client waits for Hive's SEMI_SHARED. (`ZooKeeperHiveLockManager.lockPrimitive`)
     start = next((n for n, stem in enumerate(stems) if stem != "LOCK-SEMI_SHARED-"), 0)
@@ -207,8 +207,8 @@ def _queue(path: str, children: Iterable[Znode]) -> Lock | None:
     holders, waiters = contenders[:held], contenders[held:]
     if recipe == "Curator read-write lock" and first.mode == "write":
         # A writer that also takes the read lock gives that znode the number of its write lock.
-        own = [one for one in waiters if one.path[-10:] == first.path[-10:]]
-        holders, waiters = holders + own, [one for one in waiters if one not in own]
+        own = [waiter for waiter in waiters if waiter.path[-10:] == first.path[-10:]]
+        holders, waiters = holders + own, [waiter for waiter in waiters if waiter not in own]
     return Lock(path, recipe, tuple(holders), tuple(waiters))
 
 
@@ -218,10 +218,10 @@ def in_order(children: Iterable[Znode]) -> list[Znode]:
     A persistent znode counts only with the name of a lock.
     """
     numbered = [
-        (int(match[2]), _mode(match[1]) == "read", one.name, one)
-        for one in children
-        if (match := _SEQUENCE.fullmatch(one.name))
-        and (one.owner or PERSISTENT_CONTENDER.fullmatch(one.name))
+        (int(match[2]), _mode(match[1]) == "read", child.name, child)
+        for child in children
+        if (match := _SEQUENCE.fullmatch(child.name))
+        and (child.owner or PERSISTENT_CONTENDER.fullmatch(child.name))
     ]
     return [entry[-1] for entry in sorted(numbered, key=lambda entry: entry[:-1])]
 
@@ -234,7 +234,8 @@ def _mode(stem: str) -> str:
 
 def _leases(path: str, leases: Iterable[Znode]) -> tuple[Contender, ...]:
     return tuple(
-        Contender(_join(path, one.name), one.owner, one.created_ms, "lease") for one in leases
+        Contender(_join(path, child.name), child.owner, child.created_ms, "lease")
+        for child in leases
     )
 
 

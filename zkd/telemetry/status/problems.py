@@ -158,7 +158,8 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
     elif seen.role in _LEADERLESS:
         action = "Start a majority of the voting servers, and check the network between them."
         since_ms = contacts_in(seen.events, seen.time_ms).leaderless_since_ms
-        yield Problem(CRITICAL, "no_leader", _outage(seen), action, "quorum-loss", None, since_ms)
+        text = _outage(seen, because)
+        yield Problem(CRITICAL, "no_leader", text, action, "quorum-loss", None, since_ms)
     elif seen.reason == STALE:
         text = f"This server refuses all clients{because}"
         action = "Check the bandwidth of the line to the leader, or raise `observer.maxStaleness`."
@@ -183,7 +184,7 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
         yield Problem(WARNING, "complaint", text, "Correct the cause.", None)
 
 
-def _outage(seen: Symptoms) -> str:
+def _outage(seen: Symptoms, because: str) -> str:
     """Say what the clients of a server without a leader get, and which voters are missing."""
     if seen.role == "read-only":
         service = "serves only reads, to clients that allow read-only mode"
@@ -191,19 +192,19 @@ def _outage(seen: Symptoms) -> str:
         service = "refuses new clients; connected clients can only read old data"
     else:
         service = "serves no clients"
-    voters = [one for one in seen.members if one["voter"]]
-    down = [str(one["id"]) for one in voters if one["role"] == "down" and not one["self"]]
+    voters = [member for member in seen.members if member["voter"]]
+    down = [
+        str(member["id"]) for member in voters if member["role"] == "down" and not member["self"]
+    ]
     if down and 2 * len(down) >= len(voters) and not _has_leader(seen):
         who = f"servers {', '.join(down[:-1])} and {down[-1]} are" if down[1:] else ""
         text = f"There is no quorum: {who or f'server {down[0]} is'} not responding."
-        return f"{text} This server {service}" + (f": {seen.reason}." if seen.reason else ".")
-    return f"This server has no leader and {service}" + (
-        f": {seen.reason}." if seen.reason else "."
-    )
+        return f"{text} This server {service}{because}"
+    return f"This server has no leader and {service}{because}"
 
 
 def _has_leader(seen: Symptoms) -> bool:
-    return any(one["role"] == "leader" for one in seen.members)
+    return any(member["role"] == "leader" for member in seen.members)
 
 
 def _of_data(seen: Symptoms) -> Iterator[Problem]:
@@ -228,35 +229,35 @@ def _of_data(seen: Symptoms) -> Iterator[Problem]:
 
 
 def _of_members(seen: Symptoms) -> Iterator[Problem]:
-    voters = [one for one in seen.members if one["voter"]]
-    absent = sum(one["serving"] is False for one in voters)
+    voters = [member for member in seen.members if member["voter"]]
+    absent = sum(member["serving"] is False for member in voters)
     has_leader = _has_leader(seen)
     has_stopped = seen.role in _LEADERLESS and not has_leader
     if absent and len(voters) - absent == len(voters) // 2 + 1 and not has_stopped:
         text = "The ensemble stops if one more voting server fails."
         action = "Bring the missing servers back before you restart another one."
         yield Problem(CRITICAL, "quorum_at_risk", text, action, "quorum-loss")
-    for one in seen.members:
-        name = "This server" if one["self"] else f"Server {one['id']}"
-        if (one["lag"] or 0) > LAG_MAX:
-            text = f"{name} is {one['lag']:,} transactions behind the leader."
+    for member in seen.members:
+        name = "This server" if member["self"] else f"Server {member['id']}"
+        if (member["lag"] or 0) > LAG_MAX:
+            text = f"{name} is {member['lag']:,} transactions behind the leader."
             action = "Check its disk and its network."
-            yield Problem(WARNING, "member_lags", text, action, "slow-writes", one["id"])
-        if one["self"]:
+            yield Problem(WARNING, "member_lags", text, action, "slow-writes", member["id"])
+        if member["self"]:
             continue
-        where = one["id"], one.get("absent_since_ms")
-        if one["role"] == "down":
+        where = member["id"], member.get("absent_since_ms")
+        if member["role"] == "down":
             text, action = f"{name} is not responding.", "Start it, or replace its machine."
             yield Problem(WARNING, "member_down", text, action, "machine-replaced", *where)
-        elif one["serving"] is False and has_leader:
+        elif member["serving"] is False and has_leader:
             text = f"{name} is not serving clients."
             action = "Check its log: it may still be copying the leader's data."
             yield Problem(WARNING, "member_not_serving", text, action, "slow-start", *where)
-        if ahead_ms := one.get("clock_ahead_ms"):
-            text = f"The {describe_clock(one['id'], ahead_ms)}."
+        if ahead_ms := member.get("clock_ahead_ms"):
+            text = f"The {describe_clock(member['id'], ahead_ms)}."
             action = "Run NTP on both. Events and slow requests have the times of their own server."
-            yield Problem(WARNING, "clock_skew", text, action, None, one["id"])
-        yield from _of_disk(name, one["disk_free_bytes"], one["id"])
+            yield Problem(WARNING, "clock_skew", text, action, None, member["id"])
+        yield from _of_disk(name, member["disk_free_bytes"], member["id"])
 
 
 def _of_disk(name: str, free: float | None, member: int | None) -> Iterator[Problem]:
@@ -280,7 +281,7 @@ def _of_resources(seen: Symptoms) -> Iterator[Problem]:
         return min(_by_label(seen, name).values(), default=inf)
 
     metrics = seen.metrics
-    own_id = next((one["id"] for one in seen.members if one["self"]), None)
+    own_id = next((member["id"] for member in seen.members if member["self"]), None)
     yield from _of_disk("This server", least("zkd_disk_free_bytes"), own_id)
     has_trend = (seen.uptime_ms or metrics.get("uptime", inf)) >= TREND_AFTER_S * 1000
     if has_trend and (left_s := least("zkd_disk_full_seconds")) < DISK_FULL_SOON_S:
@@ -367,7 +368,9 @@ def _of_load(seen: Symptoms) -> Iterator[Problem]:
 def _count(seen: Symptoms, event: str, within_s: int) -> int:
     """Count the events of one name in the last seconds."""
     since_ms = seen.time_ms - within_s * 1000
-    return sum(one.count for one in seen.events if one.event == event and one.until_ms >= since_ms)
+    return sum(
+        entry.count for entry in seen.events if entry.event == event and entry.until_ms >= since_ms
+    )
 
 
 def _by_label(seen: Symptoms, name: str) -> Mapping[str, float]:

@@ -14,9 +14,8 @@ from tests.harness.certificates import by_openssl, client_context, handshake, ro
 from zkd import config
 from zkd.base.errors import OperatorError
 from zkd.config.tls.authority import now
-from zkd.config.tls.contexts import server_context
+from zkd.config.tls.contexts import Set, server_context
 from zkd.config.tls.examine import examine, share_a_ca
-from zkd.config.tls.sets import Set
 from zkd.ops.client.tls import Tls
 
 Side = Callable[[Path, Path], object]

@@ -22,7 +22,7 @@ from tests.harness.certificates import (
     trust_as,
 )
 from zkd.base.errors import OperatorError
-from zkd.config.tls import ciphers, contexts
+from zkd.config.tls import contexts
 from zkd.config.tls.contexts import Stores, server_context
 
 
@@ -255,7 +255,7 @@ def test_names_of_cipher_suites() -> None:
     known = DHE | {line.split()[0]: line.split()[2] for line in listed.splitlines()}
     pairs = [pair for pair in known.items() if not re.search("anon|PSK|SRP|ARIA", pair[0])]
     assert len(pairs) > 60
-    wrong = [(a, b, ciphers.openssl_name(a)) for a, b in pairs if ciphers.openssl_name(a) != b]
+    wrong = [(a, b, contexts.openssl_name(a)) for a, b in pairs if contexts.openssl_name(a) != b]
     assert not wrong
 
 

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from zkd.plugins.api import HistogramValue, MetricFamily, SummaryValue
-from zkd.plugins.families import is_sound
+from zkd.plugins.provider_metrics import is_sound
 from zkd.server.admin.metrics import CounterTotals, as_families
 from zkd.server.storage.metrics import seconds_left
 from zkd.telemetry.metrics.instruments import Histogram, Sizes, Summary, SummarySet

@@ -15,6 +15,7 @@ from zkd.base.sasl import users as users_file
 from zkd.base.system.service_user import SERVICE_CONFIGS
 from zkd.config import dynamic_files, properties
 from zkd.config.reader import is_dynamic
+from zkd.config.resolve import JAVA_PROVIDERS
 from zkd.config.risks import grade, risks
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, PeerAddress, ServerLine
 from zkd.ops.ensemble.secured import directory as files_in
@@ -22,7 +23,6 @@ from zkd.ops.ensemble.secured import names, texts
 from zkd.ops.ensemble.secured.contents import EnsembleFiles, Files, below, new_secrets
 from zkd.ops.ensemble.secured.texts import Choices
 from zkd.ops.local.units import STATE
-from zkd.plugins.loader import JAVA_PROVIDERS
 
 _ID_MAX = 255
 

@@ -17,6 +17,7 @@ from zkd.base.system import textfiles
 from zkd.base.system.files import replacing
 from zkd.config import Config, ConfigError, Level, dynamic_files, properties
 from zkd.config.logins import client_schemes
+from zkd.config.resolve import JAVA_PROVIDERS
 from zkd.config.servers import Membership
 from zkd.config.tls import authority
 from zkd.config.tls.examine import certificates, dates
@@ -103,9 +104,7 @@ def _refuse_unusable_logins(config: Config, places: Mapping[str, Path], where: P
     plugins = check_plugins(raw)
     if errors := [finding for finding in plugins.findings if finding.level is Level.ERROR]:
         raise ConfigError(errors, str(where))
-    schemes = {provider.item.scheme for provider in plugins.providers} | {
-        *loader.JAVA_PROVIDERS.values()
-    }
+    schemes = {provider.item.scheme for provider in plugins.providers} | {*JAVA_PROVIDERS.values()}
     if unknown := sorted(client_schemes(config) - schemes):
         mend = "list the schemes of the plugins in enforce.auth.schemes"
         raise OperatorError(f"no plugin provides the scheme {unknown[0]}", str(where), mend)

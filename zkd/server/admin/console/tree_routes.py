@@ -23,7 +23,6 @@ from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.visibility import Homes
 from zkd.storage.treefile.reader import Node, TreeReader
 from zkd.storage.treefile.schema import join
-from zkd.telemetry.audit.sinks import PERMISSIONS
 from zkd.tree import ephemeral, quota
 from zkd.tree import stat as stats
 from zkd.tree.paths import ROOT
