@@ -19,7 +19,7 @@ from zkd.cli.serve import USAGE as SERVE_USAGE
 from zkd.config import document
 from zkd.ops.sql.execution import all_views
 from zkd.server.admin.web.commands import COMMANDS
-from zkd.telemetry.metrics.table import TABLE, Kind
+from zkd.telemetry.metrics.table import TABLE, MetricType
 from zkd.telemetry.status.four_letter_words import WORDS
 
 DOCS = Path(__file__).parents[2] / "docs"
@@ -173,10 +173,10 @@ _WORDS_ALONE = {
     "info": "Server and ensemble ID, totals and digest mismatches, for `zkd status`.",
     "uptm": "The time since the server started, in seconds.",
 }
-_KINDS = {Kind.TALLY: "gauge", Kind.DERIVED: "gauge", Kind.BASIC: "summary",
-          Kind.ADVANCED: "summary with quantiles", Kind.BASIC_SET: "summary",
-          Kind.ADVANCED_SET: "summary with quantiles", Kind.GAUGE_SET: "gauge",
-          Kind.COUNTER_SET: "counter", Kind.HISTOGRAM_SET: "histogram"}  # fmt: skip
+_KINDS = {MetricType.TALLY: "gauge", MetricType.DERIVED: "gauge", MetricType.BASIC: "summary",
+          MetricType.ADVANCED: "summary with quantiles", MetricType.BASIC_SET: "summary",
+          MetricType.ADVANCED_SET: "summary with quantiles", MetricType.GAUGE_SET: "gauge",
+          MetricType.COUNTER_SET: "counter", MetricType.HISTOGRAM_SET: "histogram"}  # fmt: skip
 
 
 def _admin_commands() -> str:
@@ -195,7 +195,7 @@ def _metrics() -> str:
     """A row for each metric, then one sentence with the metrics that no process feeds."""
     rows, zero = ["", "| Metric | Type | Description |", "|---|---|---|"], []
     for spec in sorted((spec for spec in TABLE if not spec.hidden), key=lambda spec: spec.name):
-        if spec.kind is Kind.DERIVED or set(spec.feeds) & set("fpsa"):
+        if spec.kind is MetricType.DERIVED or set(spec.feeds) & set("fpsa"):
             kind = _KINDS.get(spec.kind, spec.kind.value)
             label = spec.label and f", label `{spec.label}`"
             rows.append(f"| `{spec.name}` | {kind}{label} | {spec.help} |")

@@ -11,7 +11,7 @@ from zkd import config as configuration
 from zkd.base.escape import printable
 from zkd.cli import options, tables
 from zkd.ops.client.target import Target
-from zkd.plugins.inventory import Row, rows
+from zkd.plugins.inventory import PluginRow, rows
 from zkd.plugins.loader import unclaimed
 
 
@@ -45,7 +45,7 @@ def plugins(target: Target, as_json: bool, json_object: bool) -> None:
         raise SystemExit(1)
 
 
-def _print(listed: Sequence[Row]) -> None:
+def _print(listed: Sequence[PluginRow]) -> None:
     cells = [
         (row.plugin, f"{row.distribution} {row.version}", ", ".join(row.processes), row.state,
          ", ".join(row.offers))

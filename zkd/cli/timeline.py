@@ -17,7 +17,7 @@ from zkd.ops.client.target import Target
 from zkd.ops.diagnosis.events import events_of
 from zkd.telemetry.logs.event_feed import KINDS
 from zkd.telemetry.logs.format import stamp
-from zkd.telemetry.status.events import Event
+from zkd.telemetry.status.events import TimelineEvent
 
 _COLOURS: Final = {"warning": "yellow", "error": "red"}
 _MISDATED: Final = " (dated in the future: the clock was set back)"
@@ -78,7 +78,7 @@ def timeline(
         click.echo("no events found", err=True)
 
 
-def as_markdown(events: Iterable[Event]) -> str:
+def as_markdown(events: Iterable[TimelineEvent]) -> str:
     """Format the events as a table, in which names that clients chose have no effect."""
     lines = ["| time (UTC) | server | kind | severity | what happened |", "|---|---|---|---|---|"]
     for event in events:
@@ -90,7 +90,7 @@ def as_markdown(events: Iterable[Event]) -> str:
     return "\n".join(lines)
 
 
-def _print(events: Sequence[Event]) -> None:
+def _print(events: Sequence[TimelineEvent]) -> None:
     width = max(len(printable(event.server)) for event in events)
     room = terminal.columns()
     for event in events:
@@ -102,11 +102,11 @@ def _print(events: Sequence[Event]) -> None:
         click.secho(line, fg=_COLOURS.get(event.severity))
 
 
-def _text(event: Event) -> str:
+def _text(event: TimelineEvent) -> str:
     return event.text + _MISDATED * event.misdated
 
 
-def _time(event: Event) -> str:
+def _time(event: TimelineEvent) -> str:
     return stamp(event.time_ms / 1000).replace("T", " ").removesuffix("Z")
 
 

@@ -14,7 +14,7 @@ from zkd.config.loader import read_members
 from zkd.config.tls import ca_directory
 from zkd.config.tls.authority import DAYS
 from zkd.config.tls.ca_directory import CA_CERTIFICATE, CA_KEY
-from zkd.config.tls.examine import Finding
+from zkd.config.tls.examine import TlsFinding
 from zkd.ops.client.target import Target
 from zkd.ops.ensemble.secured.directory import certificates_in
 from zkd.ops.local.service_files import store_findings
@@ -130,7 +130,7 @@ def check(target: Target, hosts: tuple[str, ...], as_json: bool) -> None:
         raise SystemExit(1)
 
 
-def _print(prefix: str, findings: Sequence[Finding]) -> None:
+def _print(prefix: str, findings: Sequence[TlsFinding]) -> None:
     click.echo(f"{prefix}*: {'no problems found' if not findings else ''}".rstrip())
     for finding in findings:
         click.echo(f"  {'error' if finding.wrong else 'warning'}: {printable(finding.what)}")

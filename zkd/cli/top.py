@@ -32,8 +32,8 @@ from zkd.ops.diagnosis.readings import ANSWER_S
 from zkd.ops.diagnosis.watcher import Watcher
 from zkd.ops.local.members import TIMEOUT_S
 from zkd.telemetry.logs.format import stamp
-from zkd.telemetry.status.events import Event
-from zkd.telemetry.status.top import Row, TopLists
+from zkd.telemetry.status.events import TimelineEvent
+from zkd.telemetry.status.top import TopLists, TopRow
 
 KEY_WAIT_S: Final = 0.1
 ONCE_LINES: Final = 60
@@ -276,21 +276,21 @@ def _lists(figures: Figures, top: TopLists, width: int, room: int, steady: bool)
     return lines
 
 
-def _busy(rows: Sequence[Row]) -> Pairs:
+def _busy(rows: Sequence[TopRow]) -> Pairs:
     return [(_name(row), _count(row.per_second)) for row in rows if row.per_second]
 
 
-def _name(row: Row) -> str:
+def _name(row: TopRow) -> str:
     servers = f" @{','.join(map(str, row.servers))}" if row.servers else ""
     return f"{row.name}{' and below' * row.subtree}{servers}"
 
 
-def _server(event: Event, figures: Figures) -> str:
+def _server(event: TimelineEvent, figures: Figures) -> str:
     is_named = figures.included_members
     return f" @{printable(event.server.removeprefix('server '))}" if is_named else ""
 
 
-def _slow(event: Event, figures: Figures) -> tuple[str, str]:
+def _slow(event: TimelineEvent, figures: Figures) -> tuple[str, str]:
     fields = event.fields
     times = f" ({event.count}x)" if event.count > 1 else ""
     request = f"{op_name(str(fields.get('op')))} {fields.get('path')}{times}"

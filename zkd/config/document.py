@@ -6,7 +6,7 @@ import textwrap
 from collections.abc import Iterator
 
 from zkd.config import keys
-from zkd.config.key import Action, Key
+from zkd.config.key import Key, KeyAction
 from zkd.config.keys import is_pending
 
 _WIDTH = 96
@@ -37,7 +37,7 @@ def markdown() -> str:
 
 
 def _is_ignored(key: Key) -> bool:
-    return key.action is Action.IGNORE or is_pending(key)
+    return key.action is KeyAction.IGNORE or is_pending(key)
 
 
 def _sections() -> Iterator[tuple[str, list[Key]]]:
@@ -64,7 +64,7 @@ def _markdown_row(key: Key) -> str:
     default = key.shown_default() or "none"
     if key.apache:
         default += f" (Apache ZooKeeper: {key.apache})"
-    remark = f"Not supported. {key.note}" if key.action is Action.REFUSE else key.note
+    remark = f"Not supported. {key.note}" if key.action is KeyAction.REFUSE else key.note
     reload = "yes" if key.reloadable else "no"
     return _row(names, key.kind.name, default, reload, f"{key.help} {remark}".rstrip())
 

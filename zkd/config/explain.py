@@ -11,7 +11,7 @@ from operator import attrgetter
 from typing import Any
 
 from zkd.config import keys
-from zkd.config.key import Action, Key
+from zkd.config.key import Key, KeyAction
 from zkd.config.keys import is_pending
 from zkd.config.loader import Examination
 from zkd.config.model import Config
@@ -83,10 +83,10 @@ def _members(config: Config) -> Iterator[KeyRow]:
 
 def what_zkd_does(key: Key) -> str:
     """Applied, ignored ... and the note that explains it."""
-    if key.action is not Action.REFUSE and is_pending(key):
-        return f"{Action.IGNORE}: {key.note}"
-    if key.action is Action.APPLY or (key.own and not key.note):
+    if key.action is not KeyAction.REFUSE and is_pending(key):
+        return f"{KeyAction.IGNORE}: {key.note}"
+    if key.action is KeyAction.APPLY or (key.own and not key.note):
         return "applied"
-    if key.action is Action.OWN:
+    if key.action is KeyAction.OWN:
         return f"applied. {key.note}"
     return f"{key.action}: {key.note}"

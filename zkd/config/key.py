@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
 
-from zkd.config.kinds import TEXT, Kind
+from zkd.config.kinds import TEXT, ValueKind
 
 
-class Action(StrEnum):
+class KeyAction(StrEnum):
     """What zkd does with a key."""
 
     APPLY = "applied"
@@ -56,13 +56,13 @@ class Key:
     """
 
     name: str
-    kind: Kind
+    kind: ValueKind
     help: str
     default: Any = None
     default_text: str = ""
     attribute: str = ""
     section: str = ""
-    action: Action = Action.APPLY
+    action: KeyAction = KeyAction.APPLY
     aliases: tuple[str, ...] = ()
     note: str = ""
     apache: str = ""
@@ -88,7 +88,7 @@ class Key:
         return "" if self.default is None else self.kind.show(self.default)
 
 
-def setting(name: str, kind: Kind, default: Any, help: str, **row: Any) -> Any:
+def setting(name: str, kind: ValueKind, default: Any, help: str, **row: Any) -> Any:
     """A dataclass field that carries its `Key`; `row` as the fields of `Key`.
 
     `raised_to=N` makes N the minimum, and every lower number counts as N. A key that is unset by
@@ -100,16 +100,16 @@ def setting(name: str, kind: Kind, default: Any, help: str, **row: Any) -> Any:
         row.setdefault("default_text", "none")
     key = Key(name, kind, help, default, **row)
     if key.note and "action" not in row and not key.own:
-        key = dataclasses.replace(key, action=Action.OWN)
+        key = dataclasses.replace(key, action=KeyAction.OWN)
     return dataclasses.field(default=default, repr=not key.secret, metadata={"key": key})
 
 
-def own(name: str, kind: Kind, default: Any, help: str, **row: Any) -> Any:
+def own(name: str, kind: ValueKind, default: Any, help: str, **row: Any) -> Any:
     """A key that only zkd has: lowercase, with dots."""
     return setting(name, kind, default, help, own=True, **row)
 
 
-def pattern(name: str, kind: Kind, help: str, **row: Any) -> Any:
+def pattern(name: str, kind: ValueKind, help: str, **row: Any) -> Any:
     """A key whose name ends in `*`; the attribute maps the rest of the name to the value.
     The values may contain secrets, so `repr` omits them."""
     row.setdefault("default_text", "none")

@@ -1,6 +1,6 @@
 """Types of configuration values, with their parsers and formatters.
 
-A `Kind` reads text into a value and raises ValueError with a sentence for a person; what Apache
+A `ValueKind` reads text into a value or raises ValueError with a sentence for a person; what Apache
 ZooKeeper would read differently or silently comes back as a remark beside the value. Units:
 durations are int milliseconds and sizes int bytes, whatever unit the key's bare number has there.
 """
@@ -47,7 +47,7 @@ class ParsedValue:
 
 
 @dataclass(frozen=True, slots=True)
-class Kind:
+class ValueKind:
     """`name` is for documents; `read` raises ValueError; `show` gives text that `read` accepts.
     A number above `most` counts as `most`, which timers, sums and SQLite's integers can hold."""
 
@@ -225,33 +225,33 @@ def show_bytes(value: Any) -> str:
     return str(size)
 
 
-TEXT = Kind("text", ParsedValue, str)
-ADDRESS = Kind("address", _address, str)
-SECRET = Kind("secret text", ParsedValue, lambda value: "***" if value else "")
-BOOL = Kind("true/false", _strict_bool, _show_bool)
-FLAG = Kind("true/false", _loose_bool, _show_bool)
-UNLESS_FALSE = Kind("true/false", _unless_false, _show_bool)
-YES_NO = Kind("yes/no", _yes_no("yes"), _show_yes_no)
-YES_UNLESS_NO = Kind("yes/no", _yes_no("no"), _show_yes_no)
-INT = Kind("number", _integer, str)
-REAL = Kind("real number", _real, str)
-PATH = Kind("path", _path, str)
-OPTIONAL_PATH = Kind("path", lambda text: _path(text) if text else ParsedValue(None), str)
-WORDS = Kind("list", lambda text: ParsedValue(split_words(text)), _show_words)
-SERVER_NUMBERS = Kind("server IDs", _server_numbers, _show_words)
-NETWORKS = Kind("networks", _networks, _show_words)
+TEXT = ValueKind("text", ParsedValue, str)
+ADDRESS = ValueKind("address", _address, str)
+SECRET = ValueKind("secret text", ParsedValue, lambda value: "***" if value else "")
+BOOL = ValueKind("true/false", _strict_bool, _show_bool)
+FLAG = ValueKind("true/false", _loose_bool, _show_bool)
+UNLESS_FALSE = ValueKind("true/false", _unless_false, _show_bool)
+YES_NO = ValueKind("yes/no", _yes_no("yes"), _show_yes_no)
+YES_UNLESS_NO = ValueKind("yes/no", _yes_no("no"), _show_yes_no)
+INT = ValueKind("number", _integer, str)
+REAL = ValueKind("real number", _real, str)
+PATH = ValueKind("path", _path, str)
+OPTIONAL_PATH = ValueKind("path", lambda text: _path(text) if text else ParsedValue(None), str)
+WORDS = ValueKind("list", lambda text: ParsedValue(split_words(text)), _show_words)
+SERVER_NUMBERS = ValueKind("server IDs", _server_numbers, _show_words)
+NETWORKS = ValueKind("networks", _networks, _show_words)
 
 
-def duration(bare: str = "ms") -> Kind:
+def duration(bare: str = "ms") -> ValueKind:
     """A time; a number without unit counts `bare` units. The value is int milliseconds."""
 
     def read(text: str) -> ParsedValue:
         return _number(text, _TIMES, _TIMES[bare], "a duration such as 500ms, 10s or 2h")
 
-    return Kind(f"duration ({bare})", read, show_ms, most=36_500 * DAY)
+    return ValueKind(f"duration ({bare})", read, show_ms, most=36_500 * DAY)
 
 
-def size(bare: str = "b") -> Kind:
+def size(bare: str = "b") -> ValueKind:
     """A size; a number without unit counts `bare` units (b, k, m). The value is int bytes."""
 
     def read(text: str) -> ParsedValue:
@@ -263,7 +263,7 @@ def size(bare: str = "b") -> Kind:
         text = show_bytes(value)
         return f"{text}B" if bare != "b" and text.isdigit() and text != "0" else text
 
-    return Kind(f"size ({shown})", read, show)
+    return ValueKind(f"size ({shown})", read, show)
 
 
 MS = duration()
@@ -271,7 +271,7 @@ BYTES = size()
 KILOBYTES = size("k")
 
 
-def choice(*words: str, aliases: Mapping[str, str] | None = None) -> Kind:
+def choice(*words: str, aliases: Mapping[str, str] | None = None) -> ValueKind:
     """One of `words`, in any case; `aliases` (lowercase) name some of them differently."""
     known = {word.lower(): word for word in words}
     known.update(aliases or {})
@@ -282,7 +282,7 @@ def choice(*words: str, aliases: Mapping[str, str] | None = None) -> Kind:
             raise ValueError(f"'{text}' is not one of {shown}")
         return ParsedValue(known[text.lower()])
 
-    return Kind(f"one of {shown}", read, str)
+    return ValueKind(f"one of {shown}", read, str)
 
 
 @dataclass(frozen=True, slots=True)
@@ -296,7 +296,7 @@ class Retention:
         return self.time_ms > 0 and self.size > 0
 
 
-def retention(default: Retention) -> Kind:
+def retention(default: Retention) -> ValueKind:
     """A time, a size, or both with a comma between them; what is left out is the default's. `0` and
     `off` keep nothing."""
     mend = "specify a duration, a size or both, such as 7d,1GB, or off"
@@ -324,4 +324,4 @@ def retention(default: Retention) -> Kind:
         size = show_bytes(value.size)
         return f"{show_ms(value.time_ms)},{size}{'B' * size.isdigit()}" if value else "off"
 
-    return Kind("duration,size", read, show)
+    return ValueKind("duration,size", read, show)

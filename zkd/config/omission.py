@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from zkd.config.kinds import Kind, ParsedValue, split_words
+from zkd.config.kinds import ParsedValue, ValueKind, split_words
 from zkd.tree.paths import ROOT, SYSTEM, SYSTEM_PREFIX, is_below, is_valid
 
 _MISTAKES: Final = (
@@ -53,4 +53,4 @@ def read_paths(text: str) -> tuple[str, ...]:
     return paths
 
 
-SUBTREES: Final = Kind("znode paths", lambda text: ParsedValue(read_paths(text)), ",".join)
+SUBTREES: Final = ValueKind("znode paths", lambda text: ParsedValue(read_paths(text)), ",".join)

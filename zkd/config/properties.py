@@ -29,7 +29,7 @@ _ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class Property:
     """One property; `line` is the number (from 1) of the natural line on which it starts."""
 
     key: str
@@ -38,7 +38,7 @@ class Entry:
 
 
 class BadProperty(ValueError):
-    """An escape that Java refuses. `line` as in `Entry`."""
+    """An escape that Java refuses. `line` as in `Property`."""
 
     def __init__(self, what: str, line: int) -> None:
         super().__init__(what)
@@ -51,9 +51,9 @@ def decode(data: bytes) -> str:
     return textfiles.decode(data)
 
 
-def parse(text: str) -> tuple[list[Entry], list[BadProperty]]:
+def parse(text: str) -> tuple[list[Property], list[BadProperty]]:
     """All properties in the order of the text, and the lines that cannot be read."""
-    entries: list[Entry] = []
+    entries: list[Property] = []
     bad: list[BadProperty] = []
     for line, logical in _logical_lines(text):
         try:
@@ -99,13 +99,13 @@ def _ends_in_odd_backslashes(line: str) -> bool:
     return (len(line) - len(line.rstrip("\\"))) % 2 == 1
 
 
-def _entry(logical: str, line: int) -> Entry:
+def _entry(logical: str, line: int) -> Property:
     rest = _KEY.sub("", logical, count=1)
     end = len(logical) - len(rest)
     rest = rest.lstrip(_BLANKS)
     if rest and rest[0] in "=:":
         rest = rest[1:].lstrip(_BLANKS)
-    return Entry(_unescape(logical[:end], line), _unescape(rest, line), line)
+    return Property(_unescape(logical[:end], line), _unescape(rest, line), line)
 
 
 def _unescape(text: str, line: int) -> str:

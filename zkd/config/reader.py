@@ -12,7 +12,7 @@ from typing import Any
 
 from zkd.config import keys, properties
 from zkd.config.findings import Finding, Level, UnknownKey
-from zkd.config.key import Action, Java, Key
+from zkd.config.key import Java, Key, KeyAction
 from zkd.config.kinds import java_number
 from zkd.config.servers import (
     Membership,
@@ -138,14 +138,14 @@ def _take(settings: Settings, line: GivenKey, *, overriding: bool) -> None:
         mend = f"to make it take effect, write {line.name.removeprefix(keys.PREFIX)}"
         settings.add(Level.WARNING, key.name, what, mend, line.where)
         return
-    if key.action is Action.IGNORE:
+    if key.action is KeyAction.IGNORE:
         what = f"{line.name} has no effect: {key.note}"
         lacks = key.protects and line.text.lower() == "true"
         settings.add(Level.WARNING if lacks else Level.NOTE, key.name, what, where=line.where)
         settings.raw[line.name] = line.text
         settings.where[line.name] = line.where
         return
-    if key.action is Action.REFUSE:
+    if key.action is KeyAction.REFUSE:
         what = f"{line.name} cannot be used: {key.help} {key.note}"
         _refuse(settings, key, Finding(Level.ERROR, key.name, what, line.where, "remove the key"))
         return

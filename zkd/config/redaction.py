@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from zkd.config import keys, properties
-from zkd.config.key import Action
+from zkd.config.key import KeyAction
 from zkd.config.kinds import TEXT
 from zkd.config.reader import is_dynamic
 
@@ -91,7 +91,7 @@ def is_harmless(name: str) -> bool:
         return False
     if bare.startswith("plugin."):
         return _HARMLESS_SETTING.fullmatch(bare) is not None
-    is_for_java = key.action in (Action.IGNORE, Action.REFUSE)
+    is_for_java = key.action in (KeyAction.IGNORE, KeyAction.REFUSE)
     return not (is_for_java and key.is_pattern and key.kind is TEXT)
 
 

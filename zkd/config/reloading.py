@@ -13,7 +13,7 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from zkd.config import keys
-from zkd.config.key import Action
+from zkd.config.key import KeyAction
 from zkd.config.model import Config
 
 PLUGIN: Final = "plugin."
@@ -38,7 +38,7 @@ def differences(old: Config, new: Config) -> tuple[ChangedSettings, tuple[str, .
     names: list[str] = []
     fixed: list[str] = []
     for key in keys.TABLE:
-        if not key.attribute or key.action in (Action.IGNORE, Action.REFUSE):
+        if not key.attribute or key.action in (KeyAction.IGNORE, KeyAction.REFUSE):
             continue
         read = attrgetter(key.attribute)
         value = read(new)

@@ -15,7 +15,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.system import cgroup
 from zkd.config import default_acls, keys, memory, needs, tenants
 from zkd.config.findings import Level
-from zkd.config.key import Action
+from zkd.config.key import KeyAction
 from zkd.config.keys import ENSEMBLE_ONLY, is_pending
 from zkd.config.kinds import INT_MAX, show_ms
 from zkd.config.reader import COMMAND_LINE, Settings
@@ -192,7 +192,7 @@ def _check_pending(settings: Settings, distributed: bool) -> None:
     names = []
     for name in settings.raw:
         key = keys.find(name)
-        if key is None or key.action in (Action.IGNORE, Action.REFUSE) or not is_pending(key):
+        if key is None or key.action in (KeyAction.IGNORE, KeyAction.REFUSE) or not is_pending(key):
             continue
         as_default = not key.is_pattern and settings.values.get(key.attribute) == key.default
         if not as_default and (distributed or key.section != ENSEMBLE_ONLY):

@@ -13,7 +13,7 @@ from enum import StrEnum
 from ipaddress import ip_network
 from typing import Final, TypeVar
 
-from zkd.config.kinds import Kind, ParsedValue
+from zkd.config.kinds import ParsedValue, ValueKind
 
 T = TypeVar("T")
 _SCHEME: Final = r"[A-Za-z][\w.-]*"
@@ -41,7 +41,7 @@ class Role(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class RoleMember:
     """One entry of a role, which is matched as an ACL entry is."""
 
     scheme: str
@@ -59,7 +59,7 @@ def split_entries(text: str) -> list[str]:
     return entries
 
 
-def parse_member(entry: str) -> Member:
+def parse_member(entry: str) -> RoleMember:
     """Raises ValueError with a sentence that lacks its subject."""
     found = _ENTRY.fullmatch(entry)
     if found is None or not found[2] or found[2][0].isspace():
@@ -81,7 +81,7 @@ def parse_member(entry: str) -> Member:
         raise ValueError("is not the subject of a certificate, such as x509:CN=ops,O=Example")
     if scheme == "ip" and not _prefix_length(id_):
         raise ValueError("matches every address; list the addresses of the role's members")
-    return Member(scheme, id_)
+    return RoleMember(scheme, id_)
 
 
 def _prefix_length(text: str) -> int:
@@ -102,10 +102,10 @@ def parse_entries(text: str, parse: Callable[[str], T]) -> tuple[T, ...]:
     return tuple(parsed)
 
 
-def _show(members: tuple[Member, ...]) -> str:
+def _show(members: tuple[RoleMember, ...]) -> str:
     return ",".join(f"{member.scheme}:{member.id}" for member in members)
 
 
-MEMBERS: Final = Kind(
+MEMBERS: Final = ValueKind(
     "identities", lambda text: ParsedValue(parse_entries(text, parse_member)), _show
 )

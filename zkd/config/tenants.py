@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from ipaddress import ip_network
 from typing import Any, NamedTuple
 
-from zkd.config.kinds import BYTES, INT, Kind, split_words
+from zkd.config.kinds import BYTES, INT, ValueKind, split_words
 from zkd.tree.paths import ROOT, SYSTEM, is_below, is_valid
 from zkd.tree.tenants import IP, Tenant, is_unproved
 
@@ -60,7 +60,7 @@ def _identity(word: str) -> tuple[str, str]:
     return scheme, str(ip_network(id_)) if scheme == IP else id_
 
 
-def _limit(kind: Kind) -> Callable[[str], int]:
+def _limit(kind: ValueKind) -> Callable[[str], int]:
     def read(text: str) -> int:
         value: int = kind.read(text).value
         if not 0 <= value < 1 << 62:

@@ -32,7 +32,7 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple, TypeVar
 
 from zkd.plugins.api import AuthProvider, Config, Identity, Origin
-from zkd.plugins.guard import Faults, Late, Limited, Provenance
+from zkd.plugins.guard import Late, Limited, PluginFaults, Provenance
 from zkd.plugins.loader import Loaded, PluginSet, required_auth
 from zkd.plugins.logins import SASL as SASL
 from zkd.plugins.logins import LoginCalls, as_identities
@@ -70,7 +70,7 @@ BUILT_IN: Final = frozenset({"world", "auth", "super", UNDECIDED})
 class _Slot:
     """One provider with its time limits and result cache."""
 
-    def __init__(self, loaded: Loaded[AuthProvider], faults: Faults, limit_s: float) -> None:
+    def __init__(self, loaded: Loaded[AuthProvider], faults: PluginFaults, limit_s: float) -> None:
         self.source: Provenance = loaded.source
         self.provider = loaded.item
         self.scheme = loaded.item.scheme

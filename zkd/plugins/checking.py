@@ -137,7 +137,7 @@ def _foreign(points: Iterable[EntryPoint]) -> list[EntryPoint]:
 def _gather(config: Config, points: list[EntryPoint], *, with_hooks: bool) -> loader.PluginSet:
     logging.getLogger("zkd.plugins").addHandler(logging.NullHandler())  # the findings say it all
 
-    def calls(plugin: loader.Installed, declares: bool) -> bool:
+    def calls(plugin: loader.InstalledPlugin, declares: bool) -> bool:
         return with_hooks and (declares or plugin.kind == "auth")
 
     imports = Imports(_end_if_frozen) if with_hooks else Imports()

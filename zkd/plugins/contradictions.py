@@ -14,7 +14,7 @@ from zkd.config.derived import serves_tls
 from zkd.config.findings import Finding, Level
 from zkd.config.logins import client_port_accepts, login_key
 from zkd.config.model import Config
-from zkd.config.roles import REQUIRE_ROLES, Member
+from zkd.config.roles import REQUIRE_ROLES, RoleMember
 from zkd.plugins.api import AuthProvider
 from zkd.plugins.loader import Loaded, overrides, required_auth
 from zkd.plugins.logins import SASL, super_identities
@@ -102,7 +102,7 @@ def _unreachable(config: Config, provided: set[str]) -> Iterator[Finding]:
                 yield _warning(key, f"{key}: nobody can log in with {entry}", mend)
 
 
-def _roles(config: Config) -> Mapping[str, tuple[Member, ...]]:
+def _roles(config: Config) -> Mapping[str, tuple[RoleMember, ...]]:
     return {
         "role.monitor": config.role_monitor,
         "role.backup": config.role_backup,

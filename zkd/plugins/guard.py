@@ -65,7 +65,7 @@ class _Stop(BaseException):
     """Raised inside a thread whose call has been abandoned."""
 
 
-class Faults:
+class PluginFaults:
     """A thread-safe counter of plugin errors that logs the 1st, 2nd, 4th, 8th, ... of each kind.
 
     `counts` maps (plugin, what) to a count. `what` is import, hook, raised, late, off, rubbish,

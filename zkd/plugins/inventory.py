@@ -21,7 +21,7 @@ _PROCESSES: dict[Role, str] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class PluginRow:
     """One plugin in the list.
 
     `state` is used, off (disabled or not configured) or refused. `offers` contains the names of
@@ -39,11 +39,11 @@ class Row:
     reason: str = ""
 
 
-def rows(config: Config) -> list[Row]:
+def rows(config: Config) -> list[PluginRow]:
     """Import the plugins, and return all that are installed or configured, in loading order."""
     offers: dict[str, list[str]] = {}
     refused: dict[str, str] = {}
-    missing: list[Row] = []
+    missing: list[PluginRow] = []
     installed = loader.installed(config)
     known = {plugin.source for plugin in installed}
     demands = {key: value for key, value in config.items() if key.startswith("authProvider.")}
@@ -58,7 +58,7 @@ def rows(config: Config) -> list[Row]:
             if misconfigured.isdisjoint(loader.required_auth({key: value})):
                 loader.demand({**others, key: value}, loaded)
         except OperatorError as error:
-            missing.append(Row(key, "auth", value, "-", False, (), "refused", (), error.what))
+            missing.append(PluginRow(key, "auth", value, "-", False, (), "refused", (), error.what))
     for kind in KINDS:
         for entry in loaded.of_kind(kind):
             names = offers.setdefault(str(entry.source), [])
@@ -82,7 +82,9 @@ def rows(config: Config) -> list[Row]:
     return listed + missing
 
 
-def _row(source: Provenance, kind: str, state: str, offers: tuple[str, ...], reason: str) -> Row:
+def _row(
+    source: Provenance, kind: str, state: str, offers: tuple[str, ...], reason: str
+) -> PluginRow:
     processes = tuple(text for role, text in _PROCESSES.items() if kind in KINDS_OF_ROLE[role])
     origin = (source.distribution, source.version, source.shipped)
-    return Row(source.plugin, kind, *origin, processes, state, offers, reason)
+    return PluginRow(source.plugin, kind, *origin, processes, state, offers, reason)

@@ -62,7 +62,7 @@ from zkd.plugins.api import (
     flag,
     settings,
 )
-from zkd.plugins.guard import Faults, Imports, Late, Provenance, described
+from zkd.plugins.guard import Imports, Late, PluginFaults, Provenance, described
 
 Role = Literal["frontend", "peer", "admin", "web", "snapshot", "traces"]
 
@@ -115,7 +115,7 @@ class Refusal:
 
 
 @dataclass(frozen=True, slots=True)
-class Installed:
+class InstalledPlugin:
     """The metadata of a plugin that is not imported yet. `module` is the entry point's value."""
 
     source: Provenance
@@ -135,7 +135,7 @@ class PluginSet:
     sinks: list[Loaded[AuditSink]] = field(default_factory=list)
     tracers: list[Loaded[TraceExporter]] = field(default_factory=list)
     refused: list[Refusal] = field(default_factory=list)
-    faults: Faults = field(default_factory=Faults)
+    faults: PluginFaults = field(default_factory=PluginFaults)
     declared: dict[str, Sequence[Setting]] = field(default_factory=dict)
     """The settings of each imported plugin that declares them, by the plugin's name."""
     off: list[Provenance] = field(default_factory=list)
@@ -186,14 +186,14 @@ class _WrongSettings(Exception):
         self.errors = errors
 
 
-def installed(config: Config, points: Iterable[EntryPoint] | None = None) -> list[Installed]:
+def installed(config: Config, points: Iterable[EntryPoint] | None = None) -> list[InstalledPlugin]:
     """Return all installed plugins without importing them, built-in first, then by name."""
     return [plugin for plugin, _ in _found(config, points)]
 
 
 def _found(
     config: Config, points: Iterable[EntryPoint] | None
-) -> list[tuple[Installed, EntryPoint]]:
+) -> list[tuple[InstalledPlugin, EntryPoint]]:
     points = list(entry_points(group=ENTRY_POINT_GROUP) if points is None else points)
     ours = {point.value for point in points if source_of(point).distribution == DISTRIBUTION}
     found = []
@@ -202,7 +202,7 @@ def _found(
             continue  # the same module, by the metadata that an older version has left
         kind = point.name.partition(".")[0]
         enabled = _wanted(point.name, kind, config)
-        found.append((Installed(source_of(point), kind, point.value, enabled), point))
+        found.append((InstalledPlugin(source_of(point), kind, point.value, enabled), point))
     return sorted(found, key=lambda pair: _rank(pair[0].source))
 
 
@@ -271,7 +271,7 @@ def check_required(config: Config, points: Iterable[EntryPoint] | None = None) -
     Reads only metadata, so the supervisor can call it before forking. `zkd config check` also uses
     it.
     """
-    found: dict[str, Installed] = {}
+    found: dict[str, InstalledPlugin] = {}
     for plugin in installed(config, points):
         found.setdefault(plugin.source.plugin, plugin)
     for name, key in required_auth(config).items():
@@ -359,7 +359,7 @@ def gather(
     *,
     limit_s: float = IMPORT_LIMIT_S,
     permissions: bool = True,
-    calls: Callable[[Installed, bool], bool] = lambda _plugin, _declares: True,
+    calls: Callable[[InstalledPlugin, bool], bool] = lambda _plugin, _declares: True,
     imports: Imports | None = None,
 ) -> PluginSet:
     """Load the plugins of these kinds as `load` does, but return all errors as refusals.
@@ -369,7 +369,7 @@ def gather(
     plugins = PluginSet()
     taken: dict[str, Provenance] = {}
 
-    def ask(plugin: Installed, point: EntryPoint) -> list[object]:
+    def ask(plugin: InstalledPlugin, point: EntryPoint) -> list[object]:
         name, module = point.name, _imported(point)
         declarations = _declarations(module)
         if declarations is not None:
@@ -421,7 +421,7 @@ def gather(
 
 
 def _load_one(
-    plugin: Installed, ask: Callable[[], list[object]], limit_s: float, imports: Imports
+    plugin: InstalledPlugin, ask: Callable[[], list[object]], limit_s: float, imports: Imports
 ) -> list[object]:
     """Run `ask`, which imports the plugin and calls its hook, in a helper thread."""
     name = plugin.source.plugin

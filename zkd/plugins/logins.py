@@ -31,7 +31,7 @@ from zkd.plugins.api import (
     Origin,
     Unavailable,
 )
-from zkd.plugins.guard import Faults
+from zkd.plugins.guard import PluginFaults
 from zkd.plugins.loader import Loaded
 
 LOGINS_MAX: Final = 16
@@ -93,7 +93,7 @@ class LoginCalls:
     cannot be interrupted, so the caller makes the call in a thread and limits its own wait.
     """
 
-    def __init__(self, faults: Faults, config: Config | None = None) -> None:
+    def __init__(self, faults: PluginFaults, config: Config | None = None) -> None:
         self._faults = faults
         self._super_identities = frozenset(super_identities(config or {}).values())
         self._active: dict[str, _Scheme] = {}

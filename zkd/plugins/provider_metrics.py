@@ -23,7 +23,7 @@ from zkd.plugins.api import (
     SummaryValue,
     Value,
 )
-from zkd.plugins.guard import Faults, Late, Limited
+from zkd.plugins.guard import Late, Limited, PluginFaults
 from zkd.plugins.loader import Loaded, PluginSet, overrides
 
 SETS: Final[dict[MetricKind, str]] = {
@@ -41,7 +41,7 @@ TROUBLE_MAX: Final = 500
 class _Source:
     """One provider that has metrics or reports trouble."""
 
-    def __init__(self, loaded: Loaded[AuthProvider], faults: Faults) -> None:
+    def __init__(self, loaded: Loaded[AuthProvider], faults: PluginFaults) -> None:
         self.scheme = loaded.item.scheme
         self._loaded = loaded
         self._faults = faults

@@ -21,7 +21,7 @@ that programs expect."""
 LOW_64: Final = (1 << 64) - 1
 
 
-class Sample(NamedTuple):
+class TracedRequest(NamedTuple):
     """One request that has been answered. It holds no data of a znode and no secret."""
 
     operation: str
@@ -46,7 +46,12 @@ class Sample(NamedTuple):
 
 
 def spans_of(
-    sample: Sample, moments: Mapping[str, float], *, id_prefix: int, server_id: int, clock_ns: int
+    sample: TracedRequest,
+    moments: Mapping[str, float],
+    *,
+    id_prefix: int,
+    server_id: int,
+    clock_ns: int,
 ) -> list[Span]:
     """The request's span, then one child for each hop of a write if its moments are known.
 
@@ -76,7 +81,7 @@ def spans_of(
     return [root, *children]
 
 
-def _attributes(sample: Sample, server_id: int) -> dict[str, str | int | bool]:
+def _attributes(sample: TracedRequest, server_id: int) -> dict[str, str | int | bool]:
     """The attributes of the request's span, omitting empty and zero values."""
     result = ERRORS.get(sample.error, str(sample.error))
     found: dict[str, str | int | bool] = {

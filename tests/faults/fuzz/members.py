@@ -25,7 +25,7 @@ from zkd.server.peer.wire.snapshot_child import FrameReader, FrameWriter
 from zkd.storage.apache.conversion import read_stream, write_stream
 from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.reader import TreeReader
-from zkd.telemetry.status.events import Event, text_without_paths
+from zkd.telemetry.status.events import TimelineEvent, text_without_paths
 from zkd.zab import inputs
 from zkd.zab.peer import QuorumPeer
 
@@ -166,7 +166,9 @@ def answer(data: bytes) -> None:
 
 def answers() -> Iterator[bytes]:
     fields = {"op": "getData", "path": "/a", "ms": 120.5, "client": "10.0.0.1:1", "session": "0x1"}
-    event = Event(TIME_MS, "slow", "warning", "slow", fields, "request.slow", "1", "f", 2, TIME_MS)
+    event = TimelineEvent(
+        TIME_MS, "slow", "warning", "slow", fields, "request.slow", "1", "f", 2, TIME_MS
+    )
     for found in (
         {"callers": CALLERS, "applied": 9, "records": True},
         {"pages": [{"server": 1, "after": 0, "upto": 9, "callers": CALLERS}]},

@@ -19,7 +19,7 @@ from tests.integration.logins.club import Site
 from zkd.base.errors import OperatorError
 from zkd.base.system import service_user, textfiles
 from zkd.base.system.service_user import ServiceUser
-from zkd.config.tls.stores import Store, read_identity
+from zkd.config.tls.stores import StoreFile, read_identity
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="files of another user need root")
 
@@ -139,7 +139,7 @@ def test_the_service_s_user_counts_before_there_are_data(
 def test_the_server_s_own_errors_name_the_chown(place: Path) -> None:
     key = place / "certs" / "client.pem"
     for read in (
-        lambda: read_identity(Store("ssl.keyStore", key, "")),
+        lambda: read_identity(StoreFile("ssl.keyStore", key, "")),
         lambda: textfiles.read(key),
     ):
         with as_nobody(), pytest.raises(OperatorError) as refused:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.harness import words
 from tests.harness.waiting import until
-from zkd.telemetry.metrics.table import BY_NAME, SETS, SUMMARIES, Kind
+from zkd.telemetry.metrics.table import BY_NAME, SETS, SUMMARIES, MetricType
 from zkd.testing.throwaway import Server
 
 HERE = Path(__file__).parent
@@ -85,7 +85,7 @@ def value(name: str, told: Mapping[str, float]) -> float:
     if spec.kind in SUMMARIES:
         return told[f"cnt_{name}"]
     if spec.kind in SETS:
-        start = "" if spec.kind in (Kind.GAUGE_SET, Kind.COUNTER_SET) else "cnt_"
+        start = "" if spec.kind in (MetricType.GAUGE_SET, MetricType.COUNTER_SET) else "cnt_"
         return sum(
             number
             for told_name, number in told.items()

@@ -14,7 +14,7 @@ from tests.harness.certificates import Authority, client_context, handshake, set
 from zkd.base.errors import OperatorError
 from zkd.cli.tls import tls
 from zkd.config.tls.contexts import Set, server_context
-from zkd.config.tls.examine import Finding, examine
+from zkd.config.tls.examine import TlsFinding, examine
 
 
 def now() -> datetime.datetime:
@@ -102,7 +102,7 @@ def ca(tmp_path: Path) -> Authority:
     return Authority(tmp_path)
 
 
-def found(key_store: Path, trust_store: Path, *hosts: str, mutual: bool = True) -> list[Finding]:
+def found(key_store: Path, trust_store: Path, *hosts: str, mutual: bool = True) -> list[TlsFinding]:
     one = Set("ssl.quorum.", settings(key_store, trust_store), hosts, mutual=mutual)
     return examine(one, now())
 

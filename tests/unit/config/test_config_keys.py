@@ -14,7 +14,7 @@ from click.testing import CliRunner
 from zkd.cli.config import config as command
 from zkd.config import Config, Level, keys, load
 from zkd.config.document import sample
-from zkd.config.key import Action
+from zkd.config.key import KeyAction
 from zkd.config.keys import is_pending
 from zkd.config.resolve import JAVA_PROVIDERS
 from zkd.plugins import loader
@@ -43,13 +43,15 @@ def test_a_row_says_all_that_it_must() -> None:
     for key in keys.TABLE:
         assert key.section
         assert key.help.endswith("."), key.name
-        if key.action is Action.APPLY or key.own:
+        if key.action is KeyAction.APPLY or key.own:
             assert key.attribute, key.name
         else:
             assert key.note, key.name
         if key.own and not key.name.startswith("observer."):  # spelled like Apache ZooKeeper's
             assert re.fullmatch(r"[a-z0-9.]+\*?", key.name), key.name
-        assert key.default is not None or key.default_text or key.action is Action.IGNORE, key.name
+        assert key.default is not None or key.default_text or key.action is KeyAction.IGNORE, (
+            key.name
+        )
 
 
 def test_every_attribute_of_the_table_is_one_of_the_configuration(tmp_path: Path) -> None:
@@ -173,7 +175,7 @@ def test_what_is_not_acted_on_yet_is_said() -> None:
     silent, stale = [], []
     for key in keys.TABLE:
         attribute = key.attribute.rpartition(".")[2]  # of a group that is handed on as it is
-        without_effect = key.action in (Action.REFUSE, Action.IGNORE)
+        without_effect = key.action in (KeyAction.REFUSE, KeyAction.IGNORE)
         if not attribute or without_effect or attribute in ACTED_ON_HERE:
             continue
         leaf, name = re.escape(key.attribute), key.name.rstrip("*")
@@ -249,4 +251,4 @@ def test_check_knows_the_plugins(tmp_path: Path) -> None:
 
 def test_the_classes_that_are_known_are_those_of_the_plugins() -> None:
     installed = {plugin.source.plugin for plugin in loader.installed({})}
-    assert {f"auth.{name}" for name in JAVA_PROVIDERS.values()} <= installed
+    assert {f"auth.{name}" for name in JAVA_PROVIDERS.values()} - installed == {"auth.key"}

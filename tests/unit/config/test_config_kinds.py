@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from zkd.config import keys, kinds
-from zkd.config.key import Action
-from zkd.config.kinds import GIB, KIB, MIB, Kind
+from zkd.config.key import KeyAction
+from zkd.config.kinds import GIB, KIB, MIB, ValueKind
 
 
 @pytest.mark.parametrize(
@@ -65,7 +65,7 @@ from zkd.config.kinds import GIB, KIB, MIB, Kind
         (kinds.choice("x", "y"), "z", None),
     ],
 )
-def test_text_becomes_a_value_or_is_refused(kind: Kind, text: str, value: Any) -> None:
+def test_text_becomes_a_value_or_is_refused(kind: ValueKind, text: str, value: Any) -> None:
     if value is None:
         with pytest.raises(ValueError, match=r"."):
             kind.read(text)
@@ -84,7 +84,7 @@ def test_text_becomes_a_value_or_is_refused(kind: Kind, text: str, value: Any) -
     ],
 )
 def test_what_the_reference_reads_silently_otherwise_is_remarked(
-    kind: Kind, text: str, value: bool
+    kind: ValueKind, text: str, value: bool
 ) -> None:
     """Boolean.getBoolean, forceSync's equals("no"), skipACL's equals("yes")."""
     got = kind.read(text)
@@ -109,7 +109,7 @@ def test_values_are_shown_with_the_largest_unit(shown: str, expected: str) -> No
 
 def test_every_default_that_is_shown_reads_back_as_the_default() -> None:
     for key in keys.TABLE:
-        if key.default is None or key.default_text or key.action is Action.IGNORE or key.secret:
+        if key.default is None or key.default_text or key.action is KeyAction.IGNORE or key.secret:
             continue
         assert key.kind.read(key.shown_default()).value == key.default, key.name
 

@@ -19,7 +19,7 @@ import zkd_audit_log as audit
 import zkd_audit_syslog
 from zkd.base.system import rights
 from zkd.plugins.api import AuditEvent, AuditSink
-from zkd.plugins.guard import Faults, Provenance
+from zkd.plugins.guard import PluginFaults, Provenance
 from zkd.plugins.loader import Loaded
 from zkd.telemetry.audit.sinks import AuditDispatcher, acl_text
 
@@ -76,7 +76,7 @@ def test_every_sink_gets_every_event_in_order_and_stop_writes_out_the_queue() ->
 
 
 def test_a_sink_that_blocks_loses_its_own_events_only_and_that_is_counted() -> None:
-    blocked, good, faults = Sink("blocked"), Sink("good"), Faults()
+    blocked, good, faults = Sink("blocked"), Sink("good"), PluginFaults()
     blocked.gate.clear()
     dropped: list[str] = []
     dispatcher = AuditDispatcher(
@@ -94,7 +94,7 @@ def test_a_sink_that_blocks_loses_its_own_events_only_and_that_is_counted() -> N
 
 
 def test_a_sink_that_raises_is_counted_and_asked_again() -> None:
-    sink, faults = Sink(), Faults()
+    sink, faults = Sink(), PluginFaults()
     sink.fails = True
     dispatcher = AuditDispatcher([loaded(sink)], faults=faults)
     dispatcher.emit(EVENT)
@@ -106,7 +106,7 @@ def test_a_sink_that_raises_is_counted_and_asked_again() -> None:
 
 
 def test_a_sink_that_does_not_end_is_left_behind_and_named() -> None:
-    sink, faults = Sink(), Faults()
+    sink, faults = Sink(), PluginFaults()
     sink.gate.clear()
     dispatcher = AuditDispatcher([loaded(sink)], faults=faults)
     dispatcher.emit(EVENT)

@@ -20,7 +20,7 @@ import zkd_metrics_statsd as statsd
 from tests.harness.certificates import Authority
 from zkd.base.errors import OperatorError
 from zkd.plugins.api import MetricFamily, MetricsExporter, ReadMetrics
-from zkd.plugins.guard import Faults, Provenance
+from zkd.plugins.guard import PluginFaults, Provenance
 from zkd.plugins.loader import Loaded
 from zkd.server.admin.exporters import ExporterRunner
 from zkd.telemetry.metrics.registry import Metrics
@@ -63,7 +63,7 @@ def test_an_exporter_that_fails_is_started_again_and_cleared_away_before(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("zkd.server.admin.exporters.BACK_OFF_S", 0.001)
-    exporter, faults = Exporter(failures=2), Faults()
+    exporter, faults = Exporter(failures=2), PluginFaults()
     runner = ExporterRunner([loaded(exporter)], list, faults=faults)
     runner.start()
     await_(lambda: exporter.calls.count("start") == 3)
@@ -73,7 +73,7 @@ def test_an_exporter_that_fails_is_started_again_and_cleared_away_before(
 
 
 def test_one_that_blocks_holds_up_no_other_and_is_named_when_it_does_not_stop() -> None:
-    blocked, good, faults = Exporter("blocked"), Exporter("good"), Faults()
+    blocked, good, faults = Exporter("blocked"), Exporter("good"), PluginFaults()
     blocked.gate.clear()
     runner = ExporterRunner([loaded(blocked), loaded(good)], list, faults=faults)
     runner.start()

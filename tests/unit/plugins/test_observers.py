@@ -12,7 +12,7 @@ import pytest
 
 from zkd.base.jute.codec import Malformed
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily
-from zkd.plugins.guard import Faults, Provenance
+from zkd.plugins.guard import PluginFaults, Provenance
 from zkd.plugins.loader import Loaded
 from zkd.server.admin.observers import CursorFile, LogCursor, LogPurged, ObserverRunner
 
@@ -90,7 +90,7 @@ def run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
             Loaded(Provenance(f"observer.{observer.name}", "acme", "1"), observer)
             for observer in observers
         ]
-        options = {"faults": Faults(), **options}
+        options = {"faults": PluginFaults(), **options}
         runner = ObserverRunner(loaded, log.read, tmp_path / "cursors", **options)
         runners.append(runner)
         runner.start(upto)
@@ -169,7 +169,7 @@ def test_an_observer_goes_on_behind_its_cursor_after_a_restart(run: Run, tmp_pat
 def test_a_batch_is_handed_over_again_until_it_is_taken(run: Run, tmp_path: Path) -> None:
     observer = Recorder()
     observer.failures = 3
-    faults = Faults()
+    faults = PluginFaults()
     runner = run(Log(1, 2), observer, faults=faults)
     runner.committed(2)
     await_(lambda: observer.seen == [1, 2])
@@ -209,7 +209,7 @@ def test_one_observer_that_blocks_or_fails_holds_up_no_other(run: Run) -> None:
 def test_one_that_does_not_end_is_left_behind_and_named(run: Run) -> None:
     observer = Recorder()
     observer.gate.clear()
-    faults = Faults()
+    faults = PluginFaults()
     runner = run(Log(1), observer, faults=faults)
     runner.committed(1)
     await_(lambda: observer.calls == 1)
@@ -269,14 +269,14 @@ def test_a_damaged_cursor_is_reported_and_replaced(run: Run, tmp_path: Path) -> 
     folder = tmp_path / "cursors"
     folder.mkdir()
     (folder / "recorder.cursor").write_text("rubbish")
-    observer, faults = Recorder(), Faults()
+    observer, faults = Recorder(), PluginFaults()
     run(Log(1), observer, upto=1, faults=faults)
     await_(lambda: observer.seen == [1])
     assert faults.counts == {("observer.recorder", "cursor"): 1}
 
 
 def test_a_log_that_cannot_be_read_is_asked_again(run: Run) -> None:
-    log, observer, faults = Log(1), Recorder(), Faults()
+    log, observer, faults = Log(1), Recorder(), PluginFaults()
     log.fail = OSError("disk")
     run(log, observer, faults=faults).committed(1)
     await_(lambda: observer.seen == [1])
@@ -287,14 +287,14 @@ def test_a_cursor_that_cannot_be_written_costs_repetition_not_progress(
     run: Run, tmp_path: Path
 ) -> None:
     (tmp_path / "cursors" / ".recorder.cursor.new").mkdir(parents=True)
-    observer, faults = Recorder(), Faults()
+    observer, faults = Recorder(), PluginFaults()
     run(Log(1, 2), observer, faults=faults).committed(2)
     await_(lambda: observer.seen == [1, 2])
     await_(lambda: ("observer.recorder", "cursor") in faults.counts)
 
 
 def test_two_observers_of_one_name_would_share_a_cursor_so_the_second_is_refused(run: Run) -> None:
-    first, second, faults = Recorder(), Recorder(), Faults()
+    first, second, faults = Recorder(), Recorder(), PluginFaults()
     run(Log(1), first, second, faults=faults).committed(1)
     await_(lambda: first.seen == [1])
     assert second.seen == []

@@ -12,7 +12,7 @@ import time
 import pytest
 
 from zkd.base.errors import OperatorError
-from zkd.plugins.guard import Faults, Late, Limited, Provenance, described, run_limited
+from zkd.plugins.guard import Late, Limited, PluginFaults, Provenance, described, run_limited
 from zkd.telemetry.metrics.instruments import CounterSet
 
 
@@ -50,7 +50,7 @@ def test_calls_run_in_one_thread_that_ends_with_close() -> None:
 
 
 def test_every_fault_is_counted_by_plugin_and_kind() -> None:
-    faults = Faults()
+    faults = PluginFaults()
     for _ in range(5):
         faults.report(Provenance("auth.a", "acme", "1"), "raised", "raised in matches")
     faults.report(Provenance("auth.b", "acme", "1"), "late", "late")
@@ -58,7 +58,7 @@ def test_every_fault_is_counted_by_plugin_and_kind() -> None:
 
 
 def test_faults_feed_a_metric_also_with_those_before_it_was_there() -> None:
-    faults, counted = Faults(), CounterSet()
+    faults, counted = PluginFaults(), CounterSet()
     faults.report(Provenance("auth.a", "acme", "1"), "raised", "raised")
     faults.feed(counted.add)
     faults.report(Provenance("auth.a", "acme", "1"), "late", "late")

@@ -6,9 +6,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from zkd.config.key import Action, Java, group, own, setting
+from zkd.config.key import Java, KeyAction, group, own, setting
 from zkd.config.kinds import ADDRESS, BOOL, FLAG, INT, MS, TEXT, UNLESS_FALSE, WORDS, choice
-from zkd.config.roles import MEMBERS, Member
+from zkd.config.roles import MEMBERS, RoleMember
 from zkd.config.sections.security import StoreSettings
 
 _METRICS = "org.apache.zookeeper.metrics."
@@ -133,7 +133,7 @@ class AdminSettings:
         "admin.reading.auth",
         reloadable=True,
     )
-    role_monitor: tuple[Member, ...] = own(
+    role_monitor: tuple[RoleMember, ...] = own(
         "role.monitor",
         MEMBERS,
         (),
@@ -141,14 +141,14 @@ class AdminSettings:
         "on the admin port without permissions on /.",
         reloadable=True,
     )
-    role_backup: tuple[Member, ...] = own(
+    role_backup: tuple[RoleMember, ...] = own(
         "role.backup",
         MEMBERS,
         (),
         "As role.monitor; they may also take and download snapshots, which contain every znode.",
         reloadable=True,
     )
-    role_admin: tuple[Member, ...] = own(
+    role_admin: tuple[RoleMember, ...] = own(
         "role.admin",
         MEMBERS,
         (),
@@ -216,7 +216,7 @@ class AdminSettings:
         ),
         "default",
         "Metrics exporter to run in addition to the admin server.",
-        action=Action.MAP,
+        action=KeyAction.MAP,
         note="Apache ZooKeeper's class names are recognised. Other classes are rejected: see "
         "metrics.exporters.",
     )
@@ -294,7 +294,7 @@ class AdminSettings:
         TEXT,
         "org.apache.zookeeper.audit.Slf4jAuditLogger",
         "Class that writes the audit log.",
-        action=Action.MAP,
+        action=KeyAction.MAP,
         note="The default class selects zkd's audit log, and plugin:NAME selects an audit plugin. "
         "Other classes are rejected.",
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from zkd.config.key import Action, Key
+from zkd.config.key import Key, KeyAction
 from zkd.config.kinds import TEXT
 
 _HELP = "Applies only to the Java server."
@@ -16,7 +16,7 @@ _JVM = "there is no Java VM; cache.bytes controls memory use."
 _KERBEROS = "MIT's Kerberos library manages tickets: see sasl.keytab and krb5.conf."
 
 INTERNALS: tuple[Key, ...] = tuple(
-    Key(name, TEXT, _HELP, section="Java server internals", action=Action.IGNORE, note=note)
+    Key(name, TEXT, _HELP, section="Java server internals", action=KeyAction.IGNORE, note=note)
     for name, note in (
         ("serverCnxnFactory", _THREADS),
         ("nio.numSelectorThreads", _THREADS),

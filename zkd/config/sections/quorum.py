@@ -7,7 +7,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from zkd.config.key import Action, Java, setting
+from zkd.config.key import Java, KeyAction, setting
 from zkd.config.kinds import BOOL, BYTES, FLAG, INT, MIB, MS, OPTIONAL_PATH, PATH, TEXT, choice
 
 
@@ -291,6 +291,6 @@ class QuorumSettings:
         BOOL,
         False,
         "Reload key stores and trust stores when they change.",
-        action=Action.IGNORE,
+        action=KeyAction.IGNORE,
         note="Changed files are always reloaded.",
     )

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from zkd.config.key import Action, Java, group, pattern, setting
+from zkd.config.key import Java, KeyAction, group, pattern, setting
 from zkd.config.kinds import FLAG, INT, MS, OPTIONAL_PATH, SECRET, TEXT, WORDS, choice
 
 _STORE = choice("", "JKS", "PEM", "PKCS12", "BCFKS", aliases={"p12": "PKCS12"})
@@ -138,7 +138,7 @@ class TlsSettings(StoreSettings):
         FLAG,
         False,
         "Check with the issuer whether a certificate is revoked.",
-        action=Action.IGNORE,
+        action=KeyAction.IGNORE,
         protects=True,
         note="Only revocation lists are supported: see crl.",
     )
@@ -147,7 +147,7 @@ class TlsSettings(StoreSettings):
         TEXT,
         "",
         "Java class that creates the TLS context.",
-        action=Action.REFUSE,
+        action=KeyAction.REFUSE,
         note="Use keyStore.location and trustStore.location.",
         default_text="",
     )
@@ -177,7 +177,7 @@ class SecuritySettings:
         TEXT,
         "x509",
         "Authentication scheme for client certificates.",
-        action=Action.MAP,
+        action=KeyAction.MAP,
         note="The value is the name of an authentication plugin.",
     )
     x509_client_id: Mapping[str, str] = pattern(
@@ -193,7 +193,7 @@ class SecuritySettings:
         FLAG,
         False,
         "Reload key stores and trust stores when they change.",
-        action=Action.IGNORE,
+        action=KeyAction.IGNORE,
         note="Changed files are always reloaded.",
     )
     client_port_unification: bool = setting(
@@ -232,7 +232,7 @@ class SecuritySettings:
         TEXT,
         "An authentication provider: a Java class or a plugin.",
         default_text="none: digest and ip are always available",
-        action=Action.MAP,
+        action=KeyAction.MAP,
         note="Apache ZooKeeper's classes select the built-in schemes, and plugin:NAME selects a "
         "zkd plugin. Other classes are rejected.",
     )
@@ -327,7 +327,7 @@ class SecuritySettings:
         OPTIONAL_PATH,
         None,
         "JAAS file with the SASL credentials.",
-        action=Action.MAP,
+        action=KeyAction.MAP,
         note="The sections Server, QuorumServer and QuorumLearner are read: the users from "
         "DigestLoginModule, and the keytab and principal from Krb5LoginModule.",
     )
@@ -343,6 +343,6 @@ class SecuritySettings:
         TEXT,
         "Server",
         "Section of the JAAS file that authenticates clients.",
-        action=Action.MAP,
+        action=KeyAction.MAP,
         note="It is read instead of the section Server.",
     )

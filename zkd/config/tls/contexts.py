@@ -31,7 +31,7 @@ from zkd.config import Config
 from zkd.config.derived import serves_tls
 from zkd.config.sections.admin import MetricsTlsSettings
 from zkd.config.sections.security import StoreSettings, TlsSettings
-from zkd.config.tls.stores import Store, key_store, read_identity, read_trusted, trust_store
+from zkd.config.tls.stores import StoreFile, key_store, read_identity, read_trusted, trust_store
 
 LOOK_EVERY_S = 1.0
 _VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
@@ -48,7 +48,7 @@ REISSUE = (
 Stamp = tuple[tuple[int, int, int], ...]
 
 
-class Log(Protocol):
+class TlsLog(Protocol):
     """A log of zkd/telemetry/logs/__init__.py, or one like it."""
 
     def info(self, event: str, /, **fields: Any) -> None: ...
@@ -67,7 +67,11 @@ def new_context(protocol: int) -> ssl.SSLContext:
 
 
 def server_context(
-    settings: StoreSettings, prefix: str, log: Log | None = None, *, client_auth: str | None = None
+    settings: StoreSettings,
+    prefix: str,
+    log: TlsLog | None = None,
+    *,
+    client_auth: str | None = None,
 ) -> ssl.SSLContext:
     """The context of a listening side; it follows its files by itself. `prefix`: what the keys of
     these settings begin with (`ssl.`), for errors. `client_auth`: none, want or need, if it is not
@@ -75,7 +79,7 @@ def server_context(
     return Stores(settings, prefix, log, client_auth=client_auth).server
 
 
-def admin_context(config: Config, log: Log | None = None) -> ssl.SSLContext | None:
+def admin_context(config: Config, log: TlsLog | None = None) -> ssl.SSLContext | None:
     """The context of the admin server, if it accepts TLS. As in Apache ZooKeeper, it has the stores
     of the quorum port. Raises OperatorError."""
     if not (config.admin_force_https or config.admin_port_unification):
@@ -91,7 +95,7 @@ class Stores:
         self,
         settings: StoreSettings,
         prefix: str,
-        log: Log | None = None,
+        log: TlsLog | None = None,
         *,
         client_auth: str | None = None,
     ) -> None:
@@ -271,7 +275,7 @@ def in_memory(data: bytes) -> Iterator[str]:
         os.close(fd)
 
 
-def load_identity(context: ssl.SSLContext, store: Store) -> None:
+def load_identity(context: ssl.SSLContext, store: StoreFile) -> None:
     """Load the key and certificate of a key store. Raises OperatorError."""
     pem, password = read_identity(store)
     with in_memory(pem) as path:
@@ -281,7 +285,7 @@ def load_identity(context: ssl.SSLContext, store: Store) -> None:
             raise _unusable(store, e) from None
 
 
-def _unusable(store: Store, e: ssl.SSLError) -> OperatorError:
+def _unusable(store: StoreFile, e: ssl.SSLError) -> OperatorError:
     if e.reason == "KEY_VALUES_MISMATCH":
         what = "the key does not match the first certificate in the file"
         mend = "put that certificate first"

@@ -22,7 +22,7 @@ from zkd.base.system.rights import open_to_others
 from zkd.config.sections.security import StoreSettings
 from zkd.config.tls.contexts import REISSUE, Set, Stores
 from zkd.config.tls.names import stands_for
-from zkd.config.tls.stores import Store, key_store, read_identity, read_trusted, trust_store
+from zkd.config.tls.stores import StoreFile, key_store, read_identity, read_trusted, trust_store
 
 SOON = datetime.timedelta(days=30)
 RSA_BITS_MIN = 2048
@@ -36,7 +36,7 @@ _BEGIN, _END = b"-----BEGIN CERTIFICATE-----", b"-----END CERTIFICATE-----"
 
 
 @dataclass(frozen=True)
-class Finding:
+class TlsFinding:
     """`wrong`: it does not work so; otherwise it is worth a look."""
 
     wrong: bool
@@ -102,7 +102,7 @@ def ends(store_set: Set) -> dict[Path, datetime.datetime]:
     return found
 
 
-def examine(store_set: Set, now: datetime.datetime) -> list[Finding]:
+def examine(store_set: Set, now: datetime.datetime) -> list[TlsFinding]:
     """Return the findings about a set of stores, the worst first."""
     own = key_store(store_set.settings, store_set.prefix)
     stores = Stores(store_set.settings, store_set.prefix)
@@ -113,14 +113,14 @@ def examine(store_set: Set, now: datetime.datetime) -> list[Finding]:
         trusted = trust_store(store_set.settings, store_set.prefix)
         believed = anchors(store_set.settings, store_set.prefix)
     except OperatorError as e:
-        return [Finding(True, e.what, e.where, e.mend)]
+        return [TlsFinding(True, e.what, e.where, e.mend)]
     except ValueError as e:
         where = f"{store_set.prefix}*"
-        return [Finding(True, f"a certificate cannot be read: {e}", where, "reissue it")]
+        return [TlsFinding(True, f"a certificate cannot be read: {e}", where, "reissue it")]
     found = [*dates(chain, own.path, now), *_own(chain[0], own, store_set)]
     if open_to_others(own.path):
         what = "any user on this machine can read the key"
-        found.append(Finding(True, what, str(own.path), f"chmod 600 {own.path}"))
+        found.append(TlsFinding(True, what, str(own.path), f"chmod 600 {own.path}"))
     if trusted is not None:
         found += [*dates(believed, trusted.path, now), *weak_anchors(believed, trusted.path)]
     if store_set.mutual and not any(finding.wrong for finding in found):
@@ -130,34 +130,36 @@ def examine(store_set: Set, now: datetime.datetime) -> list[Finding]:
 
 def dates(
     chain: Iterable[x509.Certificate], path: Path, now: datetime.datetime
-) -> Iterator[Finding]:
+) -> Iterator[TlsFinding]:
     """The certificates of a file that are not valid at `now`, or expire soon."""
     for certificate in chain:
         name = certificate.subject.rfc4514_string() or "a certificate without a subject"
         end, begin = certificate.not_valid_after_utc, certificate.not_valid_before_utc
         mend = "reissue it (`zkd tls renew`); running servers reload the file automatically"
         if end <= now:
-            yield Finding(True, f"{name} expired on {end:%Y-%m-%d}", str(path), mend)
+            yield TlsFinding(True, f"{name} expired on {end:%Y-%m-%d}", str(path), mend)
         elif begin > now:
             what = f"{name} is not valid until {begin:%Y-%m-%d %H:%M} UTC"
-            yield Finding(True, what, str(path), "compare the clocks of both machines")
+            yield TlsFinding(True, what, str(path), "compare the clocks of both machines")
         elif end - now < SOON:
             what = f"{name} expires in {(end - now).days} days, on {end:%Y-%m-%d}"
-            yield Finding(False, what, str(path), mend)
+            yield TlsFinding(False, what, str(path), mend)
 
 
-def _own(certificate: x509.Certificate, store: Store, store_set: Set) -> Iterator[Finding]:
+def _own(certificate: x509.Certificate, store: StoreFile, store_set: Set) -> Iterator[TlsFinding]:
     if _has_short_key(certificate):
-        yield Finding(True, "its key is too short", str(store.path), REISSUE)
+        yield TlsFinding(True, "its key is too short", str(store.path), REISSUE)
     has_names = bool(names_of(certificate))
     if has_names or store_set.mutual:
         yield from misnamed(certificate, store.path, store_set)
     if not has_names:
         what = "its certificate has no subject alternative name"
-        yield Finding(False, what, str(store.path), "clients that verify host names will reject it")
+        yield TlsFinding(
+            False, what, str(store.path), "clients that verify host names will reject it"
+        )
 
 
-def misnamed(certificate: x509.Certificate, path: Path, store_set: Set) -> Iterator[Finding]:
+def misnamed(certificate: x509.Certificate, path: Path, store_set: Set) -> Iterator[TlsFinding]:
     """The hosts of a set for which its own certificate is not valid."""
     names = names_of(certificate)
     if not names or (store_set.mutual and all(kind != "DNS" for kind, _ in names)):
@@ -173,18 +175,18 @@ def misnamed(certificate: x509.Certificate, path: Path, store_set: Set) -> Itera
                 mend += ", or use its name in the server line, because zkd uses no reverse DNS"
             mend += f"; {store_set.prefix}hostnameVerification=false on all members skips the check"
         what = f"its certificate is not valid for {host}, only for {shown}"
-        yield Finding(True, what, str(path), mend)
+        yield TlsFinding(True, what, str(path), mend)
 
 
-def weak_anchors(trusted: Sequence[x509.Certificate], path: Path) -> Iterator[Finding]:
+def weak_anchors(trusted: Sequence[x509.Certificate], path: Path) -> Iterator[TlsFinding]:
     """Trusted certificates whose peers Java accepts and OpenSSL may refuse."""
     if short := list(filter(_has_short_key, trusted)):
         what = f"zkd refuses the peers of a CA whose key is too short: {subjects(short)}"
-        yield Finding(False, what, str(path), REISSUE)
+        yield TlsFinding(False, what, str(path), REISSUE)
     # An anchor's own signature is not verified, but it shows how the CA signs.
     if old := [ca for ca in trusted if ca.signature_algorithm_oid in _WEAK_SIGNATURES]:
         what = f"zkd refuses peers that are signed with SHA-1 or MD5, as is {subjects(old)}"
-        yield Finding(False, what, str(path), f"for each such peer, {REISSUE}")
+        yield TlsFinding(False, what, str(path), f"for each such peer, {REISSUE}")
 
 
 def subjects(found: Sequence[x509.Certificate]) -> str:
@@ -211,7 +213,7 @@ def names_of(certificate: x509.Certificate) -> list[tuple[str, str]]:
     return names + [("IP Address", str(a)) for a in found.get_values_for_type(x509.IPAddress)]
 
 
-def _tried(stores: Stores, store: Store) -> Iterator[Finding]:
+def _tried(stores: Stores, store: StoreFile) -> Iterator[TlsFinding]:
     """Connect the set to itself."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     context = stores.client()
@@ -229,6 +231,6 @@ def _tried(stores: Stores, store: Store) -> Iterator[Finding]:
                 reason = getattr(e, "verify_message", "") or str(e)
                 mend = "the trust store must contain the CA that signed this certificate"
                 what = f"servers with this configuration would reject each other: {reason}"
-                yield Finding(True, what, str(store.path), mend)
+                yield TlsFinding(True, what, str(store.path), mend)
                 return
             waiting.remove(side)

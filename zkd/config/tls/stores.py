@@ -22,7 +22,7 @@ _BER_SEQUENCE = 0x30
 
 
 @dataclass(frozen=True)
-class Store:
+class StoreFile:
     """Where a store lies and what opens it. `key`: what its keys of the configuration begin with,
     such as `ssl.keyStore`."""
 
@@ -40,28 +40,28 @@ class Store:
         return f"check the password in {self.password_file}"
 
 
-def key_store(settings: StoreSettings, prefix: str) -> Store | None:
+def key_store(settings: StoreSettings, prefix: str) -> StoreFile | None:
     """The key store that is configured, None if none is. `prefix`: `ssl.` or the like."""
     password, file = settings.key_store_password, settings.key_store_password_path
     return _configured(f"{prefix}keyStore", settings.key_store_location, password, file)
 
 
-def trust_store(settings: StoreSettings, prefix: str) -> Store | None:
+def trust_store(settings: StoreSettings, prefix: str) -> StoreFile | None:
     """The trust store that is configured, None if none is."""
     password, file = settings.trust_store_password, settings.trust_store_password_path
     return _configured(f"{prefix}trustStore", settings.trust_store_location, password, file)
 
 
-def _configured(key: str, path: Path | None, password: str, file: Path | None) -> Store | None:
+def _configured(key: str, path: Path | None, password: str, file: Path | None) -> StoreFile | None:
     if path is None:
         return None
     if file is not None:  # it goes before the password itself, as with Apache ZooKeeper
         mend = f"check {key}.passwordPath and this user's permissions"
         password = textfiles.first_line(file, "the password file", mend)
-    return Store(key, path, password, file)
+    return StoreFile(key, path, password, file)
 
 
-def read_identity(store: Store) -> tuple[bytes, str]:
+def read_identity(store: StoreFile) -> tuple[bytes, str]:
     """Key and chain in one PEM text, and the password of the key in it. Raises OperatorError."""
     data = _read(store)
     if _PEM in data:
@@ -78,7 +78,7 @@ def read_identity(store: Store) -> tuple[bytes, str]:
     return _pem("PRIVATE KEY", key) + b"".join(_pem("CERTIFICATE", der) for der in chain), ""
 
 
-def read_trusted(store: Store) -> bytes:
+def read_trusted(store: StoreFile) -> bytes:
     """The trusted certificates (and revocation lists) as PEM. Raises OperatorError."""
     data = _read(store)
     if _PEM in data:
@@ -98,7 +98,7 @@ def read_trusted(store: Store) -> bytes:
     return b"".join(_pem("CERTIFICATE", der) for der in found)
 
 
-def _read(store: Store) -> bytes:
+def _read(store: StoreFile) -> bytes:
     try:
         data = textfiles.pem(store.path.read_bytes())
     except OSError as e:
@@ -110,14 +110,14 @@ def _read(store: Store) -> bytes:
     return data
 
 
-def _jks_key(data: bytes, store: Store) -> tuple[bytes, tuple[bytes, ...]]:
+def _jks_key(data: bytes, store: StoreFile) -> tuple[bytes, tuple[bytes, ...]]:
     keys, _ = jks.read(data, store.password)
     if not keys:
         raise ValueError("it contains no private key")
     return keys[0].key, keys[0].chain
 
 
-def _pkcs12_key(data: bytes, store: Store) -> tuple[bytes, list[bytes]]:
+def _pkcs12_key(data: bytes, store: StoreFile) -> tuple[bytes, list[bytes]]:
     from cryptography.hazmat.primitives import serialization as form
     from cryptography.hazmat.primitives.serialization import pkcs12
 
@@ -150,9 +150,9 @@ def _pem(label: str, der: bytes) -> bytes:
     return f"-----BEGIN {label}-----\n{lines}\n-----END {label}-----\n".encode()
 
 
-def _fault(store: Store, what: str, mend: str) -> OperatorError:
+def _fault(store: StoreFile, what: str, mend: str) -> OperatorError:
     return OperatorError(what=f"{store.key}: {what}", where=str(store.path), mend=mend)
 
 
-def _unreadable(store: Store, e: ValueError) -> OperatorError:
+def _unreadable(store: StoreFile, e: ValueError) -> OperatorError:
     return _fault(store, str(e) or "it cannot be read", store.password_advice())

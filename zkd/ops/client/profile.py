@@ -160,7 +160,7 @@ def _warn_of_others(path: Path, warn: Warn, *, has_password: bool) -> None:
         warn(f"{what}{path}; to fix it: chmod o= {shlex.quote(str(path))}")
 
 
-def _unknown(entry: properties.Entry, where: str) -> OperatorError:
+def _unknown(entry: properties.Property, where: str) -> OperatorError:
     key = entry.key
     if key in ("dataDir", "tickTime", "clientPort", "secureClientPort"):
         what = "this is a server configuration, not a profile"

@@ -18,7 +18,7 @@ from zkd.ops.local.members import Replies
 from zkd.ops.local.processes import folder_of_server
 from zkd.ops.local.server_files import is_configuration
 from zkd.telemetry.logs.event_file import FILE_BYTES_MAX, FILE_NAME
-from zkd.telemetry.status.events import Event, judged, parse_events, place_in_time
+from zkd.telemetry.status.events import TimelineEvent, judged, parse_events, place_in_time
 
 BYTES_MAX: Final = 16 * FILE_BYTES_MAX
 _MEND: Final = "specify a server's CONFIG, its dataDir, or a bundle from `zkd doctor bundle`"
@@ -31,7 +31,7 @@ def events_of(
     until_ms: int | None,
     *,
     of_all: bool = False,
-) -> tuple[list[Event], Replies]:
+) -> tuple[list[TimelineEvent], Replies]:
     """Return the events of all sources, each a server or a bundle, between two Unix times. The
     target is a source if it is named, or if there is no other. With `of_all`, the first source that
     is a running member adds the events of the other members. Raises OperatorError."""
@@ -56,7 +56,7 @@ def events_of(
 
 def _events(
     content: bytes, data_dir: Path | None, since_ms: int, until_ms: int | None
-) -> list[Event]:
+) -> list[TimelineEvent]:
     """The events of a source. This host's clock judges only the events in a data directory."""
     events, now_ms = parse_events(content, since_ms, until_ms), int(time.time() * 1000)
     return events if data_dir is None else [judged(event, now_ms) for event in events]
@@ -69,11 +69,11 @@ def _sockets_of(target: Target) -> Path | None:
     return None
 
 
-def merged(timelines: Iterable[Sequence[Event]]) -> list[Event]:
+def merged(timelines: Iterable[Sequence[TimelineEvent]]) -> list[TimelineEvent]:
     """Sort the events of all timelines by time. An event that two have is listed once."""
-    groups: dict[tuple[int, str, str], list[Event]] = {}
+    groups: dict[tuple[int, str, str], list[TimelineEvent]] = {}
     for events in timelines:
-        own: dict[tuple[int, str, str], list[Event]] = {}
+        own: dict[tuple[int, str, str], list[TimelineEvent]] = {}
         for event in events:
             own.setdefault((event.time_ms, event.server, event.event), []).append(event)
         for key, same in own.items():  # an older bundle has only the beginning of a storm

@@ -14,7 +14,7 @@ from zkd.ops.diagnosis.readings import Reading
 from zkd.ops.ensemble.member import MemberInfo
 from zkd.ops.local.views import Load
 from zkd.telemetry.metrics.render import percentile_ms
-from zkd.telemetry.status.events import Event
+from zkd.telemetry.status.events import TimelineEvent
 from zkd.telemetry.status.problems import Problem, problems
 from zkd.telemetry.status.top import TopLists
 
@@ -63,8 +63,8 @@ class Figures:
     values: dict[str, float | None]
     top: TopLists | None
     clients: dict[str, str]
-    slow_requests: list[Event]
-    events: list[Event]
+    slow_requests: list[TimelineEvent]
+    events: list[TimelineEvent]
     included_members: list[int] = field(default_factory=list)
     """The members in `top`, `clients`, `slow_requests` and `events`; empty for only this server."""
     silent_members: list[dict[str, Any]] = field(default_factory=list)

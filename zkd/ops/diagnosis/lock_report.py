@@ -34,7 +34,7 @@ from zkd.telemetry.status.locks import (
     PERSISTENT_CONTENDER,
     Contender,
     Lock,
-    Znode,
+    LockZnode,
     identity_in,
     is_named_as_lock,
     lock_of,
@@ -205,11 +205,11 @@ class Search:
     unseen: list[str] = field(default_factory=list)
     """Hidden paths elsewhere in the tree that may have further candidates for a leadership."""
 
-    def keep(self, znode: Found) -> Znode:
+    def keep(self, znode: Found) -> LockZnode:
         """Remember the data of a znode, in which recipes name their client."""
         if identity := identity_in(znode.data):
             self.identities[znode.path] = identity
-        return Znode(znode.path.rpartition("/")[2], znode.stat.ephemeralOwner, znode.stat.ctime)
+        return LockZnode(znode.path.rpartition("/")[2], znode.stat.ephemeralOwner, znode.stat.ctime)
 
 
 class _Tree:
@@ -218,12 +218,12 @@ class _Tree:
     def __init__(self, client: Client, top: str | None = None) -> None:
         """The caller puts the children of all znodes below `top` into `listed`."""
         self._inside = None if top is None else f"{top.rstrip('/')}/"
-        self.known: dict[str, tuple[Znode, bytes]] = {}
-        self.listed: dict[str, list[Znode]] = {}
+        self.known: dict[str, tuple[LockZnode, bytes]] = {}
+        self.listed: dict[str, list[LockZnode]] = {}
         self._client = client
         self._aside = Search()
 
-    def read(self, paths: Sequence[str]) -> Mapping[str, tuple[Znode, bytes]]:
+    def read(self, paths: Sequence[str]) -> Mapping[str, tuple[LockZnode, bytes]]:
         unread = [path for path in paths if path not in self.known]
         for znode in read(self._client, unread, acl=False):
             if not isinstance(znode, ZkError):
@@ -232,7 +232,7 @@ class _Tree:
                 raise znode
         return {path: self.known[path] for path in paths if path in self.known}
 
-    def children(self, path: str) -> Sequence[Znode]:
+    def children(self, path: str) -> Sequence[LockZnode]:
         if path in self.listed or (self._inside and path.startswith(self._inside)):
             return self.listed.get(path, ())
         with ignoring(Err.NO_AUTH):
@@ -291,7 +291,7 @@ def locks_below(client: Client, top: str) -> Search:
             related[sibling] = _children(client, sibling, search)
     for path, below in children.items():
         if path not in parts:
-            parent_znode = Znode("", 0, 0, counters.get(path, NUMBERS))
+            parent_znode = LockZnode("", 0, 0, counters.get(path, NUMBERS))
             for held in _locks_in(path, parent_znode, below, related):
                 if held.path not in leaders and (lock := beside(held, leaders)):
                     search.locks.append(
@@ -315,7 +315,7 @@ def _counters(client: Client, paths: Sequence[str]) -> dict[str, int]:
 
 
 def _locks_in(
-    path: str, parent: Znode, below: list[Znode], related: Mapping[str, Sequence[Znode]]
+    path: str, parent: LockZnode, below: list[LockZnode], related: Mapping[str, Sequence[LockZnode]]
 ) -> Iterable[Lock]:
     """The lock that the children of `path` make up, or else those children that are locks."""
     if lock := lock_of(path, parent, below, related):
@@ -324,7 +324,7 @@ def _locks_in(
     return filter(None, (lock_of(at, single[at], ()) for at in single if is_named_as_lock(at)))
 
 
-def _children(client: Client, path: str, search: Search) -> list[Znode]:
+def _children(client: Client, path: str, search: Search) -> list[LockZnode]:
     names: list[str] = []
     with ignoring(Err.NO_NODE):
         names, _ = client.children(path)

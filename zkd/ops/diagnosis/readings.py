@@ -23,7 +23,7 @@ from zkd.storage.treefile.schema import signed, unsigned
 from zkd.telemetry.metrics.registry import merge
 from zkd.telemetry.metrics.render import monitor
 from zkd.telemetry.status.answers import Gathered
-from zkd.telemetry.status.events import Event, latest_events
+from zkd.telemetry.status.events import TimelineEvent, latest_events
 from zkd.telemetry.status.problems import Symptoms
 from zkd.telemetry.status.top import TopLists, top_lists
 
@@ -49,7 +49,7 @@ class Reading:
     top: TopLists | None = None
     clients: dict[str, str] = field(default_factory=dict)
     """Session -> address, of the sessions in the top list."""
-    slow: list[Event] = field(default_factory=list)
+    slow: list[TimelineEvent] = field(default_factory=list)
     """The slow requests, the oldest first. The events in `symptoms` do not include them."""
 
 

@@ -14,7 +14,7 @@ from zkd.config.tls.contexts import Set, sets_of
 from zkd.ops.local.units import HIDDEN, STATE
 
 if TYPE_CHECKING:
-    from zkd.config.tls.examine import Finding
+    from zkd.config.tls.examine import TlsFinding
 
 
 def closed_files(config: Config, more: Iterable[tuple[str, Path]] = ()) -> list[Exposure]:
@@ -62,7 +62,7 @@ def _is_draft(config: Config) -> bool:
     return user is not None and user.name == service_user.SERVICE_NAME
 
 
-def store_findings(config: Config, hosts: tuple[str, ...]) -> dict[str, list[Finding]]:
+def store_findings(config: Config, hosts: tuple[str, ...]) -> dict[str, list[TlsFinding]]:
     """Return the errors of each set of TLS stores, by the prefix of its keys. `hosts`: the names
     that clients use. Raises OperatorError if the server uses no TLS."""
     from zkd.config.tls import authority, examine  # cryptography is slow to import
@@ -71,7 +71,7 @@ def store_findings(config: Config, hosts: tuple[str, ...]) -> dict[str, list[Fin
     for tls_set in sets_of(config):
         closed = _closed(config, list(_stores(tls_set)))
         findings[tls_set.prefix] = [
-            examine.Finding(True, c.what, str(c.path), c.command) for c in closed
+            examine.TlsFinding(True, c.what, str(c.path), c.command) for c in closed
         ]
         named = tls_set if tls_set.mutual else Set(tls_set.prefix, tls_set.settings, hosts)
         findings[tls_set.prefix] += examine.examine(named, authority.now())

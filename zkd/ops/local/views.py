@@ -21,12 +21,12 @@ from zkd.base.units import hexadecimal
 from zkd.ops.local import members
 from zkd.ops.local.members import Replies
 from zkd.telemetry.status.connections import Connection, Paging
-from zkd.telemetry.status.events import Event, judged, place_in_time
-from zkd.telemetry.status.top import Row, TopLists, joined_lists
+from zkd.telemetry.status.events import TimelineEvent, judged, place_in_time
+from zkd.telemetry.status.top import TopLists, TopRow, joined_lists
 
 Ask = Callable[[str, Mapping[str, Any]], Replies]
 """Asks some members about a topic, with these arguments."""
-T = TypeVar("T", Event, Row)
+T = TypeVar("T", TimelineEvent, TopRow)
 
 NAMED_MAX: Final = 5000
 """The most sessions that a question names. For more, each member sends all its connections."""
@@ -128,8 +128,8 @@ class Load:
     clients: dict[str, Connection]
     connections: dict[int, int | None]
     """The number of each member's connections."""
-    events: list[Event]
-    slow: list[Event]
+    events: list[TimelineEvent]
+    slow: list[TimelineEvent]
     replies: Replies
 
 
@@ -139,7 +139,10 @@ def load(ask: Ask, limit: int, *, with_events: bool = False) -> Load:
     answers = replies.answers
     lists = {
         sid: TopLists(
-            *([_made(Row, row) for row in answer["lists"][part.name]] for part in fields(TopLists))
+            *(
+                [_made(TopRow, row) for row in answer["lists"][part.name]]
+                for part in fields(TopLists)
+            )
         ).marked(answer["path_depth"])
         for sid, answer in answers.items()
     }
@@ -170,7 +173,7 @@ class EventTimeline:
     """Events with the IDs of their servers, the oldest first by each server's own clock, but
     misdated events before all others. `more` says whether earlier events were left out."""
 
-    events: list[tuple[int, Event]]
+    events: list[tuple[int, TimelineEvent]]
     more: bool
     replies: Replies
 
@@ -188,12 +191,12 @@ def timeline(
     return EventTimeline(last, more, replies)
 
 
-def _by_time(replies: Replies, name: str) -> list[tuple[int, Event]]:
+def _by_time(replies: Replies, name: str) -> list[tuple[int, TimelineEvent]]:
     events = ((sid, _event(row)) for sid, answer in replies.answers.items() for row in answer[name])
     return sorted(events, key=lambda pair: pair[1].time_ms)
 
 
-def _event(row: Mapping[str, Any]) -> Event:
+def _event(row: Mapping[str, Any]) -> TimelineEvent:
     """An event whose words are safe for a terminal, whatever the other member has sent."""
     words = {name: visible(row[name]) for name in ("severity", "kind", "text")}
-    return _made(Event, {**row, **words})
+    return _made(TimelineEvent, {**row, **words})

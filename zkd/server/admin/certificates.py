@@ -10,7 +10,7 @@ from pathlib import Path
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config
-from zkd.config.tls.sets import sets_of
+from zkd.config.tls.contexts import sets_of
 from zkd.telemetry.logs import Log
 
 LOOK_EVERY_S = 10.0

@@ -23,7 +23,7 @@ from zkd.plugins.api import (
     MetricsExporter,
     ReadMetrics,
 )
-from zkd.plugins.guard import Faults
+from zkd.plugins.guard import PluginFaults
 from zkd.plugins.loader import Loaded
 
 BACK_OFF_S: Final = 1.0
@@ -65,7 +65,7 @@ class ExporterRunner:
         exporters: Sequence[Loaded[MetricsExporter]],
         read_metrics: ReadMetrics,
         *,
-        faults: Faults,
+        faults: PluginFaults,
     ) -> None:
         self._exporters = exporters
         self._faults = faults

@@ -30,7 +30,7 @@ from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.loop_stalls import Stalls
 from zkd.telemetry.metrics.registry import Dump, Metrics, merge, resident_bytes
 from zkd.telemetry.metrics.render import families
-from zkd.telemetry.metrics.table import BY_NAME, HISTOGRAMS, SUMMARIES, SUMMARY_SETS, Kind
+from zkd.telemetry.metrics.table import BY_NAME, HISTOGRAMS, SUMMARIES, SUMMARY_SETS, MetricType
 
 STARTS_NAME: Final = "process-starts.json"
 
@@ -138,7 +138,13 @@ def as_families(
 # A process that does not respond therefore counts with its last reported values, and the sums of a
 # dead process are kept. They are lost if the admin process itself restarts.
 
-GROWING: Final = {Kind.COUNTER, Kind.COUNTER_SET, *HISTOGRAMS, *SUMMARIES, *SUMMARY_SETS}
+GROWING: Final = {
+    MetricType.COUNTER,
+    MetricType.COUNTER_SET,
+    *HISTOGRAMS,
+    *SUMMARIES,
+    *SUMMARY_SETS,
+}
 
 
 class CounterTotals:

@@ -29,9 +29,9 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.base.system.files import replace_bytes
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily, Page
-from zkd.plugins.families import is_sound
-from zkd.plugins.guard import Faults, Late, run_limited
+from zkd.plugins.guard import Late, PluginFaults, run_limited
 from zkd.plugins.loader import Loaded
+from zkd.plugins.provider_metrics import is_sound
 from zkd.server.admin.commits import decode
 from zkd.storage.errors import LogCorrupt
 from zkd.storage.files import LOG_NAME
@@ -110,7 +110,7 @@ class LogPurged(Exception):
         self.by_snapshot = by_snapshot
 
 
-def pages_of(observers: Sequence[Loaded[CommitObserver]], faults: Faults) -> dict[str, Page]:
+def pages_of(observers: Sequence[Loaded[CommitObserver]], faults: PluginFaults) -> dict[str, Page]:
     """The paths that observers answer, each the first one's that wants it. May block."""
     pages: dict[str, Page] = {}
     for loaded in observers:
@@ -135,7 +135,7 @@ class ObserverRunner:
         read_log: ReadLog,
         cursor_dir: Path,
         *,
-        faults: Faults,
+        faults: PluginFaults,
         history: str = "",
     ) -> None:
         self._read_log = read_log
@@ -193,7 +193,7 @@ class _Task:
         loaded: Loaded[CommitObserver],
         read_batch: Callable[[int], list[tuple[int, bytes]]],
         file: CursorFile,
-        faults: Faults,
+        faults: PluginFaults,
         history: str,
     ) -> None:
         self._observer = loaded.item

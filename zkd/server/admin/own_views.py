@@ -22,7 +22,7 @@ from zkd.server.admin.console.frontends import FrontEnds
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.telemetry.metrics.registry import Dump, merge
 from zkd.telemetry.status.connections import Connection, Paging
-from zkd.telemetry.status.events import Event, latest_events, read_events
+from zkd.telemetry.status.events import TimelineEvent, latest_events, read_events
 from zkd.telemetry.status.top import top_lists
 
 Json = dict[str, Any]
@@ -182,7 +182,7 @@ def fullest_disk(config: Config) -> dict[str, int | None]:
     return {"disk_free_bytes": disk.free, "disk_total_bytes": disk.total}
 
 
-def readable_events(config: Config) -> list[Event]:
+def readable_events(config: Config) -> list[TimelineEvent]:
     """Return the server's events; none if their file cannot be read."""
     try:
         return read_events(config.data_dir)

@@ -50,7 +50,7 @@ from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.traces import TraceRunner
 from zkd.server.child import Child
 from zkd.telemetry import logs
-from zkd.telemetry.logs.event_file import Writer
+from zkd.telemetry.logs.event_file import EventFileWriter
 from zkd.telemetry.status.health import lag
 
 if TYPE_CHECKING:
@@ -370,5 +370,5 @@ class EventRecorder:
     def _run(self) -> None:
         child, config = self._child, self._child.config
         if child.events is not None:
-            writer = Writer(config.data_dir, sync=config.force_sync, started=child.served)
+            writer = EventFileWriter(config.data_dir, sync=config.force_sync, started=child.served)
             writer.follow(child.events)

@@ -24,7 +24,7 @@ from zkd.plugins.guard import Imports, described
 from zkd.server.admin.exporters import exporter_settings
 from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.registry import Metrics
-from zkd.telemetry.traces import Sample, spans_of
+from zkd.telemetry.traces import TracedRequest, spans_of
 
 QUEUED_MAX: Final = 5000
 """Further requests are dropped while this many wait for the exporter."""
@@ -51,7 +51,7 @@ class TraceRunner:
         self._exported = registry.counter("zkd_traces_exported_total")
         self._dropped = registry.counter_set("zkd_traces_dropped_total")
         self._faults = registry.counter_set("zkd_plugin_faults_total")
-        self._queue: deque[tuple[Sample, Mapping[str, float]]] = deque()
+        self._queue: deque[tuple[TracedRequest, Mapping[str, float]]] = deque()
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="traces", daemon=True)
         self._is_failing = False
@@ -62,7 +62,7 @@ class TraceRunner:
             for reason in ("queue", "export"):  # each thread then changes only its own key
                 self._dropped.add(reason, 0)
             self._thread.start()
-        samples = [Sample._make(row) for row in rows]
+        samples = [TracedRequest._make(row) for row in rows]
         for sample in samples:
             if not sample.is_write:
                 self._put(sample, {})
@@ -76,13 +76,13 @@ class TraceRunner:
         if self._thread.is_alive():
             self._thread.join(timeout_s)
 
-    def _put_writes(self, writes: Sequence[Sample], question: OpenQuestion) -> None:
+    def _put_writes(self, writes: Sequence[TracedRequest], question: OpenQuestion) -> None:
         steps = [answer.get("steps", {}) for answer in question.answers.values()]
         for sample in writes:
             moments = {name: at for step in steps for name, at in step.get(sample.zxid, {}).items()}
             self._put(sample, moments)
 
-    def _put(self, sample: Sample, moments: Mapping[str, float]) -> None:
+    def _put(self, sample: TracedRequest, moments: Mapping[str, float]) -> None:
         if len(self._queue) < QUEUED_MAX:
             self._queue.append((sample, moments))
         else:

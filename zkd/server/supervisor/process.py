@@ -165,7 +165,9 @@ class Supervisor:
         logs.tick_events(ending=True)
         logs.feed_events(None)
         config = self.config
-        writer = event_file.Writer(config.data_dir, sync=config.force_sync, started=self.announced)
+        writer = event_file.EventFileWriter(
+            config.data_dir, sync=config.force_sync, started=self.announced
+        )
         writer.add([line for line in self._events.take() if line])
         self._events.close()
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from zkd.config.gate import letters
 from zkd.plugins.api import AuditEvent, AuditSink
-from zkd.plugins.guard import Faults
+from zkd.plugins.guard import PluginFaults
 from zkd.plugins.loader import Loaded
 
 QUEUE_MAX: Final = 10_000
@@ -30,11 +30,11 @@ class AuditDispatcher:
         self,
         sinks: Sequence[Loaded[AuditSink]],
         *,
-        faults: Faults | None = None,
+        faults: PluginFaults | None = None,
         queue_max: int = QUEUE_MAX,
         on_drop: Callable[[str], None] | None = None,
     ) -> None:
-        self._faults = faults if faults is not None else Faults()
+        self._faults = faults if faults is not None else PluginFaults()
         self._queue_max = queue_max
         self._on_drop = on_drop
         self._lines = [_SinkQueue(loaded, self._faults) for loaded in sinks]
@@ -70,7 +70,7 @@ class AuditDispatcher:
 class _SinkQueue:
     """The queue and the thread of one sink."""
 
-    def __init__(self, loaded: Loaded[AuditSink], faults: Faults) -> None:
+    def __init__(self, loaded: Loaded[AuditSink], faults: PluginFaults) -> None:
         self.loaded = loaded
         self.queue: SimpleQueue[AuditEvent | None] = SimpleQueue()
         self._faults = faults

@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from zkd.telemetry.logs.event_feed import Feed
-from zkd.telemetry.logs.format import LEVELS, NAMES, Event, trace
+from zkd.telemetry.logs.format import LEVELS, NAMES, LogEvent, trace
 from zkd.telemetry.logs.settings import LogSettings, open_sink, read_settings
 from zkd.telemetry.logs.sinks import Sink
 
@@ -130,7 +130,7 @@ class _Root:
         return lowest if self.feed is None else min(lowest, LEVELS["info"])
 
     def write(self, log: Log, level: int, event: str, fields: dict[str, Any]) -> None:
-        record = Event(self.wall(), level, self.server, log.name, os.getpid(), event, fields)
+        record = LogEvent(self.wall(), level, self.server, log.name, os.getpid(), event, fields)
         for sink in self.sinks:
             if level >= sink.level:
                 sink.write(record)

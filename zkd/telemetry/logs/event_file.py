@@ -59,7 +59,7 @@ class Queue:
         self._receiver.close()
 
 
-class Writer:
+class EventFileWriter:
     """Appends entries to the event file of a data directory. No method raises OSError.
 
     With `sync`, entries are on the disk when `add` returns. `started` says that the server owns the

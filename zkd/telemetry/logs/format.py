@@ -45,7 +45,7 @@ def conceal(settings: Mapping[str, str]) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Event:
+class LogEvent:
     """`time` in seconds since 1970; `name` is the stable dotted id; `fields` in order."""
 
     time: float
@@ -71,24 +71,24 @@ def stamp(seconds: float) -> str:
     return f"{moment:%Y-%m-%dT%H:%M:%S}.{moment.microsecond // 1000:03d}Z"
 
 
-def as_text(event: Event, *, with_time: bool = True) -> str:
+def as_text(event: LogEvent, *, with_time: bool = True) -> str:
     """The line without its end. The blanks of a process's name become hyphens."""
     time = [stamp(event.time)] if with_time else []
     level, process = f"{NAMES[event.level].upper():<8}", event.process.replace(" ", "-")
     return " ".join([*time, level, process, _message(event)])
 
 
-def _message(event: Event) -> str:
+def _message(event: LogEvent) -> str:
     pairs = (f"{key}={_quoted(_text(key, value))}" for key, value in _shown(event))
     return " ".join([event.name, *pairs])
 
 
-def _shown(event: Event) -> list[tuple[str, Any]]:
+def _shown(event: LogEvent) -> list[tuple[str, Any]]:
     """The fields that text has."""
     return [(key, value) for key, value in event.fields.items() if not isinstance(value, Rows)]
 
 
-def as_json(event: Event) -> str:
+def as_json(event: LogEvent) -> str:
     """One JSON object in one line; numbers and booleans stay what they are."""
     record: dict[str, Any] = {
         "time": stamp(event.time),
@@ -103,7 +103,7 @@ def as_json(event: Event) -> str:
     return json.dumps(record, ensure_ascii=True, separators=(",", ":"))
 
 
-def as_fields(event: Event) -> dict[str, str]:
+def as_fields(event: LogEvent) -> dict[str, str]:
     """As journald keeps it: each field of the event apart, as ZKD_NAME."""
     fields = {
         "MESSAGE": _message(event),

@@ -23,9 +23,9 @@ from typing import Protocol
 
 from zkd.base.system.ownership import adopt, make_folder
 from zkd.base.system.rights import keep_access, open_log
-from zkd.telemetry.logs.format import PRIORITIES, Event, as_fields
+from zkd.telemetry.logs.format import PRIORITIES, LogEvent, as_fields
 
-Render = Callable[[Event], str]
+Render = Callable[[LogEvent], str]
 _CHECK_EVERY = 64
 """A file's identity and size are checked once in this number of lines."""
 
@@ -43,7 +43,7 @@ class Sink(Protocol):
     level: int
     lost: int
 
-    def write(self, event: Event) -> None: ...
+    def write(self, event: LogEvent) -> None: ...
 
     def close(self) -> None: ...
 
@@ -72,7 +72,7 @@ class StreamSink:
         self._piece = PIPE_BUF if _may_block(fd) else sys.maxsize
         self._is_stuck = False
 
-    def write(self, event: Event) -> None:
+    def write(self, event: LogEvent) -> None:
         line = self._render(event)
         if self._priorities:
             line = f"<{PRIORITIES[event.level]}>{line}"
@@ -137,7 +137,7 @@ class FileSink:
         _open_logs[self._path] = fd
         return fd
 
-    def write(self, event: Event) -> None:
+    def write(self, event: LogEvent) -> None:
         data = _bytes(self._render(event))
         with self._lock:
             self._until_check -= 1
@@ -241,7 +241,7 @@ class JournalSink(_DatagramSink):
     (systemd's Native Journal Protocol)
     """
 
-    def write(self, event: Event) -> None:
+    def write(self, event: LogEvent) -> None:
         parts = []
         for name, value in {"SYSLOG_IDENTIFIER": self._tag, **as_fields(event)}.items():
             raw = value.encode("utf-8", "backslashreplace")
@@ -259,7 +259,7 @@ class SyslogSink(_DatagramSink):
         super().__init__(address, level, tag=tag)
         self._render = render
 
-    def write(self, event: Event) -> None:
+    def write(self, event: LogEvent) -> None:
         priority = _FACILITY_DAEMON * 8 + PRIORITIES[event.level]
         line = f"<{priority}>{self._tag}[{event.pid}]: {self._render(event)}"
         self._send(line.encode("utf-8", "backslashreplace"))

@@ -43,7 +43,7 @@ from zkd.telemetry.metrics.table import (
     SETS,
     SUMMARIES,
     SUMMARY_SETS,
-    Kind,
+    MetricType,
     Spec,
 )
 
@@ -77,44 +77,44 @@ class Metrics:
 
     def counter(self, name: str) -> Counter:
         """A counter or tally: feed `.value`."""
-        return self._make(name, (Kind.COUNTER, Kind.TALLY), Counter)
+        return self._make(name, (MetricType.COUNTER, MetricType.TALLY), Counter)
 
     def summary(self, name: str) -> Summary:
         """A summary of either kind. `latency` feeds avg_, min_ and max_latency."""
-        advanced = _spec(name).kind is Kind.ADVANCED
+        advanced = _spec(name).kind is MetricType.ADVANCED
         room = SAMPLE_MAX if advanced else BASIC_SAMPLE_MAX
         return self._make(name, SUMMARIES, lambda: Summary(room))
 
     def sizes(self, name: str) -> Sizes:
         """`client_response_size` or `proposal_size` (a leader's only)."""
-        return self._make(name, (Kind.SIZES,), Sizes)
+        return self._make(name, (MetricType.SIZES,), Sizes)
 
     def histogram(self, name: str) -> Histogram:
-        return self._make(name, (Kind.HISTOGRAM,), Histogram)
+        return self._make(name, (MetricType.HISTOGRAM,), Histogram)
 
     def histogram_set(self, name: str) -> HistogramSet:
-        return self._make(name, (Kind.HISTOGRAM_SET,), HistogramSet)
+        return self._make(name, (MetricType.HISTOGRAM_SET,), HistogramSet)
 
     def counter_set(self, name: str) -> CounterSet:
-        return self._make(name, (Kind.COUNTER_SET,), CounterSet)
+        return self._make(name, (MetricType.COUNTER_SET,), CounterSet)
 
     def summary_set(self, name: str) -> SummarySet:
-        advanced = _spec(name).kind is Kind.ADVANCED_SET
+        advanced = _spec(name).kind is MetricType.ADVANCED_SET
         room = SAMPLE_MAX if advanced else BASIC_SAMPLE_MAX
         return self._make(name, SUMMARY_SETS, lambda: SummarySet(room))
 
     def gauge(self, name: str, read: Callable[[], Number | None]) -> None:
         """`read` is called by dump; None: this process has no value now."""
-        _spec(name, Kind.GAUGE)
+        _spec(name, MetricType.GAUGE)
         self._gauges[name] = read
 
     def gauge_set(self, name: str, read: Callable[[], Mapping[str, Number]]) -> None:
-        _spec(name, Kind.GAUGE_SET)
+        _spec(name, MetricType.GAUGE_SET)
         self._gauges[name] = read
 
     def read_set(self, name: str, read: Callable[[], Mapping[str, Number]]) -> None:
         """A set of gauges or counters whose owner keeps the numbers; `read` is called by dump."""
-        _spec(name, Kind.GAUGE_SET, Kind.COUNTER_SET)
+        _spec(name, MetricType.GAUGE_SET, MetricType.COUNTER_SET)
         self._gauges[name] = read
 
     def drop(self, name: str) -> None:
@@ -122,7 +122,7 @@ class Metrics:
         self._gauges.pop(name, None)
         self._objects.pop(name, None)
 
-    def _make(self, name: str, kinds: tuple[Kind, ...], new: Callable[[], T]) -> T:
+    def _make(self, name: str, kinds: tuple[MetricType, ...], new: Callable[[], T]) -> T:
         _spec(name, *kinds)
         if name not in self._objects:
             self._objects[name] = new()
@@ -146,7 +146,7 @@ class Metrics:
                 made.reset()
 
 
-def _spec(name: str, *kinds: Kind) -> Spec:
+def _spec(name: str, *kinds: MetricType) -> Spec:
     spec = BY_NAME.get(name)
     if spec is None:
         raise ValueError(f"unknown metric: {name!r}")
@@ -189,9 +189,9 @@ def _add_one(spec: Spec, one: Any, other: Any) -> Any:
         )
     if kind in HISTOGRAMS:
         return ([a + b for a, b in zip(one[0], other[0], strict=True)], one[1] + other[1])
-    if kind is Kind.SIZES:
+    if kind is MetricType.SIZES:
         return _add_sizes(one, other)
-    if kind in (Kind.GAUGE, Kind.GAUGE_SET) and spec.merge != "sum":
+    if kind in (MetricType.GAUGE, MetricType.GAUGE_SET) and spec.merge != "sum":
         return max(one, other) if spec.merge == "max" else min(one, other)
     return one + other
 

@@ -29,7 +29,7 @@ from zkd.telemetry.metrics.table import (
     SETS,
     SUMMARIES,
     TABLE,
-    Kind,
+    MetricType,
     Spec,
 )
 
@@ -91,15 +91,15 @@ def _name_of_key(spec: Spec, key: str) -> str:
 
 
 def _value(spec: Spec, merged: Dump) -> Any:
-    if spec.kind is Kind.DERIVED:
+    if spec.kind is MetricType.DERIVED:
         return _derived(spec, merged)
     if spec.name in merged:
         return merged[spec.name]
     if spec.kind in SUMMARIES:
         return _EMPTY
-    if spec.kind in (Kind.COUNTER, Kind.TALLY) and not spec.optional:
+    if spec.kind in (MetricType.COUNTER, MetricType.TALLY) and not spec.optional:
         return 0
-    if spec.kind is Kind.HISTOGRAM:
+    if spec.kind is MetricType.HISTOGRAM:
         return ([0] * (len(SECONDS) + 1), 0.0)
     return spec.default
 
@@ -108,7 +108,7 @@ def _derived(spec: Spec, merged: Dump) -> Number | None:
     name, part = spec.source
     source = BY_NAME[name]
     value = merged.get(name)
-    if source.kind is Kind.SIZES:
+    if source.kind is MetricType.SIZES:
         if value is None:
             return source.default
         return int(value[("last", "min", "max").index(part)])
@@ -123,14 +123,19 @@ def _lines(spec: Spec, name: str, value: Any) -> Iterator[tuple[str, Number]]:
     if kind in HISTOGRAMS:
         yield f"{name}_count", sum(value[0])
         yield f"{name}_sum", value[1]
-    elif kind in (Kind.BASIC, Kind.ADVANCED, Kind.BASIC_SET, Kind.ADVANCED_SET):
+    elif kind in (
+        MetricType.BASIC,
+        MetricType.ADVANCED,
+        MetricType.BASIC_SET,
+        MetricType.ADVANCED_SET,
+    ):
         count, total, low, high, samples = value
         yield f"avg_{name}", average(total, count)
         yield f"min_{name}", low
         yield f"max_{name}", high
         yield f"cnt_{name}", count
         yield f"sum_{name}", total
-        if kind in (Kind.ADVANCED, Kind.ADVANCED_SET):
+        if kind in (MetricType.ADVANCED, MetricType.ADVANCED_SET):
             wanted = [quantile for _, quantile in PERCENTILES]
             for (word, _), found in zip(PERCENTILES, quantiles(samples, wanted), strict=True):
                 yield f"{word}_{name}", floor(found + 0.5)
@@ -205,19 +210,19 @@ def java_number(value: Number) -> str:
 
 # --- for exporters --------------------------------------------------------------------------
 
-_SHOWN: Final[dict[Kind, MetricKind]] = {
-    Kind.GAUGE: "gauge",
-    Kind.TALLY: "gauge",
-    Kind.DERIVED: "gauge",
-    Kind.GAUGE_SET: "gauge",
-    Kind.COUNTER: "counter",
-    Kind.COUNTER_SET: "counter",
-    Kind.BASIC: "summary",
-    Kind.BASIC_SET: "summary",
-    Kind.ADVANCED: "summary",
-    Kind.ADVANCED_SET: "summary",
-    Kind.HISTOGRAM: "histogram",
-    Kind.HISTOGRAM_SET: "histogram",
+_SHOWN: Final[dict[MetricType, MetricKind]] = {
+    MetricType.GAUGE: "gauge",
+    MetricType.TALLY: "gauge",
+    MetricType.DERIVED: "gauge",
+    MetricType.GAUGE_SET: "gauge",
+    MetricType.COUNTER: "counter",
+    MetricType.COUNTER_SET: "counter",
+    MetricType.BASIC: "summary",
+    MetricType.BASIC_SET: "summary",
+    MetricType.ADVANCED: "summary",
+    MetricType.ADVANCED_SET: "summary",
+    MetricType.HISTOGRAM: "histogram",
+    MetricType.HISTOGRAM_SET: "histogram",
 }
 
 
@@ -245,7 +250,7 @@ def _shown(spec: Spec, value: Any) -> Value:
     kind = _SHOWN[spec.kind]
     if kind == "summary":
         count, total, low, high, samples = value
-        advanced = spec.kind in (Kind.ADVANCED, Kind.ADVANCED_SET)
+        advanced = spec.kind in (MetricType.ADVANCED, MetricType.ADVANCED_SET)
         wanted = QUANTILES if advanced else (0.5,)
         pairs = tuple(zip(wanted, quantiles(samples, wanted), strict=True)) if count else ()
         return SummaryValue(count, total, low, high, pairs)

@@ -18,7 +18,7 @@ STALE: Final = "its data is older than observer.maxStaleness"
 """The hindrance of an observer that has a role, and refuses all clients even so."""
 
 
-class Connection(TypedDict):
+class ConnectionStats(TypedDict):
     """One client connection, as its front-end counts it. Times are in milliseconds."""
 
     address: str
@@ -81,13 +81,13 @@ class FrontEnd(TypedDict):
     """The zxid up to which it serves."""
     shed: NotRequired[int]
     """Connections that were closed because the question said so."""
-    connections: NotRequired[list[Connection]]
+    connections: NotRequired[list[ConnectionStats]]
     watches_by_session: NotRequired[dict[int, list[str]]]
     metrics: NotRequired[dict[str, Any]]
     """`Metrics.dump()`."""
 
 
-class Session(TypedDict):
+class SessionExpiry(TypedDict):
     sid: int
     timeout_ms: int
     expires_ms: int
@@ -125,8 +125,8 @@ class Peer(TypedDict):
     """The time since a member last knew that it had everything that the leader had committed."""
     leader_id: NotRequired[int]
     leader_address: NotRequired[str]
-    sessions: NotRequired[list[Session]]
-    local_sessions: NotRequired[list[Session]]
+    sessions: NotRequired[list[SessionExpiry]]
+    local_sessions: NotRequired[list[SessionExpiry]]
     """Those that only this server knows, if localSessionsEnabled."""
     global_sessions: NotRequired[dict[int, int]]
     """Learner only: session -> timeout in ms; the leader alone knows when they expire."""
@@ -144,7 +144,7 @@ class Peer(TypedDict):
     """Zxid -> what is known of when its transaction was where (frontend/slow_requests.py)."""
 
 
-class Storage(TypedDict):
+class StorageStats(TypedDict):
     """What the storage process answers; the optional parts only if `parts(word)` names them."""
 
     data_dir_size: NotRequired[int]
@@ -171,7 +171,7 @@ class Gathered:
 
     frontends: list[FrontEnd | None]
     peer: Peer | None
-    storage: Storage | None
+    storage: StorageStats | None
     missing: list[str]
 
     @classmethod
@@ -210,7 +210,7 @@ class Gathered:
         return f"{OLD_READS}{self.kept}" if self.kept else ""
 
     @property
-    def connections(self) -> list[Connection]:
+    def connections(self) -> list[ConnectionStats]:
         """The client connections of all front-ends, if they were asked for."""
         return [c for frontend in self.answered for c in frontend.get("connections", [])]
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, Self
 
 if TYPE_CHECKING:
-    from zkd.telemetry.status.events import Event
+    from zkd.telemetry.status.events import TimelineEvent
 
 SLACK_MS: Final = 30_000
 """A leader's report covers its term if the term ended at most this much later."""
@@ -55,7 +55,7 @@ class Contacts:
         return cls(found["time_ms"], found["leaderless_since_ms"], *tables)
 
 
-def contacts_in(events: Iterable[Event], now_ms: int) -> Contacts:
+def contacts_in(events: Iterable[TimelineEvent], now_ms: int) -> Contacts:
     """Return what the events of one server say, which must be in the order of their times. Events
     after `now_ms` are from a clock that has been set back since, and are ignored."""
     found = Contacts(now_ms)
@@ -101,7 +101,7 @@ def contacts_in(events: Iterable[Event], now_ms: int) -> Contacts:
     return found
 
 
-def _interrupts(one: Event, elected_ms: int) -> bool:
+def _interrupts(one: TimelineEvent, elected_ms: int) -> bool:
     """Whether an event ends the server's role for a reason that says nothing about the others."""
     if one.event == "process.died":
         return one.fields.get("name") == "peer"

@@ -126,7 +126,7 @@ _UNCLEAN: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Event:
+class TimelineEvent:
     """One notable event of a server, or a storm of `count` equal events."""
 
     time_ms: int
@@ -151,17 +151,17 @@ class Event:
     """Whether the event is dated after the present time of its server. See `judged`."""
 
 
-def judged(event: Event, now_ms: int) -> Event:
+def judged(event: TimelineEvent, now_ms: int) -> TimelineEvent:
     """The event with `misdated` set by its server's present time."""
     return replace(event, misdated=event.time_ms - now_ms >= STEP_MS)
 
 
-def place_in_time(event: Event) -> tuple[bool, int]:
+def place_in_time(event: TimelineEvent) -> tuple[bool, int]:
     """The sort key of a timeline. Misdated events come first, so they do not hide the latest."""
     return not event.misdated, event.time_ms
 
 
-def read_events(data_dir: Path) -> list[Event]:
+def read_events(data_dir: Path) -> list[TimelineEvent]:
     """The events of a running or stopped server, the oldest first.
 
     A directory without an event file has no events. Raises OSError if the file cannot be read.
@@ -173,7 +173,7 @@ def read_events(data_dir: Path) -> list[Event]:
         return []
 
 
-def latest_events(data_dir: Path) -> tuple[list[Event], list[Event]]:
+def latest_events(data_dir: Path) -> tuple[list[TimelineEvent], list[TimelineEvent]]:
     """The events at the end of the event file without the slow requests, and the slow requests with
     up to two events for each second. Both lists are empty if the file cannot be read."""
     end = b""
@@ -186,7 +186,7 @@ def latest_events(data_dir: Path) -> tuple[list[Event], list[Event]]:
     return [entry for entry in parse_events(end) if entry.kind != "request"], slow
 
 
-def text_without_paths(event: Event) -> str:
+def text_without_paths(event: TimelineEvent) -> str:
     """The text of an event for a reader from whom ACLs may hide znodes."""
     if event.event not in _WITHOUT_PATHS:
         return event.text
@@ -198,7 +198,7 @@ def text_without_paths(event: Event) -> str:
 
 def parse_events(
     content: bytes, since_ms: int = 0, until_ms: int | None = None, *, joined: bool = True
-) -> list[Event]:
+) -> list[TimelineEvent]:
     """The events in the bytes of an event file, the oldest first. Damaged lines are skipped.
 
     Without `joined`, a storm stays as it was written: up to two events for each second.
@@ -208,7 +208,7 @@ def parse_events(
 
 def _events_in(
     lines: Iterable[bytes], since_ms: int = 0, until_ms: int | None = None, *, joined: bool = True
-) -> list[Event]:
+) -> list[TimelineEvent]:
     entries = _mark_unclean_starts(filter(None, map(_entry, lines)))
     wanted = (
         entry
@@ -219,7 +219,7 @@ def _events_in(
     return [replace(entry, text=_text(entry)) for entry in events]
 
 
-def _entry(line: bytes) -> Event | None:
+def _entry(line: bytes) -> TimelineEvent | None:
     try:
         raw = json.loads(line)
         time_ms, name, fields = int(raw["time_ms"]), str(raw["event"]), dict(raw["fields"])
@@ -232,10 +232,12 @@ def _entry(line: bytes) -> Event | None:
     if not in_range or not isinstance(fields.get("ms", 0), int | float):
         return None
     kind = KINDS.get(name, "other")
-    return Event(time_ms, kind, severity, "", fields, name, *origin, count, max(time_ms, until_ms))
+    return TimelineEvent(
+        time_ms, kind, severity, "", fields, name, *origin, count, max(time_ms, until_ms)
+    )
 
 
-def _mark_unclean_starts(entries: Iterable[Event]) -> Iterator[Event]:
+def _mark_unclean_starts(entries: Iterable[TimelineEvent]) -> Iterator[TimelineEvent]:
     """Add the field `unclean` to each start that follows a start without a stop between them."""
     running = False
     for entry in entries:
@@ -246,10 +248,10 @@ def _mark_unclean_starts(entries: Iterable[Event]) -> Iterator[Event]:
         running = entry.event == "server.ready" or (running and entry.event != "server.stopped")
 
 
-def _join_storms(entries: Iterable[Event]) -> list[Event]:
+def _join_storms(entries: Iterable[TimelineEvent]) -> list[TimelineEvent]:
     """Join entries in the order of the file, so that only the storms stay in memory. Entries of
     different processes can be slightly out of order."""
-    joined: list[Event] = []
+    joined: list[TimelineEvent] = []
     places: dict[str, int] = {}
     for entry in entries:
         storm = joined[places[entry.event]] if entry.event in places else None
@@ -292,7 +294,7 @@ def _cause(fields: Mapping[str, Any], prefix: str) -> str:
     return next((f"{other} {text}" for form, text in _LOST if form.fullmatch(reason)), reason)
 
 
-def _filled(entry: Event, texts: Mapping[str, str], storm_texts: Mapping[str, str]) -> str:
+def _filled(entry: TimelineEvent, texts: Mapping[str, str], storm_texts: Mapping[str, str]) -> str:
     """The text of an event by these tables. Raises KeyError for an unknown event or field."""
     span = f"{max(0.1, (entry.until_ms - entry.time_ms) / 1000):.1f}"
     values = {"process": entry.process, **entry.fields, "count": entry.count, "span": span}
@@ -306,11 +308,11 @@ def _filled(entry: Event, texts: Mapping[str, str], storm_texts: Mapping[str, st
     return printable(texts[entry.event].format_map(values)) + _more(entry)
 
 
-def _more(entry: Event) -> str:
+def _more(entry: TimelineEvent) -> str:
     return f" (and {entry.count - 1} more like this)" if entry.count > 1 else ""
 
 
-def _text(entry: Event) -> str:
+def _text(entry: TimelineEvent) -> str:
     try:
         text = _filled(entry, _TEXTS, _STORM_TEXTS)
     except KeyError:  # an event or a field of another release

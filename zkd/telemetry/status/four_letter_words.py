@@ -31,11 +31,11 @@ from zkd.telemetry.metrics.registry import merge
 from zkd.telemetry.metrics.render import average, flatten, java_number, without_names
 from zkd.telemetry.status.answers import (
     DEFAULT_TRACE_MASK,
-    Connection,
+    ConnectionStats,
     FrontEnd,
     Gathered,
     Peer,
-    Session,
+    SessionExpiry,
 )
 from zkd.telemetry.status.environment import environment, full_version
 
@@ -247,7 +247,7 @@ def _cons(gathered: Gathered, peer: Peer, config: Config) -> Iterable[str]:
     return [*(_connection_line(c, brief=False) for c in gathered.connections), ""]
 
 
-def _connection_line(c: Connection, *, brief: bool) -> str:
+def _connection_line(c: ConnectionStats, *, brief: bool) -> str:
     line = (
         f" /{socket_address(c['address'], c['port'])}[{c['interest']:x}]"
         f"(queued={c['queued']},recved={c['recved']},sent={c['sent']}"
@@ -331,7 +331,7 @@ def _dump(gathered: Gathered, peer: Peer, config: Config) -> Iterable[Line]:
     yield from _expiry_sets("Connections", list(_connection_expiries(gathered)))
 
 
-def _session_expiries(sessions: Iterable[Session]) -> list[tuple[int, str]]:
+def _session_expiries(sessions: Iterable[SessionExpiry]) -> list[tuple[int, str]]:
     return [(session["expires_ms"], hexadecimal(session["sid"])) for session in sessions]
 
 

@@ -32,7 +32,7 @@ Answer = tuple[int, dict[str, Any]]
 
 
 @dataclass(frozen=True, slots=True)
-class Check:
+class ReadinessCheck:
     """One thing that must hold. `look` gives the reason why it does not, "" if it does."""
 
     about: str
@@ -92,15 +92,15 @@ def _lag(gathered: Gathered, config: Config) -> str:
     )
 
 
-CHECKS: Final[Mapping[str, Check]] = {
-    "processes": Check("All server processes respond.", _processes),
-    "quorum": Check(
+CHECKS: Final[Mapping[str, ReadinessCheck]] = {
+    "processes": ReadinessCheck("All server processes respond.", _processes),
+    "quorum": ReadinessCheck(
         "The server is a leader, follower or observer; always true for a standalone server.",
         _quorum,
     ),
-    "serving": Check("The server is serving clients.", _serving),
-    "disk": Check("The transaction log accepts writes.", _disk),
-    "lag": Check(
+    "serving": ReadinessCheck("The server is serving clients.", _serving),
+    "disk": ReadinessCheck("The transaction log accepts writes.", _disk),
+    "lag": ReadinessCheck(
         f"Reads are less than {LAG_MAX} transactions old, and at most syncLimit behind the leader.",
         _lag,
     ),

@@ -12,7 +12,7 @@ from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol
 
-from zkd.telemetry.status.locks import QUEUE, SINGLE, Contender, Lock, Znode, in_order
+from zkd.telemetry.status.locks import QUEUE, SINGLE, Contender, Lock, LockZnode, in_order
 
 DATA_MAX: Final = 4096
 """A znode with more bytes of data names no member."""
@@ -25,16 +25,16 @@ VOTES_MAX: Final = 1000
 class Tree(Protocol):
     """The znodes that the caller may read."""
 
-    def read(self, paths: Sequence[str]) -> Mapping[str, tuple[Znode, bytes]]:
+    def read(self, paths: Sequence[str]) -> Mapping[str, tuple[LockZnode, bytes]]:
         """The readable znodes among these, each with its data. Data may be cut after
         `DATA_MAX + 1` bytes."""
 
-    def children(self, path: str) -> Sequence[Znode]:
+    def children(self, path: str) -> Sequence[LockZnode]:
         """The children of a znode, at least the ephemeral ones; none if it cannot be read."""
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class LeaderRule:
     """The znodes of one kind of leader. Both paths begin at the application's root, and a part in
     braces stands for any name."""
 
@@ -179,19 +179,19 @@ def _varint(data: bytes, at: int) -> tuple[int, int]:
 
 
 RULES: Final = (
-    Rule("Kafka controller", "controller", kafka_controller,
+    LeaderRule("Kafka controller", "controller", kafka_controller,
          "brokers/ids", kafka_broker),
-    Rule("Solr overseer", "overseer_elect/leader", solr_overseer,
+    LeaderRule("Solr overseer", "overseer_elect/leader", solr_overseer,
          "overseer_elect/election", solr_candidate, ordered=True),
-    Rule("Solr shard leader", "{collection}/leaders/{shard}/leader", solr_shard_leader,
+    LeaderRule("Solr shard leader", "{collection}/leaders/{shard}/leader", solr_shard_leader,
          "{collection}/leader_elect/{shard}/election", solr_candidate, ordered=True),
-    Rule("HBase active master", "master", hbase_master,
+    LeaderRule("HBase active master", "master", hbase_master,
          "backup-masters", hbase_server),
-    Rule("BookKeeper auditor", "", bookkeeper_vote,
+    LeaderRule("BookKeeper auditor", "", bookkeeper_vote,
          "underreplication/auditorelection", ordered=True),
-    Rule("Helix controller", "CONTROLLER/LEADER", helix_controller),
-    Rule("Hadoop active NameNode", "ActiveStandbyElectorLock", hadoop_namenode),
-    Rule("Patroni leader", "leader", patroni_leader,
+    LeaderRule("Helix controller", "CONTROLLER/LEADER", helix_controller),
+    LeaderRule("Hadoop active NameNode", "ActiveStandbyElectorLock", hadoop_namenode),
+    LeaderRule("Patroni leader", "leader", patroni_leader,
          "members", proof=is_patroni_member),
 )  # fmt: skip
 _LAST_NAMES: Final = frozenset(rule.holder.rpartition("/")[2] for rule in RULES if rule.holder)
@@ -224,7 +224,7 @@ def beside(lock: Lock, leaders: Container[str]) -> Lock | None:
     return lock
 
 
-def _places(rule: Rule, pattern: str, path: str) -> tuple[str, str] | None:
+def _places(rule: LeaderRule, pattern: str, path: str) -> tuple[str, str] | None:
     """The paths of a rule's holder and candidates, if `path` ends with `pattern`."""
     if not pattern or not path.endswith(pattern.rpartition("/")[2]):
         return None
@@ -242,7 +242,7 @@ def _places(rule: Rule, pattern: str, path: str) -> tuple[str, str] | None:
     return holder, candidates
 
 
-def _by_holder(rule: Rule, path: str, holder: str, parent: str, tree: Tree) -> Lock | None:
+def _by_holder(rule: LeaderRule, path: str, holder: str, parent: str, tree: Tree) -> Lock | None:
     """The leadership of a member that has written its name into the znode `holder`."""
     znode, data = tree.read([holder]).get(holder, (None, b""))
     leader = _member(rule, data)
@@ -265,7 +265,7 @@ def _by_holder(rule: Rule, path: str, holder: str, parent: str, tree: Tree) -> L
     return Lock(path, recipe, (holds,), waiters, rule.role, rule.ordered)
 
 
-def _candidates(rule: Rule, parent: str, tree: Tree) -> Iterator[Contender]:
+def _candidates(rule: LeaderRule, parent: str, tree: Tree) -> Iterator[Contender]:
     children = [one for one in tree.children(parent) if one.owner]
     by_age = sorted(children, key=lambda one: (one.created_ms, one.name))
     for one in in_order(children) if rule.ordered else by_age:
@@ -273,7 +273,7 @@ def _candidates(rule: Rule, parent: str, tree: Tree) -> Iterator[Contender]:
             yield _contender(f"{parent}/{one.name}", one, member)
 
 
-def _by_votes(rule: Rule, path: str, _: str, parent: str, tree: Tree) -> Lock | None:
+def _by_votes(rule: LeaderRule, path: str, _: str, parent: str, tree: Tree) -> Lock | None:
     """The leadership of the first of the candidates, each of which has its name in its data."""
     queue = {f"{parent}/{one.name}": one for one in in_order(tree.children(parent))}
     votes = tree.read(list(queue)[:VOTES_MAX])
@@ -286,9 +286,9 @@ def _by_votes(rule: Rule, path: str, _: str, parent: str, tree: Tree) -> Lock | 
     return Lock(path, QUEUE, tuple(contenders[:1]), tuple(contenders[1:]), rule.role)
 
 
-def _member(rule: Rule, data: bytes) -> str:
+def _member(rule: LeaderRule, data: bytes) -> str:
     return rule.named_by_data(data)[:MEMBER_MAX] if len(data) <= DATA_MAX else ""
 
 
-def _contender(path: str, znode: Znode, member: str) -> Contender:
+def _contender(path: str, znode: LockZnode, member: str) -> Contender:
     return Contender(path, znode.owner, znode.created_ms, "exclusive", member[:MEMBER_MAX])

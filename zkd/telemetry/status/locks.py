@@ -73,7 +73,7 @@ _ENDINGS: Final = tuple(
 
 
 @dataclass(frozen=True, slots=True)
-class Znode:
+class LockZnode:
     """What a lock needs to know of one znode."""
 
     name: str
@@ -132,7 +132,7 @@ def identity_in(data: bytes | None) -> str | None:
     return data[:IDENTITY_MAX].decode("utf-8", "replace") if data else None
 
 
-def related_paths(path: str, children: Sequence[Znode]) -> list[str]:
+def related_paths(path: str, children: Sequence[LockZnode]) -> list[str]:
     """The other znodes whose children `lock_of` needs for a semaphore; empty for other recipes."""
     if {child.name for child in children} in ({"leases"}, {"leases", "locks"}):
         return [_join(path, "leases"), _join(path, "locks")]
@@ -143,9 +143,9 @@ def related_paths(path: str, children: Sequence[Znode]) -> list[str]:
 
 def lock_of(
     path: str,
-    znode: Znode,
-    children: Sequence[Znode],
-    related: Mapping[str, Sequence[Znode]] | None = None,
+    znode: LockZnode,
+    children: Sequence[LockZnode],
+    related: Mapping[str, Sequence[LockZnode]] | None = None,
 ) -> Lock | None:
     """The lock at `path`, or None if no client holds one there.
 
@@ -176,7 +176,7 @@ def lock_of(
     return Lock(path, "Curator semaphore", leases, waiters)
 
 
-def _may_be_sequential(child: Znode, parent: Znode) -> bool:
+def _may_be_sequential(child: LockZnode, parent: LockZnode) -> bool:
     """False if the digits at the end of a name are a time or a hash: the parent has not given out
     that number. The name of a recipe needs no such proof, so a counter may overflow."""
     match = _SEQUENCE.fullmatch(child.name)
@@ -185,7 +185,7 @@ def _may_be_sequential(child: Znode, parent: Znode) -> bool:
     return int(match[2]) < parent.counter or any(end.search(match[1]) for end, _, _ in _ENDINGS)
 
 
-def _queue(path: str, children: Iterable[Znode]) -> Lock | None:
+def _queue(path: str, children: Iterable[LockZnode]) -> Lock | None:
     """The lock that is made of the sequential children of a znode."""
     queue = [child for child in in_order(children) if may_contend(_join(path, child.name))]
     if not queue:
@@ -212,7 +212,7 @@ def _queue(path: str, children: Iterable[Znode]) -> Lock | None:
     return Lock(path, recipe, tuple(holders), tuple(waiters))
 
 
-def in_order(children: Iterable[Znode]) -> list[Znode]:
+def in_order(children: Iterable[LockZnode]) -> list[LockZnode]:
     """The contenders among the children, by their sequence numbers.
 
     A persistent znode counts only with the name of a lock.
@@ -232,7 +232,7 @@ def _mode(stem: str) -> str:
     return "" if mode == "exclusive" else mode
 
 
-def _leases(path: str, leases: Iterable[Znode]) -> tuple[Contender, ...]:
+def _leases(path: str, leases: Iterable[LockZnode]) -> tuple[Contender, ...]:
     return tuple(
         Contender(_join(path, child.name), child.owner, child.created_ms, "lease")
         for child in leases

@@ -20,7 +20,7 @@ from zkd.telemetry.status.health import LAG_MAX
 
 if TYPE_CHECKING:
     from zkd.telemetry.status.answers import Gathered
-    from zkd.telemetry.status.events import Event
+    from zkd.telemetry.status.events import TimelineEvent
 
 CRITICAL: Final = "critical"
 WARNING: Final = "warning"
@@ -118,7 +118,7 @@ class Symptoms:
     """The present rates and percentiles that RATE_LIMITS names."""
     members: Sequence[Mapping[str, Any]] = ()
     """The members, with the fields that they have in the console's overview."""
-    events: Sequence[Event] = ()
+    events: Sequence[TimelineEvent] = ()
     time_ms: int = 0
     """The Unix time of the reading, from which the ages of `events` are counted."""
     exposed_remedy: str = "see zkd doctor files CONFIG"

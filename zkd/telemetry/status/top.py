@@ -13,7 +13,7 @@ from typing import Any
 
 
 @dataclass(frozen=True, slots=True)
-class Row:
+class TopRow:
     """One path, session (hexadecimal) or user of a top list."""
 
     name: str
@@ -33,11 +33,11 @@ class Row:
 class TopLists:
     """Five lists. Each begins with what is busiest now, followed by what was busy earlier."""
 
-    reads: list[Row]
-    writes: list[Row]
-    watches: list[Row]
-    sessions: list[Row]
-    users: list[Row]
+    reads: list[TopRow]
+    writes: list[TopRow]
+    watches: list[TopRow]
+    sessions: list[TopRow]
+    users: list[TopRow]
 
     def marked(self, depth: int) -> TopLists:
         """The lists with `subtree` set, if read and written paths are cut after `depth` names."""
@@ -62,8 +62,8 @@ def top_lists(dumps: Iterable[Mapping[str, Any]], limit: int = 20) -> TopLists:
 def joined_lists(by_server: Mapping[int, TopLists], own_id: int, limit: int) -> TopLists:
     """The sums of the members' lists. The writes are the own server's, or else another member's."""
 
-    def added(name: str) -> list[Row]:
-        parts: dict[str, list[tuple[int, Row]]] = {}
+    def added(name: str) -> list[TopRow]:
+        parts: dict[str, list[tuple[int, TopRow]]] = {}
         for sid, lists in by_server.items():
             for row in getattr(lists, name):
                 parts.setdefault(row.name, []).append((sid, row))
@@ -74,10 +74,10 @@ def joined_lists(by_server: Mapping[int, TopLists], own_id: int, limit: int) -> 
     return TopLists(added("reads"), writes, added("watches"), added("sessions"), added("users"))
 
 
-def _sum(parts: Sequence[tuple[int, Row]]) -> Row:
+def _sum(parts: Sequence[tuple[int, TopRow]]) -> TopRow:
     """One row for the rows that several servers have of one name."""
     rows = [row for _, row in parts]
-    return Row(
+    return TopRow(
         rows[0].name,
         sum(row.count for row in rows),
         round(sum(row.per_second for row in rows), 1),
@@ -86,11 +86,11 @@ def _sum(parts: Sequence[tuple[int, Row]]) -> Row:
     )
 
 
-def _rank(row: Row) -> tuple[float, int, str]:
+def _rank(row: TopRow) -> tuple[float, int, str]:
     return -row.per_second, -row.count, row.name
 
 
-def _rows(dumps: Sequence[Mapping[str, Any]], metric: str) -> list[Row]:
+def _rows(dumps: Sequence[Mapping[str, Any]], metric: str) -> list[TopRow]:
     counts: Counter[str] = Counter()
     recent: Counter[str] = Counter()
     rates: dict[str, float] = {}
@@ -99,10 +99,10 @@ def _rows(dumps: Sequence[Mapping[str, Any]], metric: str) -> list[Row]:
         for name, rate in dump.get(f"{metric}_rate", {}).items():
             rates[name] = rates.get(name, 0.0) + rate
             recent[name] += max(1, round(rate))
-    rows: dict[str, Row] = {}
+    rows: dict[str, TopRow] = {}
     for key, count in (counts | recent).items():
         name = (key.removesuffix("/") or key) if "_path_" in metric else key
-        row = rows.get(name, Row(name, 0, 0.0))  # a path and its subtree share a row
+        row = rows.get(name, TopRow(name, 0, 0.0))  # a path and its subtree share a row
         rate = round(row.per_second + rates.get(key, 0.0), 1)
-        rows[name] = Row(name, row.count + count, rate, subtree=row.subtree or name != key)
+        rows[name] = TopRow(name, row.count + count, rate, subtree=row.subtree or name != key)
     return sorted(rows.values(), key=_rank)

@@ -16,10 +16,10 @@ from zkd.config import load
 from zkd.plugins import loader
 from zkd.server.admin import traces
 from zkd.telemetry.metrics.registry import Metrics
-from zkd.telemetry.traces import Sample, spans_of
+from zkd.telemetry.traces import TracedRequest, spans_of
 from zkd_traces_otlp import OtlpExporter
 
-READ = Sample("exists", "/a", 0, 5, False, 1.0, 2.0, -1, "::1", 9, "", 20, 84, False)
+READ = TracedRequest("exists", "/a", 0, 5, False, 1.0, 2.0, -1, "::1", 9, "", 20, 84, False)
 
 
 def test_hops_are_left_out_if_their_moments_are_forgotten() -> None:

@@ -15,7 +15,7 @@ from zkd.base.bus.messages import decode
 from zkd.base.jute.protocol import Err
 from zkd.server.frontend.connections import replies
 from zkd.server.frontend.reporting.traces import SLOW_MAX, find_reply
-from zkd.telemetry.traces import Sample
+from zkd.telemetry.traces import TracedRequest
 
 Begin = Callable[..., InOneProcess]
 
@@ -42,12 +42,12 @@ def _tracing(begin: Begin, admin: Bus) -> Iterator[Begin]:
         yield start
 
 
-def samples(front: InOneProcess, admin: Bus, count: int) -> list[Sample]:
-    found: list[Sample] = []
+def samples(front: InOneProcess, admin: Bus, count: int) -> list[TracedRequest]:
+    found: list[TracedRequest] = []
 
     def have_arrived() -> bool:
         while frame := admin.inbox.recv(0.0):
-            found.extend(map(Sample._make, decode(frame).samples))
+            found.extend(map(TracedRequest._make, decode(frame).samples))
         return len(found) >= count
 
     front.until(have_arrived)

@@ -13,7 +13,7 @@ from zkd.cli.timeline import as_markdown
 from zkd.ops.diagnosis.events import merged
 from zkd.telemetry.logs import event_file
 from zkd.telemetry.logs.event_feed import KINDS, Feed
-from zkd.telemetry.logs.event_file import FILE_NAME, Queue, Writer
+from zkd.telemetry.logs.event_file import FILE_NAME, EventFileWriter, Queue
 from zkd.telemetry.status import events as timeline
 from zkd.telemetry.status.events import parse_events, read_events, text_without_paths
 
@@ -113,7 +113,7 @@ def test_a_flood_does_not_push_out_elections(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(event_file, "FILE_BYTES_MAX", 20_000)
-    writer = Writer(tmp_path, sync=False, started=True)
+    writer = EventFileWriter(tmp_path, sync=False, started=True)
     writer.add(lines_of((1, "member.serving", {"role": "leading", "epoch": 1})))
     for n in range(1, 1000):
         writer.add(lines_of((n * 10_000, "loop.stalled", {"ms": n})))
@@ -124,10 +124,10 @@ def test_a_flood_does_not_push_out_elections(
 
 
 def test_entries_wait_for_the_start_and_for_the_folder(tmp_path: Path) -> None:
-    Writer(tmp_path, sync=False, started=False).add(lines_of((1, "process.refused", {})))
+    EventFileWriter(tmp_path, sync=False, started=False).add(lines_of((1, "process.refused", {})))
     assert read_events(tmp_path) == []
     folder = tmp_path / "absent"
-    writer = Writer(folder, sync=False, started=False)
+    writer = EventFileWriter(folder, sync=False, started=False)
     writer.add(lines_of((1, "server.ready", {"port": 1})))
     folder.mkdir()
     (folder / FILE_NAME).write_bytes(b'[1]\n\xff\n{"time_ms":1e999}\n{"time_ms":5,"ev')

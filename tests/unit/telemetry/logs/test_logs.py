@@ -27,7 +27,7 @@ from zkd.telemetry import logs
 from zkd.telemetry.logs.format import (
     LEVELS,
     VALUE_MAX,
-    Event,
+    LogEvent,
     Rows,
     as_fields,
     as_json,
@@ -69,8 +69,8 @@ def lost() -> int:
     return sum(sink.lost for sink in logs._root.sinks)
 
 
-def event(**fields: Any) -> Event:
-    return Event(1_700_000_000.25, LEVELS["warning"], "zoo", "frontend 1", 42, "a.b", fields)
+def event(**fields: Any) -> LogEvent:
+    return LogEvent(1_700_000_000.25, LEVELS["warning"], "zoo", "frontend 1", 42, "a.b", fields)
 
 
 # -- format --------------------------------------------------------------------------------------

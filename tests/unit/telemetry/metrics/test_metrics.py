@@ -17,7 +17,7 @@ from zkd.telemetry.metrics.instruments import KEYS_MAX, SAMPLE_MAX, Summary
 from zkd.telemetry.metrics.namespace_writes import OTHER
 from zkd.telemetry.metrics.registry import Metrics, merge
 from zkd.telemetry.metrics.render import families, java_number, mntr_lines, monitor, quantiles
-from zkd.telemetry.metrics.table import BY_NAME, TABLE, Kind
+from zkd.telemetry.metrics.table import BY_NAME, TABLE, MetricType
 
 GOLDEN = Path(__file__).parent / "golden"
 LEADERS_GAUGES = (
@@ -351,7 +351,7 @@ def test_exporters_get_families() -> None:
 
 def test_histograms_only_carry_zkds_names_and_end_in_their_unit() -> None:
     for spec in TABLE:
-        if spec.kind is Kind.HISTOGRAM:
+        if spec.kind is MetricType.HISTOGRAM:
             assert re.fullmatch(r"zkd_\w+_seconds", spec.name)
-        if spec.own and spec.kind in (Kind.COUNTER, Kind.COUNTER_SET):
+        if spec.own and spec.kind in (MetricType.COUNTER, MetricType.COUNTER_SET):
             assert spec.name.endswith("_total")

@@ -10,7 +10,7 @@ import pytest
 from zkd.ops.local import views
 from zkd.ops.local.members import Replies
 from zkd.telemetry.status.connections import ORDERS, Paging
-from zkd.telemetry.status.top import Row, TopLists, joined_lists
+from zkd.telemetry.status.top import TopLists, TopRow, joined_lists
 
 
 def connections(server: int, count: int) -> list[dict]:
@@ -78,10 +78,10 @@ def test_what_is_not_a_position(value: object) -> None:
 
 def test_reads_are_added_up_and_writes_are_not() -> None:
     def lists(rate: float) -> TopLists:
-        rows = [Row("/a/b", 10, rate), Row("/", 1, 0)]
+        rows = [TopRow("/a/b", 10, rate), TopRow("/", 1, 0)]
         return TopLists(rows, rows, [], [], []).marked(2)
 
     joined = joined_lists({1: lists(1.0), 2: lists(4.0)}, 1, 1)
-    assert joined.reads == [Row("/a/b", 20, 5.0, (2, 1), subtree=True)]
-    assert joined.writes == [Row("/a/b", 10, 1.0, subtree=True), Row("/", 1, 0)]
+    assert joined.reads == [TopRow("/a/b", 20, 5.0, (2, 1), subtree=True)]
+    assert joined.writes == [TopRow("/a/b", 10, 1.0, subtree=True), TopRow("/", 1, 0)]
     assert joined_lists({}, 1, 1) == TopLists([], [], [], [], [])

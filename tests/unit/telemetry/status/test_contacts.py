@@ -7,7 +7,7 @@ import json
 import pytest
 
 from zkd.telemetry.status.contacts import Contacts, absent_since_ms, contacts_in
-from zkd.telemetry.status.events import Event
+from zkd.telemetry.status.events import TimelineEvent
 
 MINUTE_MS = 60_000
 LEADS = "1 ready, 2 joined 2, 2 joined 3, 2 leads"
@@ -30,7 +30,7 @@ def report(story: str, now: float = 100) -> Contacts:
             "follows": ("election.finished", {"role": "following", "leader": other}),
             "ends": ("role.ended", {}),
         }[word]
-        events.append(Event(int(float(minute) * MINUTE_MS), "", "", "", fields, event=name))
+        events.append(TimelineEvent(int(float(minute) * MINUTE_MS), "", "", "", fields, event=name))
     found = contacts_in(events, int(now * MINUTE_MS))
     assert Contacts.of_object(json.loads(json.dumps(found.as_object()))) == found
     return found

@@ -12,7 +12,7 @@ import pytest
 from zkd import config as configuration
 from zkd.ops.client import server_status
 from zkd.telemetry.status import four_letter_words
-from zkd.telemetry.status.answers import Connection, FrontEnd, Gathered, Peer, Storage
+from zkd.telemetry.status.answers import ConnectionStats, FrontEnd, Gathered, Peer, StorageStats
 from zkd.telemetry.status.environment import full_version
 from zkd.telemetry.status.four_letter_words import render
 
@@ -38,7 +38,7 @@ def load(data: Path, **settings: str) -> configuration.Config:
     )
 
 
-def connection(**values: Any) -> Connection:
+def connection(**values: Any) -> ConnectionStats:
     base: dict[str, Any] = {
         "address": "127.0.0.1", "port": 40000, "interest": 1, "queued": 0, "recved": 12,
         "sent": 13, "sid": 0x100012345, "lop": "GETD", "established_ms": 1700000000000,
@@ -66,13 +66,13 @@ def peer(**values: Any) -> Peer:
     return base | values  # type: ignore[return-value]
 
 
-SIZES: Storage = {"data_dir_size": 4096, "log_dir_size": 67108880}
+SIZES: StorageStats = {"data_dir_size": 4096, "log_dir_size": 67108880}
 
 
 def gathered(
     *frontends: FrontEnd | None,
     peer: Peer | None = peer(),  # noqa: B008
-    storage: Storage | None = SIZES,
+    storage: StorageStats | None = SIZES,
     missing: tuple[str, ...] = (),
 ) -> Gathered:
     return Gathered(list(frontends) or [frontend()], peer, storage, list(missing))

@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness.leaders import LEADERS, recorded
 from zkd.telemetry.status.leaders import DATA_MAX, MEMBER_MAX, RULES, beside, leader_at, may_lead
-from zkd.telemetry.status.locks import QUEUE, Lock, Znode, lock_of
+from zkd.telemetry.status.locks import QUEUE, Lock, LockZnode, lock_of
 
 
 class Tree:
@@ -20,7 +20,7 @@ class Tree:
         self.znodes, self.below, self.cost = {}, defaultdict(list), 0
         for number, (path, value) in enumerate(data.items(), 1):
             parent, _, name = path.rpartition("/")
-            znode = Znode(name, 0 if path in persistent else number, number)
+            znode = LockZnode(name, 0 if path in persistent else number, number)
             self.znodes[path] = znode, value
             self.below[parent].append(znode)
 
@@ -89,7 +89,7 @@ def test_damaged_data_raises_nothing_and_gives_only_text(application):
 def test_solrs_queue_keeps_its_first_znode_as_the_holder():
     znodes, queue = recorded("solr"), "/overseer_elect/election"
     tree = Tree(znodes)
-    lock, plain = leader_at(queue, tree), lock_of(queue, Znode("", 0, 0), tree.children(queue))
+    lock, plain = leader_at(queue, tree), lock_of(queue, LockZnode("", 0, 0), tree.children(queue))
     assert (lock.role, lock.holders[0].member) == LEADERS["solr"]["/overseer_elect/leader"][:2]
     assert lock.recipe == plain.recipe
     assert [one.path for one in (*lock.holders, *lock.waiters)] == [
@@ -100,7 +100,7 @@ def test_solrs_queue_keeps_its_first_znode_as_the_holder():
 
 
 def test_a_member_with_the_name_of_a_lock_is_not_listed_beside_its_leader():
-    member = lock_of("/demo/members/primary", Znode("primary", 1, 0), ())
+    member = lock_of("/demo/members/primary", LockZnode("primary", 1, 0), ())
     assert beside(member, {"/demo/leader"}) is None
     assert beside(member, {"/other/leader"}) == member
 
@@ -108,7 +108,7 @@ def test_a_member_with_the_name_of_a_lock_is_not_listed_beside_its_leader():
 def test_the_start_times_of_region_servers_are_no_sequence_numbers():
     servers = Tree(recorded("hbase")).children("/hbase/rs")
     assert len(servers) == 2
-    assert lock_of("/hbase/rs", Znode("rs", 0, 0), servers) is None
+    assert lock_of("/hbase/rs", LockZnode("rs", 0, 0), servers) is None
 
 
 def test_each_znode_of_many_shards_is_read_once():

@@ -12,7 +12,7 @@ import yaml
 from zkd.telemetry.metrics.render import monitor
 from zkd.telemetry.status import problems as rules
 from zkd.telemetry.status.answers import STALE, Gathered
-from zkd.telemetry.status.events import Event
+from zkd.telemetry.status.events import TimelineEvent
 from zkd.telemetry.status.health import LAG_MAX
 from zkd.telemetry.status.problems import Symptoms, problems
 
@@ -27,8 +27,8 @@ def codes(symptoms: Symptoms) -> list[str]:
     return [one.code for one in found]
 
 
-def event(name: str, age_s: int, count: int = 1) -> Event:
-    return Event(0, "", "", "", {}, event=name, count=count, until_ms=-1000 * age_s)
+def event(name: str, age_s: int, count: int = 1) -> TimelineEvent:
+    return TimelineEvent(0, "", "", "", {}, event=name, count=count, until_ms=-1000 * age_s)
 
 
 def member(sid: int, **more: object) -> dict[str, object]:
@@ -119,7 +119,7 @@ def test_an_outage_says_what_clients_get(fields: dict, roles: tuple, text: str) 
     own = {"role": "looking", "serving": False} | fields
     others = [member(n, role=role, serving=role and False) for n, role in enumerate(roles, 2)]
     members = [member(1, role=own["role"], serving=own["serving"]), *others]
-    ended = Event(7000, "", "", "", {}, event="role.ended")
+    ended = TimelineEvent(7000, "", "", "", {}, event="role.ended")
     found = problems(Symptoms(**own, members=members, events=[ended], time_ms=9000))
     assert (found[0].text, found[0].since_ms) == (text, 7000)
     assert "quorum_at_risk" not in [one.code for one in found]

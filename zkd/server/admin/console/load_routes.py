@@ -13,7 +13,7 @@ from zkd.ops.local import views
 from zkd.server.admin.console.call import TIME_MAX, Call, chosen_members, member_fields
 from zkd.server.admin.console.samples import DAY_MINUTES, RECENT_MINUTES
 from zkd.server.admin.console.values import Json
-from zkd.telemetry.status.top import Row
+from zkd.telemetry.status.top import TopRow
 from zkd.tree.stat import CZXID
 
 ROWS_MAX: Final = 20
@@ -74,7 +74,7 @@ def top(call: Call) -> Json:
     }
 
 
-def _counted(row: Row) -> Json:
+def _counted(row: TopRow) -> Json:
     return {"per_s": row.per_second, "count": row.count, "servers": row.servers}
 
 

@@ -19,7 +19,7 @@ from zkd.telemetry.status.locks import (
     IDENTITY_MAX,
     Contender,
     Lock,
-    Znode,
+    LockZnode,
     identity_in,
     is_named_as_lock,
     lock_of,
@@ -166,7 +166,7 @@ class _Finder:
         comes from a front-end, which has the present ACLs."""
         return leader_at(path, self) and leader_at(path, _Present(self._call, self))
 
-    def read(self, paths: Sequence[str]) -> Mapping[str, tuple[Znode, bytes]]:
+    def read(self, paths: Sequence[str]) -> Mapping[str, tuple[LockZnode, bytes]]:
         return {
             path: (_znode(self._call, path, node[1]), (node[0] or b"")[: DATA_MAX + 1])
             for path in paths
@@ -182,7 +182,7 @@ class _Finder:
         related = {other: self.children(other) for other in others}
         return lock_of(path, znode[0], children, related)
 
-    def children(self, path: str, most: int = CHILDREN_MAX) -> list[Znode]:
+    def children(self, path: str, most: int = CHILDREN_MAX) -> list[LockZnode]:
         if not self.read([path]):
             return []
         rows = scans.child_stats(self._reader, path, most)
@@ -197,14 +197,14 @@ class _Present:
         self._call = call
         self._finder = finder
 
-    def read(self, paths: Sequence[str]) -> Mapping[str, tuple[Znode, bytes]]:
+    def read(self, paths: Sequence[str]) -> Mapping[str, tuple[LockZnode, bytes]]:
         return {
             path: (_znode(self._call, path, node.stat), node.data or b"")
             for path, node in self._call.console.frontends.znodes(paths, DATA_MAX + 1).items()
             if self._call.caller.may_read(node.acl, path=path)
         }
 
-    def children(self, path: str) -> Sequence[Znode]:
+    def children(self, path: str) -> Sequence[LockZnode]:
         return self._finder.children(path) if self.read([path]) else []
 
 
@@ -212,7 +212,7 @@ def _shallow_first(path: str) -> tuple[int, str]:
     return path.count("/"), path
 
 
-def _znode(call: Call, path: str, stat: bytes) -> Znode:
+def _znode(call: Call, path: str, stat: bytes) -> LockZnode:
     owner = stats.owner(stats.client_stat(stat, call.console.settings))
     created_ms, counter = long_at(stat, stats.CTIME), int_at(stat, stats.CVERSION)
-    return Znode(path.rpartition("/")[2], owner, created_ms, counter)
+    return LockZnode(path.rpartition("/")[2], owner, created_ms, counter)

@@ -23,10 +23,9 @@ from zkd.config import Config
 from zkd.config.derived import own_line
 from zkd.config.redaction import shown, shown_file
 from zkd.config.servers import Membership, ServerLine, parse_membership
-from zkd.telemetry.metrics.names import without_names
 from zkd.telemetry.metrics.registry import merge
-from zkd.telemetry.metrics.render import monitor
-from zkd.telemetry.status.answers import Connection, Gathered, Peer
+from zkd.telemetry.metrics.render import monitor, without_names
+from zkd.telemetry.status.answers import ConnectionStats, Gathered, Peer
 from zkd.telemetry.status.environment import environment, full_version, or_unknown
 from zkd.telemetry.status.four_letter_words import by_path, latencies, monitor_head
 from zkd.telemetry.status.four_letter_words import socket_address as address
@@ -86,7 +85,7 @@ def configuration(seen: CommandInput) -> Fields:
     }
 
 
-def _connection(c: Connection, *, brief: bool) -> Fields:
+def _connection(c: ConnectionStats, *, brief: bool) -> Fields:
     fields = {
         "remote_socket_address": address(c["address"], c["port"]),
         "interest_ops": c["interest"],

@@ -6,7 +6,7 @@ import math
 import time
 
 from zkd.config import Config
-from zkd.plugins.guard import Faults
+from zkd.plugins.guard import PluginFaults
 from zkd.storage.errors import RowDamaged
 from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.loop_stalls import Stalls
@@ -84,7 +84,7 @@ class FrontEndMetrics:
             "tree.damaged", per=fault.what, what=fault.what, where=fault.where, mend=fault.mend
         )
 
-    def count_faults(self, faults: Faults) -> None:
+    def count_faults(self, faults: PluginFaults) -> None:
         """Count the faults of this process's plugins from now on."""
         faults.feed(self.registry.counter_set("zkd_plugin_faults_total").add)
 

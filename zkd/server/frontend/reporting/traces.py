@@ -29,7 +29,7 @@ from zkd.server.frontend.reporting.request_metrics import (
     user_of,
 )
 from zkd.telemetry.metrics.registry import Metrics
-from zkd.telemetry.traces import Sample
+from zkd.telemetry.traces import TracedRequest
 
 SEND_AFTER_S: Final = 0.05
 """The time for which samples are collected. It is short, because the other processes forget the
@@ -143,7 +143,7 @@ class Traces:
         logins = [identity for identity in client.identities if identity[0] != "ip"]
         user = user_of(self._auth.without_groups(logins), self._auth.user_name) or ""
         zxid, error, reply_size = reply
-        sample = Sample(
+        sample = TracedRequest(
             OPERATIONS[op], path[:PATH_MAX], error, zxid, is_write, arrived, now, client.session,
             client.address[0], client.address[1], user[:PATH_MAX], size, reply_size, is_slow,
         )  # fmt: skip
