@@ -49,7 +49,7 @@ def top(call: Call) -> Json:
     ]
     subtrees.sort(key=itemgetter("znodes", "bytes", "path"), reverse=True)
 
-    def paths(rows: Iterable[Row]) -> list[Json]:
+    def paths(rows: Iterable[TopRow]) -> list[Json]:
         shown = (row for row in rows if row.name in visible)
         return [{"path": row.name, "subtree": row.subtree, **_counted(row)} for row in shown]
 
