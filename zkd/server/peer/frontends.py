@@ -1,7 +1,7 @@
-"""The front-ends of this server, and the last step of attaching a session to a connection.
+"""The peer's links to the front-ends, and the steps by which a session changes its connection.
 
-Every role reattaches a session in the same way: `evict` closes the old connection, the role checks
-the password and the session, and `attach` or `refuse` answers the client.
+In every role, `evict` closes the session's old connection, the role checks the password and the
+session, and `attach` or `refuse` answers the client.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ if TYPE_CHECKING:
 
 
 EVICT_LIMIT_S: Final = 0.5
-"""The maximum time that a reattaching client waits for the end of its old connection. After that,
-the old connection can only read, until the grant of its front-end ends."""
+"""The longest wait of a reconnecting client for its old connection to close. After that, the old
+connection can only read, until the grant of its front-end ends."""
 
 
 class _Reattach:
-    """An answer that waits until another front-end has closed the session's old connection."""
+    """A reconnecting client's answer, delayed until its old connection is closed."""
 
     def __init__(self, conn: Conn, timeout_ms: int | None, old: Conn, deadline: float) -> None:
         self.conn = conn
@@ -48,7 +48,7 @@ class _Reattach:
 
 
 class FrontEndLinks:
-    """The links to all front-ends: handles their reports, and sends them answers and grants."""
+    """Tracks the front-ends and their connections, and sends them answers and grants."""
 
     def __init__(
         self,
@@ -58,25 +58,24 @@ class FrontEndLinks:
         sessions: SessionTable,
         seen_zxid: Callable[[], int],
     ) -> None:
-        """`seen_zxid` returns the last zxid that a client must see if it gets a session now."""
+        """Start without front-ends. `seen_zxid` returns the zxid that a new client must see."""
         self._bus = bus
         self._storage = storage
         self._sessions = sessions
         self._seen_zxid = seen_zxid
         self.links: dict[int, FrontEndLink] = {}
-        """By launch."""
+        """The link to each running front-end, by its launch."""
         self._reattaching: list[_Reattach] = []
         self.writes = ACCEPT
         """The rule for writes in the last grant, such as ACCEPT or HOLD."""
         self.grace_s = max(config.min_session_timeout, config.tick_time) / 2000
-        """How long a standalone server lets its front-ends serve after a grant."""
+        """The duration of a grant on a standalone or read-only server."""
         self.grant_every_s = min(config.tick_time / 2000, self.grace_s / 4)
 
     # -- launches ---------------------------------------------------------------------------------
 
     def join(self, name: str, launch: int) -> FrontEndLink | None:
-        """Return the link of a front-end that joins; None if a later launch of it has already
-        joined."""
+        """Register a front-end, and return its link; None if a later launch has joined."""
         for link in list(self.links.values()):
             if link.name == name and link.launch != launch:
                 if link.launch > launch:
@@ -90,8 +89,7 @@ class FrontEndLinks:
         return joined
 
     def forget_ended(self, launches: dict[str, int]) -> None:
-        """Forget the front-ends that were restarted. `launches`: the current launch of each
-        process."""
+        """Drop the front-ends that were restarted. `launches` has each process's launch."""
         for link in list(self.links.values()):
             if launches.get(link.name, 0) > link.launch:
                 self._forget(link)
@@ -104,7 +102,7 @@ class FrontEndLinks:
         self._release(lambda waiting: waiting.old.link is link)
 
     def forget_connections(self) -> None:
-        """Forget all connections and their unsent answers, at the end of a role."""
+        """Forget all client connections and their unsent answers, at the end of a role."""
         self._reattaching.clear()
         for link in self.links.values():
             link.conns.clear()
@@ -125,16 +123,16 @@ class FrontEndLinks:
             self._sessions.touched(link, message.sent_ms, message.touches)
 
     def on_conn_closed(self, message: ConnClosedMessage) -> None:
-        """Answer the client that has waited for the end of an evicted connection."""
+        """Answer the reconnecting client, if any, that waited for this connection to close."""
         self._conn_ended(message.launch, message.conn)
 
     def identify(self, link: FrontEndLink, number: int, identities: Any) -> None:
-        """Replace the identities of a connection, after its client has authenticated."""
+        """Replace the identities of connection `number`, after its client has authenticated."""
         if number in link.conns:
             link.conns[number].identities = tuple(map(tuple, identities))
 
     def gone(self, link: FrontEndLink, number: int) -> None:
-        """Forget a connection that has ended."""
+        """Forget the closed client connection `number`. Its session continues."""
         conn = link.conns.pop(number, None)
         if conn is not None:
             self._sessions.gone(conn)
@@ -143,8 +141,8 @@ class FrontEndLinks:
     # -- sessions that change their connection -------------------------------------------------
 
     def evict(self, session: int) -> Conn | None:
-        """Have the session's connection to this server closed, and return that connection. As in
-        Apache ZooKeeper, this happens before the password is checked."""
+        """Have the session's current connection to this server closed, and return it. As in Apache
+        ZooKeeper, a reconnecting client causes this before its password is checked."""
         old = self._sessions.owners.get(session)
         if not isinstance(old, Conn):
             return None
@@ -152,8 +150,8 @@ class FrontEndLinks:
         return old
 
     def attach(self, conn: Conn, timeout_ms: int | None, *, after: Conn | None = None) -> None:
-        """Answer that `conn` has its session, with this timeout; None: that it is refused. If the
-        evicted connection `after` is open on another front-end, the answer waits for its end."""
+        """Queue the answer to a client's handshake; a timeout of None refuses the session. If the
+        session's old connection `after` is open on another front-end, wait until it closes."""
         if after is not None and after.link is not conn.link and after.number in after.link.conns:
             deadline = monotonic() + EVICT_LIMIT_S
             self._reattaching.append(_Reattach(conn, timeout_ms, after, deadline))
@@ -165,7 +163,7 @@ class FrontEndLinks:
             conn.link.answers.append((conn.number, 0, self._seen_zxid(), ATTACHED, payload))
 
     def refuse(self, conn: Conn) -> None:
-        """Answer that `conn` does not get the session that it has asked for."""
+        """Queue the answer that refuses the session in a client's handshake."""
         conn.session = 0
         conn.link.answers.append((conn.number, 0, 0, REFUSED, None))
 
@@ -174,7 +172,7 @@ class FrontEndLinks:
             self._release(lambda w: w.old.link.launch == launch and w.old.number == number)
 
     def attach_overdue(self, now: float) -> None:
-        """Answer the clients that have waited for EVICT_LIMIT_S."""
+        """Answer the reconnecting clients whose old connections have not closed in time."""
         self._release(lambda waiting: waiting.deadline <= now)
 
     def _release(self, is_due: Callable[[_Reattach], bool]) -> None:
@@ -188,9 +186,8 @@ class FrontEndLinks:
     # -- messages to them ----------------------------------------------------------------------
 
     def send_answers(self) -> None:
-        """Send the answers that need no transaction. Call this before sending transactions: a
-        front-end must already have every answer that precedes a transaction in its client's
-        order."""
+        """Send the queued answers that need no transaction. Call this before sending transactions,
+        so that a front-end can reply to each client in the order of its requests."""
         for link in self.links.values():
             if link.answers:
                 storage = self._storage
@@ -208,11 +205,8 @@ class FrontEndLinks:
         alone: bool,
         forget: bool = False,
     ) -> None:
-        """Send BEGIN: the front-end serves the tree at `committed` until the monotonic time
-        `until`.
-
-        `pending`: the transactions above `committed`. `forget`: its earlier requests will never be
-        answered."""
+        """Let a front-end serve the tree at zxid `committed` until the monotonic time `until`.
+        `pending`: the later transactions. `forget`: its open requests will never be answered."""
         storage = self._storage
         link.outbox.send(
             BeginMessage(
@@ -229,7 +223,7 @@ class FrontEndLinks:
         )
 
     def grant(self, until: float, writes: int) -> None:
-        """Let all front-ends serve until the monotonic time `until`, with the rule `writes`."""
+        """Send all front-ends a grant until monotonic time `until`, with the rule `writes`."""
         self.writes = writes
         frame = encode(GrantMessage(self._storage.incarnation, until, writes))
         for link in self.links.values():

@@ -20,12 +20,10 @@ if TYPE_CHECKING:
     from zkd.tree.state import TreeState
 
 ITERATIONS_MAX = 64
-"""The number of loop iterations that are buffered before they are added to the metrics."""
+"""The number of event loop iterations that are buffered before the metrics are updated."""
 
 
 class PeerMetrics(Metrics):
-    """The metrics of the peer; `iterated` is called after each iteration of its loop."""
-
     def __init__(
         self,
         child: Child,
@@ -35,8 +33,8 @@ class PeerMetrics(Metrics):
         tree: Callable[[], TreeState | None],
         held: Callable[[], int],
     ) -> None:
-        """`tree` returns the tree's state, or None while it is loaded. `held` returns the number of
-        transactions that are submitted and not committed."""
+        """Register the metrics. `tree` returns the tree, or None while it is being loaded. `held`
+        returns the number of transactions that are submitted and not committed."""
         name = child.name
         super().__init__(name)
         self._child = child
@@ -49,19 +47,19 @@ class PeerMetrics(Metrics):
         self._prepared = 0
         self._tree_opened_s = 0.0
         self._ephemerals_before = 0
-        """The number of ephemerals in the tree on disk when the state was loaded."""
+        """The number of ephemeral znodes in the tree file when the tree was loaded."""
         self._replayed = self._replayed_ttl = (0, 0)
         self.mismatches_before = 0
-        """The number of digest mismatches in trees that have been replaced."""
+        """The number of digest mismatches in the trees that this process has discarded."""
         self.before_dump: list[Callable[[], None]] = []
         """Callbacks that update metrics before they are read."""
         self._prepare = self.summary("prep_process_time")
         self.stalls = Stalls(self, child.config, log)
         self._iterations: list[tuple[int, int, int, float, float, float]] = []
-        """The buffered iterations: last zxid, number of requests, when they were sent (ms), and
-        when the iteration began, submitted, and ended."""
+        """The loop iterations not yet added to the metrics: last zxid, number of requests, when a
+        front-end sent them (ms), and when the iteration began, submitted its batch, and ended."""
         self.marks = {name: Marks() for name in ("begun", "prepared", "committed")}
-        """The timestamps that explain a slow write. Only members set "committed"."""
+        """When transactions reached each stage, for the log of slow requests."""
         self._queued = self.summary("prep_processor_queue_size")
         self._queue_ms = self.summary("prep_processor_queue_time_ms")
         self._submit_ms = self.summary("proposal_process_time")
@@ -92,7 +90,7 @@ class PeerMetrics(Metrics):
         self.gauge_set("zkd_quota_used_percent", self._quota_percent)
 
     def _of_tree(self, read: Callable[[TreeState], int]) -> int:
-        """Return a figure of the tree; 0 while there is no tree."""
+        """Return `read(tree)`; 0 while no tree is loaded."""
         tree = self._tree()
         return read(tree) if tree is not None else 0
 
@@ -102,19 +100,17 @@ class PeerMetrics(Metrics):
     # -- fed -----------------------------------------------------------------------------------
 
     def damaged(self, fault: RowDamaged) -> None:
-        """Log and count damage in the tree's file."""
+        """Log and count a damaged row of the tree file."""
         self._damages.value += 1
         self._log.error(
             "tree.damaged", per=fault.what, what=fault.what, where=fault.where, mend=fault.mend
         )
 
     def tree_opened(self, took_s: float) -> None:
-        """Record the time that opening the tree's file took."""
         self._tree_opened_s = took_s
 
     def loaded(self, ephemerals: int, tree: TreeState, zxid: int, took_s: float) -> None:
-        """Record that the state was loaded up to `zxid`, from a file with this number of
-        `ephemerals`."""
+        """Record that the tree was loaded up to `zxid`. `ephemerals` counts the tree file's."""
         self._zxid = zxid
         self._ephemerals_before = ephemerals
         self._replayed = (tree.ephemerals_created, tree.ephemerals_deleted)
@@ -125,9 +121,8 @@ class PeerMetrics(Metrics):
     def iterated(
         self, zxid: int, asked_ms: int, began: float, submitted_at: float, now: float
     ) -> None:
-        """Record an iteration of the loop that has prepared the transactions up to `zxid`.
-        `asked_ms`: when a front-end sent the last requests. `submitted_at`: when the last batch was
-        submitted."""
+        """Record an event loop iteration that has prepared the transactions up to `zxid`.
+        `asked_ms`: when a front-end sent the last requests."""
         before, self._zxid = self._zxid, zxid
         if zxid != before:
             fresh = counter_of(zxid)
@@ -139,7 +134,7 @@ class PeerMetrics(Metrics):
                     self._count()
 
     def _count(self) -> None:
-        """Add the buffered iterations to the metrics."""
+        """Add the buffered event loop iterations to the metrics."""
         iterations, self._iterations = self._iterations, []
         for zxid, _, _, began, submitted, _ in iterations:
             self.marks["begun"].add(zxid, began)
@@ -156,7 +151,7 @@ class PeerMetrics(Metrics):
         )
 
     def steps(self, zxids: list[int]) -> dict[int, dict[str, float]]:
-        """Return the known timestamps of these transactions, for the log of slow requests."""
+        """Return when these transactions reached each stage, for the log of slow requests."""
         self._count()
         return known(self.marks, zxids)
 
@@ -165,14 +160,13 @@ class PeerMetrics(Metrics):
         self._closing.add(int(took_s * 1000))
 
     def session_expired(self) -> None:
-        """Count an expired session."""
         self._stale.value += 1
         self._expired.add("timeout")
 
     # -- derived -------------------------------------------------------------------------------
 
     def dump(self) -> Dump:
-        """Update the derived counters, and return all values."""
+        """Update the counters that are computed on demand, and return all metrics."""
         self._count()
         tree = self._tree()
         done = max(0, self._prepared - self._held())
@@ -208,8 +202,8 @@ class PeerMetrics(Metrics):
         return self._ephemerals_before + tree.ephemerals_created - tree.ephemerals_deleted
 
     def _quota_limits(self, what: str) -> dict[str, int]:
-        """Return the quota limits by top-level path. A hard limit replaces a soft limit
-        (`QuotaMetricsUtils.java`)."""
+        """Return the quotas of "count" or "bytes", summed by top-level znode. A hard limit replaces
+        a soft limit (`QuotaMetricsUtils.java`)."""
         tree = self._tree()
         totals: dict[str, int] = {}
         for prefix, limits in tree.quotas.limits.items() if tree is not None else ():
@@ -232,7 +226,7 @@ class PeerMetrics(Metrics):
         return totals
 
     def _quota_percent(self) -> dict[str, int]:
-        """Return the highest use of an enforced hard quota, in percent, by top-level path."""
+        """Return the highest use of an enforced hard quota, in percent, by top-level znode."""
         tree = self._tree()
         totals: dict[str, int] = {}
         if tree is None or not tree.settings.enforce_quota:

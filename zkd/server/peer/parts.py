@@ -1,4 +1,4 @@
-"""The parts that the standalone peer and the ensemble peer have in common, and their statistics."""
+"""The objects that the peer uses both standalone and in an ensemble, and their statistics."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class Parts:
-    """Creates the common parts of a peer process."""
+    """Creates and holds the objects that a peer uses both standalone and in an ensemble."""
 
     def __init__(
         self,
@@ -36,8 +36,8 @@ class Parts:
         seen_zxid: Callable[[], int],
         held: Callable[[], int],
     ) -> None:
-        """`seen_zxid` returns the last zxid that a client must see if it gets a session now. `held`
-        returns the number of transactions that are submitted and not committed."""
+        """Load the plugins, join the bus, and create the objects. `seen_zxid` returns the zxid that
+        a new client must see, and `held` the number of uncommitted transactions."""
         config = child.config
         self.name = child.name
         self.log = logs.get(child.name)
@@ -59,13 +59,13 @@ class Parts:
         self.frontends = FrontEndLinks(config, self.bus, self.storage, sessions, seen_zxid)
 
     def reset(self, order: Reset) -> None:
-        """Set the peer's counters to zero, if the order concerns them."""
+        """Reset the peer's metrics if the command's scope is the whole server."""
         if order.scope == "server":
             self.metrics.reset()
 
     def statistics(self, asked: Statistics, role: Reply) -> Reply:
-        """Return the peer's statistics (`Peer` in zkd/telemetry/status/answers.py). `role`: the
-        values that only the role knows; at least serving, accepting, hindrance and zxid."""
+        """Return the peer's statistics (`Peer` in zkd/telemetry/status/answers.py). `role` has the
+        current role's values: at least the keys serving, accepting, hindrance and zxid."""
         metrics, tree = self.metrics, self.validator.tree
         answer: dict[str, Any] = {
             "name": self.name,
@@ -103,15 +103,14 @@ class Parts:
 
 AGAIN_S: Final = 60.0
 SCHEMES_MAX: Final = 16
-"""The maximum number of unknown schemes that are logged within AGAIN_S, since clients choose
-them."""
+"""The maximum number of unknown auth schemes logged in AGAIN_S, since clients choose the names."""
 SCHEME_CHARS_MAX: Final = 64
 MEND: Final = "if other members have a plugin for this scheme, install and configure it here too"
 
 
 class WarningRegistry(AuthRegistry):
-    """The peer's auth providers, which warn about a scheme that this server lacks. The leader
-    checks the ACLs of all members' clients, and a client sees only INVALIDACL."""
+    """A registry of auth providers that logs a warning about a scheme that this server lacks. The
+    leader checks the ACLs of all members' clients, and a client sees only INVALIDACL."""
 
     def __init__(self, plugins: PluginSet, config: Config, log: Log) -> None:
         super().__init__(plugins, config)
@@ -124,8 +123,7 @@ class WarningRegistry(AuthRegistry):
         return super().is_valid(scheme, acl_id)
 
     def is_authenticated(self, scheme: str) -> bool:
-        """Warn here too: `auth:` asks this about each identity that the client's own member has
-        accepted."""
+        """Return whether this scheme's identities count as logins; warn of an unknown scheme."""
         self._warn_if_unknown(scheme)
         return super().is_authenticated(scheme)
 

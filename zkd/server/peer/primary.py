@@ -1,7 +1,6 @@
-"""The role of a server that orders transactions: a standalone server or the leader.
+"""The request handling of a server that orders transactions: a standalone server or a leader.
 
-It validates each request against the tree as it will be after all earlier transactions, and submits
-the resulting transactions in batches.
+Each request is validated against the tree as all earlier transactions will leave it.
 """
 
 from __future__ import annotations
@@ -35,20 +34,18 @@ if TYPE_CHECKING:
     from zkd.telemetry.logs import Log
 
 SUBMIT_AT: Final = 32
-"""The batch size at which a standalone server submits, even if more requests wait."""
+"""The number of transactions at which a standalone server logs a batch although requests wait."""
 SUBMIT_EFFECTS: Final = 256
-"""The number of effects from which a transaction is submitted at once, so that other processes can
-start on it."""
+"""A transaction with this many effects ends its batch, so that other processes can start on it."""
 SUBMIT_BYTES: Final = 64 << 10
-"""The size from which a transaction is submitted at once, while it is in the processor's cache."""
+"""A transaction of this many bytes ends its batch, to be sent while it is in the CPU cache."""
 LONG_MULTI: Final = 16 << 10
-"""The size from which a multi takes milliseconds, so that the earlier transactions are submitted
-first."""
+"""A multi of this many bytes takes milliseconds to validate, so the batch is submitted first."""
 EXPIRED_AT_ONCE: Final = 16
 """The maximum number of expired sessions that are ended before requests are handled again."""
 REREAD_S: Final = 1.0
 REREAD_MAX_S: Final = 60.0
-"""The longest pause between attempts to read the ephemerals of an ended session."""
+"""The longest pause between attempts to read the ephemeral znodes of a closed session."""
 
 
 class Primary(PeerRole):
@@ -68,7 +65,7 @@ class Primary(PeerRole):
         self.sessions = sessions
         self.metrics = metrics
         self.expiring = False
-        """Whether more sessions have expired. If so, the process must call `expire_more`."""
+        """Whether expired sessions remain to be closed by calling `expire_more`."""
         self._expired: Iterator[int] = iter(())
         self._reread_at = 0.0
         self._reread_s = REREAD_S
@@ -78,7 +75,7 @@ class Primary(PeerRole):
         raise NotImplementedError
 
     def sync(self, link: FrontEndLink, conn: Conn, xid: int, payload: bytes) -> None:
-        """Answer a sync when every transaction that is prepared by now is committed."""
+        """Answer a client's sync once all transactions prepared so far are committed."""
         raise NotImplementedError
 
     # -- requests ------------------------------------------------------------------------------
@@ -132,8 +129,7 @@ class Primary(PeerRole):
     def handle_connection(
         self, link: FrontEndLink, number: int, xid: int, op: int, payload: Any
     ) -> None:
-        """Handle an item that is not an ordinary request: a new session, a reattach, a login, or a
-        disconnect."""
+        """Handle a connection's event: a new session, a reconnect, a login, or a disconnect."""
         if op == NEW_SESSION:
             self._new_session(link, number, *payload)
         elif op == REATTACH:
@@ -161,8 +157,7 @@ class Primary(PeerRole):
         validator.batch[-1] = (*txn[:7], (session, timeout_ms, password))
 
     def _client_session(self, link: FrontEndLink, number: int, xid: int, body: bytes) -> None:
-        """Prepare a createSession that a client has sent as a request, for the session that it
-        already has."""
+        """Prepare a createSession that a client has sent as a request within its session."""
         validator = self.validator
         conn = link.conns.get(number)
         if conn is None or self.sessions.owners.get(conn.session) is not conn:
@@ -186,11 +181,11 @@ class Primary(PeerRole):
             self._close_lost_sessions(now)
 
     def _close_lost_sessions(self, now: float) -> None:
-        """Close sessions again whose end has left unreadable ephemerals, once these can be read.
+        """Close sessions again whose ephemeral znodes were unreadable the first time.
 
-        SQLite does not distinguish a failed read from damage, so the read is retried. A server that
-        has deleted the nodes the first time, or replays the log, gets the same tree, because the
-        transaction lists their paths."""
+        SQLite does not distinguish a failed read from damage, so the read is retried. The
+        transaction lists the paths, so a server that has already deleted them gets the same tree.
+        """
         tree = self.validator.tree
         assert tree is not None
         for session in tree.closable_sessions():
@@ -203,7 +198,7 @@ class Primary(PeerRole):
             self._reread_s = REREAD_S
 
     def expire_more(self) -> None:
-        """End up to EXPIRED_AT_ONCE expired sessions, and set `expiring`."""
+        """Close up to EXPIRED_AT_ONCE expired sessions, and set `expiring` if more may remain."""
         ended = 0
         for session in islice(self._expired, EXPIRED_AT_ONCE):
             self.metrics.session_expired()
@@ -213,12 +208,12 @@ class Primary(PeerRole):
         self.expiring = ended == EXPIRED_AT_ONCE
 
     def begin_renewed_epoch(self) -> None:
-        """Prepare an empty multi after a restore or a recovery. A client that has seen an abandoned
-        zxid is then not refused as being ahead, but learns that its session has expired."""
+        """Prepare an empty multi as the first transaction after a restore or a recovery. A client
+        that has seen a discarded zxid then learns of its expiry, and is not refused as ahead."""
         self.validator.prepare(0, 0, 0, Op.REWRITE, b"", 0, (TRUSTED,))
 
     def close_ended_sessions(self) -> None:
-        """Close the sessions that a restore has ended, before a client can ask for one."""
+        """Close the sessions that a restore has marked as ended, before clients reconnect."""
         ended = self.ended_sessions()
         for session in ended:
             self._close_session(session)

@@ -27,9 +27,9 @@ if TYPE_CHECKING:
     from zkd.server.child import Child
 
 TICK_S: Final = 0.02
-"""The interval at which the control channel is read and periodic work is checked."""
+"""The interval at which the supervisor's commands are read and periodic work is done."""
 PAUSE_S: Final = 0.001
-"""The wait for a message while tree changes or expired sessions are left to clean up."""
+"""The longest wait for a message while changes remain to be freed or sessions to be expired."""
 
 
 class PeerProcess:
@@ -76,7 +76,7 @@ class PeerProcess:
         child.on_launches = self.role.on_launches
 
     def run(self) -> None:
-        """Serve until the supervisor wants this process to stop."""
+        """Run the main loop until the supervisor stops this process."""
         child, sessions, metrics = self.child, self.sessions, self.metrics
         validator, role = self.validator, self.role
         recv = self.inbox.recv
@@ -107,8 +107,8 @@ class PeerProcess:
                 self._tick(woke)
 
     def drain(self, frame: bytes | memoryview) -> None:
-        """Handle `frame` and the messages that follow it, and submit the batch. Return after TICK_S
-        even under load, so that the front-ends' grants are renewed."""
+        """Handle the message in `frame` and further waiting messages, and submit the batch. Return
+        after TICK_S even under load, so that the front-ends' grants are renewed."""
         read = self.inbox.read
         handlers, role, validator = self.handlers, self.role, self.validator
         until = monotonic() + TICK_S
@@ -146,7 +146,7 @@ class PeerProcess:
             self.role.tick(now)
 
     def _about(self) -> str:
-        """Return the last zxid, for systemd's status line."""
+        """Return the mode and the last zxid, for systemd's status line."""
         return f"standalone at zxid {self.role.seen_zxid():#x}"
 
     def _on_query(self, message: QueryMessage) -> None:

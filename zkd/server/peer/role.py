@@ -1,8 +1,4 @@
-"""The role of this server, which determines how it handles client requests.
-
-A standalone server has only one role. A member of an ensemble gets a new role with each election,
-and has no role in between.
-"""
+"""The base class of roles. A member gets a new role with each election, and has none in between."""
 
 from __future__ import annotations
 
@@ -21,7 +17,7 @@ NOBODY: Final = (0, 0, 0)
 
 
 class PeerRole:
-    """The base of `Standalone`, `LeaderRole`, `LearnerRole` and `ReadOnlyRole`."""
+    """Handles client requests as a standalone server, leader, learner or read-only server."""
 
     leads: bool
     """Whether this server leads an ensemble."""
@@ -39,7 +35,7 @@ class PeerRole:
         raise NotImplementedError
 
     def throttle(self, link: FrontEndLink, items: list[Any]) -> None:
-        """Refuse requests that have waited too long. Items about sessions are still handled."""
+        """Answer requests with THROTTLED, but handle handshakes, logins and closes as usual."""
         for item in items:
             number, xid, op, _ = item
             if op > 0 and number in link.conns:
@@ -48,30 +44,30 @@ class PeerRole:
                 self.handle(link, [item])
 
     def answer(self, link: FrontEndLink, answer: tuple[Any, ...]) -> None:
-        """Answer a request without a transaction, after its client's earlier requests."""
+        """Queue an answer that needs no transaction, behind its client's earlier requests."""
         link.answers.append(answer)
 
     # -- in an ensemble ------------------------------------------------------------------------
 
     def begin(self) -> None:
-        """Begin to serve: the tree is loaded."""
+        """Set up the role, once the tree is loaded and before clients are served."""
 
     def end(self) -> None:
         """Clean up at the end of the role."""
 
     def resume(self) -> None:
-        """Do the work that had to wait until all outputs of the core's last step were executed."""
+        """Do the work that was deferred while the Zab core's outputs were being executed."""
 
     def answered_by(self, applied: Applied) -> tuple[int, int, int, Any]:
-        """Return the local request that a leader's transaction answers, as launch, connection and
-        xid (or NOBODY), and the results for its client."""
+        """Return the launch, connection and xid of the local request that a leader's transaction
+        answers (NOBODY if it answers none), and the results for the client."""
         return (*NOBODY, applied.results)
 
     def before_commit(self, zxid: int) -> None:
         """Release the answers that may be sent once `zxid` is committed."""
 
     def synced(self, output: Synced) -> None:
-        """Answer a sync that the core has completed."""
+        """Answer a client's sync, which the Zab core has completed."""
 
     def touched(self, output: Touched) -> None:
-        """Take note of the sessions that a learner reports as active."""
+        """Keep alive the sessions that a learner reports as active."""

@@ -26,10 +26,11 @@ KEY_BYTES_MIN = 16
 
 
 def session_key(config: Config) -> bytes | None:
-    """Return the key of session passwords; None for Apache ZooKeeper's derivation.
+    """Return the key from which session passwords are derived; None for Apache ZooKeeper's method.
 
-    A server with server lines uses a key only if that is configured, because all members must
-    compute the same passwords, and some may run Apache ZooKeeper."""
+    A member uses a key only if one is configured, because all members must compute the same
+    passwords, and some may run Apache ZooKeeper.
+    """
     path = config.session_key
     if "session.key" not in config.raw:
         if config.servers:
@@ -71,6 +72,6 @@ def fingerprint(key: bytes) -> str:
 
 
 def _make(path: Path) -> None:
-    """Create a key file atomically."""
+    """Create a file with a random session key, atomically."""
     with replacing(path, sync="content and name", mode=0o600) as file:
         file.write(_secrets.token_hex(32).encode() + b"\n")

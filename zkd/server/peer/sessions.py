@@ -1,9 +1,8 @@
-"""The sessions in the peer: which connection owns each session, and when a session expires.
+"""The peer's session table: which connection owns each session, and when a session expires.
 
-A session expires only because its client is silent, never because the server stalls. A late
-iteration of the peer's loop postpones all expiries by its delay. The sessions of a front-end that
-does not report (stopped, starved, restarting) are kept, and get a full timeout when that front-end
-reports again or dies.
+A session expires only because its client is silent, never because the server stalls. A stall of the
+peer postpones all expiries by its duration. The sessions of a silent front-end are kept, and get a
+full timeout when that front-end reports its active sessions again or dies.
 """
 
 from __future__ import annotations
@@ -31,22 +30,22 @@ if TYPE_CHECKING:
 STANDALONE_ID = 1
 """The first byte of session IDs on a server without a myid."""
 STALL_MS = 100
-"""The delay above which an iteration of the loop counts as a stall."""
+"""The delay of the peer's event loop above which session expiries are postponed."""
 
 
 @dataclass
 class FrontEndLink:
-    """One launch of a front-end, as the peer sees it."""
+    """The peer's record of one launch of a front-end: its outbox and its client connections."""
 
     name: str
     launch: int
     outbox: Outbox
     conns: dict[int, Conn] = field(default_factory=dict)
-    """The connections of its clients, by number."""
+    """The front-end's client connections, by connection number."""
     answers: list[tuple[Any, ...]] = field(default_factory=list)
     """Answers that need no transaction and have not been sent yet."""
     living: list[Any] = field(default_factory=list)
-    """The connections that the front-end reported in JOIN, until the peer has adopted them."""
+    """The open connections that the front-end listed in JOIN, until the peer registers them."""
     heard_ms: float = 0.0
     """The time of the front-end's last report of active sessions, in ms of CLOCK_MONOTONIC."""
 
@@ -73,28 +72,27 @@ class Conn:
 
 @dataclass(frozen=True, slots=True)
 class LearnerOwner:
-    """The learner that owns a session, on the leader."""
+    """A session's owner in the leader's table, when the client is connected to a learner."""
 
     conn: int
     """The number of the learner's connection to this leader."""
 
 
 VACATED: Final = LearnerOwner(-1)
-"""The owner of a session whose connection to this server has ended. A learner takes such a session
-only by a revalidation: its writes without one are from a connection that the client has left."""
+"""The placeholder owner of a session whose connection to this server has closed. A learner must
+revalidate such a session first; otherwise its writes are from a connection that the client left."""
 
 
 class SessionTable:
-    """The sessions of this server. Times are CLOCK_MONOTONIC, in seconds or in ms as named."""
+    """Tracks each session's owner and expiry. Times are CLOCK_MONOTONIC."""
 
     def __init__(self, config: Config) -> None:
         self.config = config
         self.tracker = SessionTracker(config.tick_time)
         self.owners: dict[int, Conn | LearnerOwner | None] = {}
-        """The owner of every session that is not closing; None until its first connection in this
-        role."""
+        """The owner of each open session; None until its client connects in the current role."""
         self.grace_ms = 0
-        """The time by which a session outlives its timeout."""
+        """The extra time after a session's timeout before the session expires."""
         self.key = session_passwords.session_key(config)
         self._next = 0
         self._touch_ms = max(50.0, min(250.0, config.tick_time / 8))
@@ -104,7 +102,7 @@ class SessionTable:
         return len(self.owners)
 
     def restart(self, sessions: dict[int, int], now_s: float) -> None:
-        """Track exactly these sessions, each with a full timeout, as after an election."""
+        """Track only `sessions` (timeouts by ID), and give each a full timeout."""
         owners = self.owners
         self.tracker = SessionTracker(self.config.tick_time)
         self.owners = {session: owners.get(session) for session in sessions}
@@ -129,7 +127,7 @@ class SessionTable:
         return password_of(session, self.key)
 
     def password_fits(self, session: int, password: bytes) -> bool:
-        """Return whether a password is the session's. The comparison takes constant time."""
+        """Return whether this is the session's password, comparing in constant time."""
         return hmac.compare_digest(self.password(session), password)
 
     def clamp(self, timeout_ms: int) -> int:
@@ -145,7 +143,7 @@ class SessionTable:
 
     def reattach(self, conn: Conn, password: bytes, timeout_ms: int, now_s: float) -> int | None:
         """Make `conn` the owner of its session, and return the negotiated timeout; None if the
-        session is unknown or the password is wrong. The old connection loses it in any case."""
+        session is unknown or the password is wrong. The old connection loses the session anyway."""
         session = conn.session
         if isinstance(self.owners.get(session), Conn):
             self.owners[session] = VACATED
@@ -157,19 +155,18 @@ class SessionTable:
         return timeout_ms
 
     def attached(self, answer: tuple[int, int, bytes]) -> tuple[Any, ...]:
-        """Return the payload of ATTACHED for a session's ID, timeout and password."""
+        """Return the payload of a successful handshake for a session's ID, timeout, password."""
         return answer
 
     def adopt(self, conn: Conn) -> bool:
-        """Make `conn` the owner of its session without a password. Return False if the session has
-        ended."""
+        """Make `conn` its session's owner without a password; False if the session has ended."""
         if conn.session not in self.owners:
             return False
         self.owners[conn.session] = conn
         return True
 
     def gone(self, conn: Conn) -> None:
-        """Vacate the session of a connection that has ended, so that it waits for its client."""
+        """Note that a connection has closed. Its session lasts until it expires or moves."""
         if self.owners.get(conn.session) is conn:
             self.owners[conn.session] = VACATED
 
@@ -181,14 +178,14 @@ class SessionTable:
     # -- time ----------------------------------------------------------------------------------
 
     def stalled(self, late_s: float) -> None:
-        """Postpone all expiries by `late_s`, if that delay of the peer's loop is a stall."""
+        """Postpone all expiries by the event loop's delay `late_s`, if that exceeds STALL_MS."""
         late_ms = late_s * 1000
         if late_ms > STALL_MS:
             self.given_back_ms += late_ms
             self.tracker.give_back(int(late_ms))
 
     def postpone(self, now_s: float) -> None:
-        """Give every session a full timeout. Call this while no expiry could be written."""
+        """Give every session a full timeout. Used while no closeSession can be logged."""
         now_ms = int(now_s * 1000)
         for session in self.owners:
             self.tracker.touch(session, now_ms)
@@ -198,8 +195,7 @@ class SessionTable:
         return now_ms - link.heard_ms > 2 * self._touch_ms + STALL_MS
 
     def touched(self, link: FrontEndLink, sent_ms: int, touches: list[tuple[int, int]]) -> None:
-        """Touch the sessions that a front-end reports as active, and all of its sessions after a
-        stall."""
+        """Touch the sessions in a front-end's report; all of its sessions if the report is late."""
         stalled = self.is_stalled(link, float(sent_ms))
         link.heard_ms = float(sent_ms)
         tracker = self.tracker
@@ -210,9 +206,8 @@ class SessionTable:
                 tracker.touch(conn.session, sent_ms)
 
     def expired(self, now_s: float, links: Iterable[FrontEndLink]) -> Iterator[int]:
-        """Yield the sessions that had expired when the slowest front-end last reported.
-
-        The caller may pause between two sessions. A client that returns meanwhile keeps its
+        """Yield the sessions that had expired when the slowest front-end last reported its active
+        sessions. The caller may pause between two; a client that returns meanwhile keeps its
         session."""
         now_ms = now_s * 1000
         limit_ms = now_ms
@@ -231,7 +226,7 @@ class SessionTable:
                 yield session
 
     def frontend_died(self, link: FrontEndLink, now_s: float) -> None:
-        """Vacate the sessions of a dead front-end, and give them a full timeout."""
+        """Detach the sessions of a dead front-end's connections, and give them a full timeout."""
         for conn in link.conns.values():
             if self.owners.get(conn.session) is conn:
                 self.owners[conn.session] = VACATED
@@ -240,8 +235,7 @@ class SessionTable:
     # -- seen from outside ---------------------------------------------------------------------
 
     def dump(self, now_s: float, wall_s: float) -> list[dict[str, int]]:
-        """Return the sessions for the command `dump` (`Session` in
-        zkd/telemetry/status/answers.py)."""
+        """Return each session's ID, timeout and expiry time, for the command `dump`."""
         return shown(self.tracker, now_s, wall_s)
 
 

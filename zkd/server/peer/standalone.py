@@ -6,8 +6,7 @@
     FULL      an append has failed. Transactions that are not durable are dropped, writes are
               refused, and storage is asked again every second
 
-Sessions expire only in SERVING. In each new incarnation, the transactions above the durable
-zxid are sent again.
+Sessions expire only in SERVING. A new incarnation gets the transactions that are not durable.
 """
 
 from __future__ import annotations
@@ -54,11 +53,11 @@ OPENING: Final = 0
 SERVING: Final = 1
 FULL: Final = 2
 AWAY_S: Final = 2.0
-"""How long writes wait for a storage process that has died."""
+"""The longest time that writes wait for a dead storage process to restart."""
 
 
 class Standalone(Primary):
-    """Orders the transactions of a standalone server, and follows its storage process."""
+    """The role of a standalone server: orders writes, and commits them once they are durable."""
 
     def __init__(
         self,
@@ -77,9 +76,9 @@ class Standalone(Primary):
         self.held = HeldTxns()
         """The transactions that were sent to storage and are not durable yet."""
         self._waiting: list[tuple[FrontEndLink, list[Any]]] = []
-        """Requests that came while no incarnation was open."""
+        """The requests that wait for the storage process to start, with their front-ends."""
         self._away_at = 0.0
-        """When the state OPENING began."""
+        """When the storage process died, by the monotonic clock."""
         self._refusing = False
         """Whether storage has been away for longer than AWAY_S, so that writes are refused."""
         self._retry_at = 0.0
@@ -88,13 +87,13 @@ class Standalone(Primary):
 
     @property
     def hindrance(self) -> str:
-        """Why writes wait; empty if they do not."""
+        """The reason why writes cannot be logged now, for operators; empty if they can."""
         if self.state == FULL:
             return DISK_FULL
         return "the storage process is restarting" if self.state == OPENING else ""
 
     def seen_zxid(self) -> int:
-        """Return the last zxid that a client must see if it gets a session now."""
+        """Return the zxid up to which a newly connected client must see writes."""
         return self.validator.zxid if self.state == SERVING else self._storage.durable
 
     # -- requests ------------------------------------------------------------------------------
@@ -108,8 +107,7 @@ class Standalone(Primary):
             self._refuse(link, items)
 
     def _refuse(self, link: FrontEndLink, items: list[Any]) -> None:
-        """Handle requests while nothing can be appended: a reattach works, and a write ends its
-        connection."""
+        """Handle requests while the log is unwritable: allow reconnects, disconnect writers."""
         for number, xid, op, payload in items:
             if op in (REATTACH, GONE, IDENTITIES):
                 self.handle_connection(link, number, xid, op, payload)
@@ -122,9 +120,9 @@ class Standalone(Primary):
     def submit(self) -> None:
         """Send the waiting answers, and then the prepared batch to storage and to all front-ends.
 
-        A front-end cannot use a batch before storage reports it durable. So a small batch is sent
-        to it first, without waking it. A large batch wakes it, so that it reads while storage
-        syncs."""
+        A front-end cannot use a batch before it is durable, so a small batch does not wake the
+        front-end. A large batch does, so that the front-end reads it during storage's fsync.
+        """
         frontends, validator = self.frontends, self.validator
         frontends.send_answers()
         if validator.batch:
@@ -166,13 +164,12 @@ class Standalone(Primary):
         return self.validator.writes()
 
     def grant(self, now: float) -> None:
-        """Renew the front-ends' permission to serve."""
+        """Send the front-ends a new grant, if the tree is loaded."""
         if self.validator.tree is not None:
             self.frontends.grant(now + self.frontends.grace_s, self._writes())
 
     def tick(self, now: float) -> None:
-        """Expire sessions and containers; without a working storage process, postpone that and
-        retry or refuse."""
+        """Do the periodic work: expire sessions and containers, or else wait for storage."""
         if self.state == FULL:
             self.sessions.postpone(now)
             if now >= self._retry_at:
@@ -192,8 +189,8 @@ class Standalone(Primary):
             super().expire_more()
 
     def _refuse_writes(self) -> None:
-        """Stop waiting for storage. The held transactions are still written when it returns, but
-        their clients get no answer."""
+        """Refuse writes, because storage has been down for too long. Transactions that were already
+        sent are still logged when storage returns, but their clients get no answer."""
         self._refusing = True
         self.log.warning("storage.away", seconds=AWAY_S, held=len(self.held))
         self._drop_waiting()
@@ -202,8 +199,8 @@ class Standalone(Primary):
             self._begin(link, [], forget=True)
 
     def _drop_waiting(self) -> None:
-        """Drop the requests that wait for storage. Logins and ends of connections still count:
-        they get no answer, so a front-end would not notice their loss."""
+        """Drop the requests that wait for storage, but handle logins and disconnects: these get no
+        answer, so a front-end would not notice their loss."""
         waiting, self._waiting = self._waiting, []
         for link, items in waiting:
             for number, xid, op, payload in items:
@@ -222,7 +219,7 @@ class Standalone(Primary):
         self.frontends.forget_ended(launches)
 
     def on_opened(self, message: OpenedMessage) -> None:
-        """Continue in a new incarnation from storage's last durable zxid."""
+        """Resume writes in storage's new incarnation, and resend what is not durable."""
         incarnation, durable = message.incarnation, message.durable
         if not self._storage.answers(message):
             return
@@ -263,7 +260,7 @@ class Standalone(Primary):
         )
 
     def _rise_above_floor(self) -> None:
-        """After a restore or a recovery, begin an epoch above every abandoned zxid."""
+        """After a restore or a recovery, begin an epoch above every discarded zxid."""
         validator = self.validator
         floor = identity.read_or_empty(self._config.data_dir).floor
         if floor and epoch_of(validator.zxid) <= floor:
@@ -271,7 +268,7 @@ class Standalone(Primary):
             self.begin_renewed_epoch()
 
     def _load(self, durable: int) -> None:
-        """Load the state at `durable`: the tree on disk, then the log above it."""
+        """Load the tree and the sessions: open the tree file, and replay the log to `durable`."""
         began = monotonic()
         validator = self.validator
         validator.drop()
@@ -291,8 +288,7 @@ class Standalone(Primary):
             self._adopt(link)
 
     def on_failed(self, message: FailedMessage) -> None:
-        """Drop the transactions that are not durable, and refuse writes until storage can
-        append."""
+        """Drop the transactions that are not durable, and refuse writes until appends succeed."""
         durable = message.durable
         if not self._storage.answers(message):
             return
@@ -313,7 +309,7 @@ class Standalone(Primary):
             self._begin(link, [], forget=True)
 
     def on_durable(self, message: DurableMessage) -> None:
-        """Release the durable transactions, and follow a new version of the tree's file."""
+        """Forget the transactions that are now durable, and reopen the tree file if it changed."""
         storage, validator = self._storage, self.validator
         if message.incarnation != storage.incarnation or validator.tree is None:
             return
@@ -326,8 +322,7 @@ class Standalone(Primary):
     # -- front-ends ----------------------------------------------------------------------------
 
     def on_join(self, message: JoinMessage) -> None:
-        """Register a front-end, adopt its connections, and send it BEGIN if the state allows
-        that."""
+        """Register a front-end and its connections, and let it serve unless storage is starting."""
         link = self.frontends.join(message.name, message.launch)
         if link is None:
             return
@@ -341,8 +336,7 @@ class Standalone(Primary):
             self._begin(link, [], forget=True)
 
     def _adopt(self, link: FrontEndLink) -> None:
-        """Adopt the connections that a front-end has reported. Close those with an unknown
-        session."""
+        """Register the connections in a front-end's JOIN; close those of unknown sessions."""
         for number, session, identities in link.living:
             if not self.sessions.adopt(link.add(number, session, identities)):
                 link.outbox.send(CloseConnMessage(number, "unknown session"))

@@ -1,8 +1,7 @@
-"""The storage process, as the peer sees it.
+"""The peer's link to the storage process, and the transactions that may have to be sent again.
 
-An incarnation is a period in which storage and the peer agree on the log's content. Storage begins
-an incarnation when the peer sends OPEN; its number is kept in the log and grows each time. Every
-message about transactions carries the number, and a process in another incarnation drops it.
+Storage begins an incarnation when the peer sends OPEN. The incarnation's number is kept in the log,
+grows each time, and is part of every message about transactions.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ if TYPE_CHECKING:
     from zkd.base.bus.sockets import Outbox
 
 RETRY_S: Final = 1.0
-"""The pause before a storage process that could not write is asked again."""
+"""The pause before the peer asks storage to reopen the log after a failed write."""
 DISK_FULL: Final = "the disk is full"
 
 
@@ -37,15 +36,14 @@ class StorageLink:
         self.outbox: Outbox | None = None
         self.incarnation = 0
         self.seq = 1
-        """The number of the next message with transactions in this incarnation."""
+        """The sequence number of the next TXNS message in this incarnation."""
         self.durable = 0
-        """The last transaction that is durable in the log."""
+        """The last zxid that storage has reported as durable."""
         self.tree_version = 0
-        """A number that changes whenever storage has written transactions to the tree's file."""
+        """A number that changes whenever storage has written transactions to the tree file."""
 
     def lost(self, launch: int) -> bool:
-        """Return whether the connected process has ended. `launch`: storage's current launch, or
-        0."""
+        """Return whether the link is dead, given storage's current `launch` (0 if it is down)."""
         return not launch or self.outbox is None or self.outbox.launch < launch
 
     def connect(self, launch: int) -> None:
@@ -57,24 +55,22 @@ class StorageLink:
             self.open()
 
     def open(self) -> None:
-        """Ask for a new incarnation."""
+        """Ask storage to begin a new incarnation."""
         self.send(OpenMessage(self._bus.launch))
 
     def answers(self, message: OpenedMessage | FailedMessage) -> bool:
-        """Return whether the message is for this launch of the peer, and not for an earlier
-        launch."""
+        """Return whether storage's reply is addressed to this launch of the peer."""
         return message.peer_launch == self._bus.launch
 
     def opened(self, incarnation: int) -> None:
-        """Begin to count messages in a new incarnation."""
+        """Enter a new incarnation, and restart the sequence numbers of TXNS messages."""
         self.incarnation, self.seq = incarnation, 1
 
     def keep_log_after(self, zxid: int) -> None:
-        """Ask storage not to purge the rows above `zxid`, which learners need."""
+        """Ask storage not to purge the log above `zxid`, which learners still need."""
         self.send(LearnersNeedMessage(self.incarnation, zxid))
 
     def send(self, message: Message) -> None:
-        """Send a message to the storage process, which must be connected."""
         assert self.outbox is not None
         self.outbox.send(message)
 
@@ -86,15 +82,16 @@ class _Batch:
         self.first: int = txns[0][ZXID]
         self.last: int = txns[-1][ZXID]
         self.count = len(txns)
-        """The number of transactions at the end of the batch that are still held."""
+        """The number of transactions, counted from the batch's end, that are not dropped yet."""
         self.frame = frame
 
 
 class HeldTxns:
     """The consecutive transactions that the peer has sent and may have to send again, oldest first.
 
-    They are kept as the messages that storage was sent, and decoded only when another process has
-    restarted. So the objects of a batch are freed while they are still in the processor's cache."""
+    They are kept as encoded messages, and decoded only when another process has restarted. The
+    objects of a batch are thus freed while they are still in the CPU cache.
+    """
 
     def __init__(self) -> None:
         self._batches: list[_Batch] = []
@@ -111,11 +108,11 @@ class HeldTxns:
         return self._batches[-1].last if self._batches else otherwise
 
     def add(self, txns: list[tuple[Any, ...]], frame: bytes) -> None:
-        """Hold a batch that is not empty. `frame` is its message from `for_storage`."""
+        """Append a nonempty batch. `frame` is the batch as encoded for storage."""
         self._batches.append(_Batch(txns, frame))
 
     def replace(self, txns: list[tuple[Any, ...]]) -> None:
-        """Hold these transactions and no others."""
+        """Replace all held transactions with `txns`."""
         self._batches.clear()
         if txns:
             self.add(txns, for_storage(0, 0, txns))

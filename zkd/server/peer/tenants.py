@@ -1,7 +1,7 @@
-"""Tenants in the peer: counting their subtrees, and reporting usage and refusals.
+"""The peer's accounting of tenants: the usage of their subtrees, and their refused writes.
 
-A subtree is counted when the tree's state begins and when a reload adds it. That is done by a
-thread with a reader of its own, in SQLite and without Python's lock, so writes do not wait for it.
+A subtree is counted when the tree is loaded, or when a configuration reload adds the subtree. A
+thread counts in SQLite, with its own reader and without the GIL, so writes do not wait.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ if TYPE_CHECKING:
 
 READER_CACHE_BYTES: Final = 1 << 20
 WAIT_S: Final = 0.02
-"""How long the peer waits for a count, so that small subtrees are limited from the first write
-on."""
+"""How long the peer waits for tenants' znodes to be counted, so that the limits of a small subtree
+apply to the first write."""
 
 
 class PeerTenants:
-    """Keeps the tree's `TenantUsage` in line with the configuration, and reports on tenants."""
+    """Applies the configured tenants to the tree, and exports their usage and refused writes."""
 
     def __init__(self, config: Config, log: Log, metrics: Metrics) -> None:
         self._config = config
@@ -47,7 +47,7 @@ class PeerTenants:
         metrics.gauge_set("zkd_tenant_bytes_limit", lambda: self._limits(lambda t: t.data_bytes))
 
     def use(self, book: TenantUsage | None) -> None:
-        """Use the book of a newly loaded tree; None while no tree is loaded."""
+        """Track tenants in the usage table of a newly loaded tree; None while there is no tree."""
         self._book = book
         self.configure()
 
@@ -80,7 +80,7 @@ class PeerTenants:
         self._log.info("tenant.counted", subtrees=len(counts), ms=took_ms)
 
     def refused(self, session: int, path: str, refusal: TenantRefusal) -> None:
-        """Log and count a write that a tenant's key has refused."""
+        """Log and count a write that was refused because of a tenant's limit."""
         tenant = refusal.tenant
         limits = {
             "znodes": tenant.znodes,

@@ -1,9 +1,7 @@
-"""Validates requests against the tree as the last transaction will leave it.
+"""Validates requests against the tree as the last prepared transaction will leave it.
 
-    tree on disk <= durable <= zxid
-
-Recent transactions are not in the tree's file yet. The state keeps their changes in memory and
-reads everything else from the file. When the file has advanced, the changes are released in steps.
+The changes of recent transactions are kept in memory, and everything else is read from the tree
+file. Once storage has written changes to that file, they are freed a few at a time.
 """
 
 from __future__ import annotations
@@ -37,24 +35,23 @@ if TYPE_CHECKING:
     from zkd.telemetry.logs import Log
 
 HOLD_SHARE: Final = 4
-"""Large multis are held while changes take a fourth of `cache.bytes`, other writes while they take
-half as much again."""
+"""Large multis are delayed while the changes not yet in the tree file take 1/HOLD_SHARE of
+`cache.bytes`. All writes are delayed at 1.5 times that size."""
 RELEASE_PATHS: Final = 32
-"""The number of changed paths that are released between two readings of the clock."""
+"""The number of changed znodes that are freed from memory between two checks of the clock."""
 RELEASE_S: Final = 0.00005
-"""The time spent on releasing in one iteration of the loop, while few changes are in memory."""
+"""The minimum time per loop iteration for freeing changes that the tree file already has."""
 RELEASE_MAX_S: Final = 0.003
-"""The time spent on releasing in one iteration while the changes cause writes to be held."""
+"""The maximum time per loop iteration for freeing changes that the tree file already has."""
 READER_CACHE_BYTES: Final = 4 << 20
 DIGESTS_MAX: Final = 1024
 DIGEST_EVERY: Final = 128
-"""The distance between the zxids whose digests are kept for the command `hash`
-(`DataTree.java`)."""
+"""The tree's digest is kept every this many zxids, for the command `hash` (`DataTree.java`)."""
 
 
 def writes_at(pinned_bytes: int, cache_bytes: int) -> int:
-    """Return ACCEPT, HOLD_MULTIS or HOLD for the memory that changes take. Bulk imports are held
-    before other writes."""
+    """Return the rule for writes (ACCEPT, HOLD_MULTIS or HOLD) when the changes in memory take
+    `pinned_bytes`. Bulk imports are delayed before other writes."""
     held = cache_bytes // HOLD_SHARE
     if pinned_bytes < held:
         return ACCEPT
@@ -62,13 +59,13 @@ def writes_at(pinned_bytes: int, cache_bytes: int) -> int:
 
 
 def release_s(pinned_bytes: int, cache_bytes: int) -> float:
-    """Return the time to spend on releasing changes in one iteration of the loop."""
+    """Return how long one loop iteration frees changes, given their size `pinned_bytes`."""
     share = min(HOLD_SHARE * pinned_bytes / cache_bytes, 1.0)
     return max(RELEASE_S, RELEASE_MAX_S * share)
 
 
 class Validator:
-    """The tree's state, and the transactions that were prepared against it."""
+    """Holds the tree against which writes are validated, and the batch of new transactions."""
 
     def __init__(
         self,
@@ -87,16 +84,15 @@ class Validator:
         self.settings = tree_settings(config)
         self.tenants = PeerTenants(config, log, metrics)
         self.tree: TreeState | None = None
-        """None while the tree is being loaded."""
+        """The tree after the last prepared transaction; None while it is being loaded."""
         self.zxid = 0
         """The zxid of the last prepared transaction."""
         self.batch: list[tuple[Any, ...]] = []
-        """The transactions that are prepared and not submitted yet (zkd/base/bus/txns.py)."""
+        """The prepared transactions that are not submitted for logging yet."""
         self.submitted_at = 0.0
-        """When the last batch was taken for submission."""
+        """When the last batch was submitted for logging, by the monotonic clock."""
         self.backlog = False
-        """Whether changes that are on disk are left in memory. If so, the process must call
-        `release`."""
+        """Whether memory still holds changes that the tree file has; `release` frees them."""
         self.digests: deque[tuple[int, int]] = deque(maxlen=DIGESTS_MAX)
         """Recent zxids, with the tree's digest after each."""
         self._has_dropped = False
@@ -105,7 +101,7 @@ class Validator:
     # -- the tree's state ----------------------------------------------------------------------
 
     def open_tree(self) -> TreeReader:
-        """Open a reader of the tree on disk."""
+        """Open a reader of the tree file, and record how long that took."""
         config = self._config
         began = monotonic()
         tree = open_tree(
@@ -124,8 +120,7 @@ class Validator:
         return TreeState(base, cache_bytes=cache_bytes, settings=self.settings)
 
     def begin(self, base: TreeReader, tree: TreeState, zxid: int, took_s: float) -> None:
-        """Validate against `tree` from now on. It has the transactions up to `zxid`, and took
-        `took_s` to load."""
+        """Start validating against `tree`, which was loaded up to `zxid` in `took_s` seconds."""
         config = self._config
         self.tree = tree
         self.zxid = zxid
@@ -153,7 +148,7 @@ class Validator:
             gc.collect()
 
     def reloaded(self) -> None:
-        """Apply the limits of the configuration, which has been read again."""
+        """Apply the tenants and the ACL limits after a reload of the configuration."""
         self.tenants.configure()
         if self.tree is not None:
             self._limit_acls()
@@ -165,7 +160,7 @@ class Validator:
         )
 
     def drop(self) -> None:
-        """Discard the tree's state. `tree` is None until the next `begin`."""
+        """Discard the tree, and close the tree file. `tree` is None until the next `begin`."""
         if self.tree is not None:
             base = self.tree.nodes.base
             self.tree = None
@@ -179,8 +174,7 @@ class Validator:
         return {} if self.tree is None else self.tree.sessions
 
     def rebase(self) -> None:
-        """Read from the newest version of the tree's file. `release` then frees the changes that it
-        has."""
+        """Reopen the tree file at its newest version, so that `release` can free older changes."""
         assert self.tree is not None
         old = self.tree.nodes.base
         self.tree.nodes.rebase(self.open_tree())
@@ -189,7 +183,7 @@ class Validator:
         old.close()
 
     def release(self) -> None:
-        """Free changes that are on disk. The more memory they take, the longer one call works."""
+        """Free some changes that the tree file has; more of them if they take much memory."""
         tree = self.tree
         if tree is None:
             return
@@ -199,7 +193,7 @@ class Validator:
             self.backlog = tree.nodes.release(RELEASE_PATHS)
 
     def writes(self) -> int:
-        """Return the grant's rule for writes, from the memory that changes take."""
+        """Return the grant's rule for writes, judging by the size of the changes in memory."""
         assert self.tree is not None
         return writes_at(self.tree.nodes.pinned_bytes, self._config.cache_bytes)
 
@@ -215,7 +209,7 @@ class Validator:
         session: int,
         identities: Any,
     ) -> tuple[Any, ...]:
-        """Prepare one transaction outside the request loop, add it to the batch, and return it."""
+        """Turn one request into a transaction, add that to the batch, and return it."""
         self.zxid += 1
         err, body, effects, results = self.preparer.prepare(
             op, payload, session, xid, identities, self.zxid, int(time() * 1000)
@@ -239,8 +233,7 @@ class Validator:
         return batch
 
     def _note_digest(self, batch: list[tuple[Any, ...]]) -> None:
-        """Keep the digest at each multiple of DIGEST_EVERY, so that all servers keep the same
-        zxids."""
+        """Record the batch's digest at a multiple of DIGEST_EVERY, the same on all servers."""
         first: int = batch[0][ZXID]
         at: int = batch[-1][ZXID] // DIGEST_EVERY * DIGEST_EVERY
         if at < first:
@@ -259,8 +252,7 @@ class Validator:
         self._log.exception("request.failed", defect, session=hexadecimal(session), opcode=op)
 
     def log_refusals(self) -> None:
-        """Log the requests that were refused by a quota, a tenant's key or a limit of ACLs, or
-        whose transaction would have been too large to be read again."""
+        """Log the writes that were refused by a quota, a tenant's limit, or a size limit."""
         while self.preparer.refusals.acls:
             long_acl = self.preparer.refusals.acls.popleft()
             self._log.warning(

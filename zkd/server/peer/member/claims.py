@@ -1,11 +1,8 @@
-"""The front-ends' messages about sessions: claims after a change of role, and confirmations.
+"""Handles the front-ends' requests to reclaim sessions in a new role, and to renew their leases.
 
-A front-end claims the sessions of the connections that it has kept from an earlier role:
-
-    revalidations (the fence) -> sync (the barrier) -> createSession and another sync, to revive
-
-The front-end's part is `zkd/server/frontend/writing/resumption.py`; the rules and their reasons are
-in docs/development/elections.md.
+For connections that a front-end has kept through an election, a learner revalidates the sessions,
+so that the leader refuses older writes (the fence), and then sends a sync (the barrier). See
+docs/development/elections.md and `zkd/server/frontend/writing/resumption.py`.
 """
 
 from __future__ import annotations
@@ -41,7 +38,7 @@ if TYPE_CHECKING:
 
 
 class Claim:
-    """The claim of one connection."""
+    """A front-end's request that a connection keep its session after a change of role."""
 
     def __init__(self, conn: Conn, timeout_ms: int, how: int) -> None:
         self.conn = conn
@@ -50,12 +47,12 @@ class Claim:
         self.valid = True
 
     def revalidated(self, valid: bool) -> None:
-        """Record whether the leader knows the session."""
+        """Record the leader's answer to the revalidation: whether the session exists."""
         self.valid = valid
 
 
 class SessionClaims:
-    """Answers CLAIM in the current role, and SPARE and RECALL also between roles."""
+    """Handles the front-ends' requests to keep sessions through elections and partitions."""
 
     def __init__(
         self, service: ClientService, frontends: FrontEndLinks, sessions: MemberSessions
@@ -65,13 +62,11 @@ class SessionClaims:
         self._sessions = sessions
 
     def on_spare(self, message: SpareMessage) -> None:
-        """Let a session be created again if it expires: losing the leader has ended its
-        connection."""
+        """Remember a session that a partition has disconnected, to recreate it if it expires."""
         self._sessions.spare(message.session, message.until, monotonic())
 
     def on_recall(self, message: RecallMessage) -> None:
-        """Answer whether a returning client's session is known here, so that it may read stale
-        data."""
+        """Answer whether a client may reconnect to this cut-off observer and read stale data."""
         session = message.session
         service, sessions, link = (
             self._service,
@@ -87,8 +82,8 @@ class SessionClaims:
             link.outbox.send(RecalledMessage(message.conn, known and admitted, local))
 
     def on_claim(self, message: ClaimMessage) -> None:
-        """Check and answer a front-end's claims. A claim for an earlier role is dropped, because
-        the front-end repeats it."""
+        """Answer a front-end's request to keep its connections' sessions in the new role. A request
+        for an earlier role is dropped, because the front-end repeats it."""
         service, link = self._service, self._frontends.links.get(message.launch)
         if link is None or not service.begun or message.serial != service.serial:
             return
@@ -112,8 +107,7 @@ class SessionClaims:
         identities: Any,
         how: int,
     ) -> Claim:
-        """Make the connection the owner of its session on this server, unless another connection
-        is."""
+        """Return a connection's claim to its session, and make it the owner if no other is."""
         sessions = self._sessions
         conn = link.conns.get(number)
         if conn is None:
@@ -140,8 +134,7 @@ class SessionClaims:
         return claim
 
     def _is_free(self, conn: Conn) -> bool:
-        """Return whether the connection still exists and no other connection has taken its
-        session."""
+        """Return whether the connection is still open and its session has no other owner."""
         owner = self._sessions.owners.get(conn.session)
         free = owner is None or owner is conn or (owner is VACATED and not self._sessions.leading)
         return conn.link.conns.get(conn.number) is conn and free
@@ -149,7 +142,8 @@ class SessionClaims:
     def _passed(
         self, role: LearnerRole, launch: int, tag: int, claims: list[Claim], zxid: int
     ) -> None:
-        """Finish the claims after the barrier, when everything up to `zxid` is committed."""
+        """Answer the session claims after the leader has answered the sync behind them at `zxid`.
+        Expired sessions that may be recreated are created first."""
         sessions = self._sessions
         known, revived = sessions.known(), False
         for claim in claims:
@@ -177,7 +171,7 @@ class SessionClaims:
 
 
 class Confirmations:
-    """Has the leader confirm the sessions that front-ends report (`zkd/zab/sessions/leases.py`)."""
+    """Relays the front-ends' requests to renew session leases, and the leader's answers."""
 
     def __init__(
         self,
@@ -191,10 +185,10 @@ class Confirmations:
         self._frontends = frontends
         self._sessions = sessions
         self._launches: deque[int] = deque()
-        """The front-end of each report that is not confirmed yet."""
+        """The launch of the front-end behind each unanswered request, oldest first."""
 
     def on_confirm(self, message: ConfirmMessage) -> None:
-        """Pass a front-end's request to the core. Without a leader, the request gets no answer."""
+        """Have the leader confirm a front-end's active sessions. Without a leader, do nothing."""
         service = self._service
         if message.launch not in self._frontends.links or not service.begun:
             return
@@ -207,11 +201,11 @@ class Confirmations:
         self._driver.feed(ReportSessions(message.asked_ms))
 
     def confirmed(self, output: Confirmed) -> None:
-        """Send the core's answer to the front-end of the oldest request."""
+        """Send the leader's confirmation to the front-end that has waited longest."""
         link = self._frontends.links.get(self._launches.popleft()) if self._launches else None
         if link is not None:
             link.outbox.send(ConfirmedMessage(output.tag, output.late_ms))
 
     def role_over(self) -> None:
-        """Forget the unanswered requests."""
+        """Forget the unanswered requests, at the end of a role."""
         self._launches.clear()

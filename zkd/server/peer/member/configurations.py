@@ -1,7 +1,6 @@
-"""The ensemble configurations that a member knows, and their storage.
+"""Stores a member's ensemble configurations in dataDir/members.json, before it acts on them.
 
-Each is written to dataDir/members.json before the server acts on it. After a reconfiguration it is
-also written to the dynamic file beside zoo.cfg, if that is permitted.
+A reconfiguration is also written to the dynamic file beside zoo.cfg, if that is permitted.
 """
 
 from __future__ import annotations
@@ -21,19 +20,19 @@ if TYPE_CHECKING:
 
 
 class Configurations:
-    """Provides the configurations for a new core, and stores the core's changes to them."""
+    """Loads the ensemble configurations for a new Zab core, and stores the core's changes."""
 
     def __init__(self, config: Config, log: Log) -> None:
-        """Raises OperatorError if members.json is damaged."""
+        """Load members.json. Raises OperatorError if the file is damaged."""
         self._config = config
         self._log = log
         kept = remembered.read(config.data_dir)
         self.committed = remembered.in_force(config.listed, kept)
-        """The configuration that this server uses."""
+        """The committed ensemble configuration, which this server uses."""
         self.seen: Membership | None = None
         """A newer configuration that was proposed and is not known to be committed."""
         self.lists: tuple[Served, ...] = ()
-        """The member lists by which majorities were last counted."""
+        """The member lists, with their epochs, in which quorums were last counted."""
         self._given = remembered.last_given(config.listed, kept)
         if kept is not None:
             self.lists = tuple(Served(membership, epoch) for epoch, membership in kept.lists)
@@ -44,11 +43,11 @@ class Configurations:
                         self._keep()
 
     def servers(self) -> dict[int, ServerLine]:
-        """Return the servers of all these configurations. Where they differ, the committed line
-        wins.
+        """Return the server lines of all known configurations by ID; the committed line wins.
 
-        A stored list that shares no other server with the committed configuration is left out: the
-        directory may be a copy, with the addresses of the original ensemble."""
+        A stored member list that shares no other server with the committed configuration is left
+        out: the data directory may be a copy, with the addresses of the original ensemble.
+        """
         sid = self._config.my_id or 0
         lists = [served.membership for served in self.lists]
         known = [members for members in lists if share_a_server(sid, members, self.committed)]
@@ -62,7 +61,7 @@ class Configurations:
         self._keep()
 
     def count_by(self, lists: tuple[Served, ...]) -> None:
-        """Store the member lists by which majorities are counted."""
+        """Store the member lists in which quorums are now counted."""
         self.lists = lists
         self._keep()
 
@@ -81,8 +80,7 @@ class Configurations:
         remembered.write(self._config.data_dir, kept)
 
     def _write_files(self) -> None:
-        """Write a dynamic file with the members and name it in zoo.cfg, as Apache ZooKeeper
-        does."""
+        """Write the dynamic configuration file, and point zoo.cfg at it, as ZooKeeper does."""
         config, sid = self._config, self._config.my_id or 0
         membership = wildcards.local_view(self.committed, config.listed, sid)
         known = sid in membership.servers

@@ -22,11 +22,11 @@ if TYPE_CHECKING:
     from zkd.server.peer.wire.sockets import Address, Tasks
 
 FIRST_S: Final = 0.05
-"""The pause before the first repeated connection to a leader."""
+"""The pause before the first reconnection to a leader that has rejected this server."""
 
 
 class LeaderConnector:
-    """Executes the core's outputs Connect and ConnectSide."""
+    """Opens a learner's connections to its leader, observer master or relay."""
 
     def __init__(
         self,
@@ -47,11 +47,11 @@ class LeaderConnector:
         self._tasks = tasks
         self._masters = Masters(config, random.Random())
         self._unlisted: dict[int, ServerLine] = {}
-        """The server lines of leaders that this server's configuration does not have."""
+        """The server lines of leaders that are missing from this server's configuration."""
         tick_s = config.tick_time / 1000
         self.retry_delay = RetryDelay(tick_s, refused_s=config.init_limit * tick_s / 2)
         self.learner_master = -1
-        """The ID of the leader, observer master or relay of the last connection."""
+        """The ID of the leader, observer master or relay to which this server last connected."""
 
     def members_changed(self) -> None:
         self._masters = Masters(self._config, random.Random())
@@ -62,10 +62,9 @@ class LeaderConnector:
         return [(a.host, a.quorum_port) for a in line.addresses] if line is not None else []
 
     def candidates(self, leader: int) -> tuple[dict[Address, int], float]:
-        """Return the addresses to try, with their server IDs, and the pause before the attempt.
-
-        An observer uses observer masters if there are any. The core's state decides whether this
-        server observes, not its files: a leader needs to hear all of its followers."""
+        """Return the addresses for a learner to try, with server IDs, and a pause before it does.
+        An observer uses observer masters if there are any. The Zab core's state decides whether
+        this server observes, not its files: a leader needs to hear all of its followers."""
         core = self._driver.core
         if self._masters and core is not None and core.server_state is ServerState.OBSERVING:
             return self._masters.next(leader, self._remote.resumable_from)
@@ -103,8 +102,8 @@ class LeaderConnector:
             self._tasks.spawn(self._connect_side(main.dialed, self._links.role_number))
 
     async def _connect_side(self, address: Address, role: int) -> None:
-        """Make only one attempt: the address has just worked, and sessions are not reported until
-        the attempt is over."""
+        """Open a second connection, for session reports, to the main connection's address. Try only
+        once: the address has just worked, and no session is reported in the meantime."""
         within_s = self._config.sync_limit * self._config.tick_time / 2000
         link = await self._dial([address], role, within_s, tries=1)
         if link is not None:
@@ -113,7 +112,8 @@ class LeaderConnector:
     async def _dial(
         self, addresses: list[Address], role: int, within_s: float, *, tries: int
     ) -> Link | None:
-        """Return a new link; None if the role has ended, or after a failure that the core gets."""
+        """Connect to one of the addresses; None if the role has ended or the attempts fail. A
+        failure is reported to the Zab core."""
         try:
             link = await connect(
                 self._loop,
@@ -135,8 +135,7 @@ class LeaderConnector:
 
 
 class Masters:
-    """The observer masters that an observer tries in turn: all voters, shuffled once. False if this
-    server uses no observer masters."""
+    """The voters that an observer tries in turn as observer masters; false if it uses none."""
 
     def __init__(self, config: Config, rng: random.Random) -> None:
         port = config.observer_master_port
@@ -153,11 +152,11 @@ class Masters:
         return bool(self._all)
 
     def next(self, leader: int, first: int | None = None) -> tuple[dict[Address, int], float]:
-        """Return the addresses to try, in order, with their server IDs, and the pause before the
-        attempt.
+        """Return the observer masters' addresses in order, with IDs, and a pause before use.
 
         Each call begins with the next master, and a pause follows each full round. The leader is
-        left out, because its port is closed. `first`: a server to try before the others."""
+        left out, because its port is closed. `first`: a server to try before the others.
+        """
         at = self._tried % len(self._all)
         pause_s = self._rng.random() * self._delay_s if self._tried and not at else 0.0
         self._tried += 1
@@ -168,14 +167,14 @@ class Masters:
 
 
 class RetryDelay:
-    """The pause before reconnecting to a leader that has rejected this server.
+    """Computes the growing pause before reconnecting to a leader that has rejected this server.
 
-    The reason may last: a higher promised epoch, an unknown configuration, too many learners at a
-    time. Elections then end in the same vote, and without a pause both sides would do nothing else.
-    A connection counts as rejected until `kept` is called."""
+    The cause may last: a higher accepted epoch, an unknown configuration, too many learners.
+    Elections then repeat with the same result, and without a pause would occupy both servers.
+    """
 
     def __init__(self, longest_s: float, refused_s: float = 0.0) -> None:
-        """`longest_s`: the maximum pause. `refused_s`: the maximum pause after `refused`."""
+        """Set the longest pause: `longest_s`, or `refused_s` after a permanent rejection."""
         self._longest_s = longest_s
         self._refused_s = max(longest_s, refused_s)
         self._refused_by: int | None = None
@@ -183,7 +182,7 @@ class RetryDelay:
         self._times = 0
 
     def connected(self, leader: int) -> None:
-        """Count a connection to a leader."""
+        """Count a connection to a leader as rejected, until `kept` is called."""
         self._times = self._times + 1 if leader == self._leader else 1
         self._leader = leader
 
@@ -192,13 +191,12 @@ class RetryDelay:
         self._refused_by = leader
 
     def kept(self) -> None:
-        """Reset the pause, because this server serves."""
+        """Reset the pause, because the leader has accepted this server."""
         self._times = 0
         self._refused_by = None
 
     def pause_s(self, leader: int) -> float:
-        """Return the pause before the next connection to a leader. It doubles with each
-        rejection."""
+        """Return the pause before connecting to a leader, which doubles with each rejection."""
         if leader != self._leader or not self._times:
             return 0.0
         longest_s = self._refused_s if leader == self._refused_by else self._longest_s

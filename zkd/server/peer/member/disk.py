@@ -1,11 +1,9 @@
-"""Executes the core's writes by sending them to storage in order, and keeps the tree current.
+"""Sends the Zab core's disk writes to storage in order, and keeps the peer's tree current.
 
-    logged <= sent      the last zxid that is durable, and the last zxid given to storage
-    tree = the tree on disk + every row of the log, committed or not; None while it is loaded
-
-An append needs the tree, which computes its effects for storage and the front-ends. So an append,
-and every write after it, waits while the tree is loaded. After TRUNC or a snapshot the tree is
-loaded again, in slices, so that elections and heartbeats continue.
+`sent` is the last zxid given to storage, and `logged` the last durable zxid. The tree includes
+uncommitted transactions, and computes the effects of each append. An append, and every later write,
+therefore waits while the tree is loaded. After TRUNC or a snapshot the tree is reloaded in short
+slices, so that elections and heartbeats continue.
 """
 
 from __future__ import annotations
@@ -44,15 +42,15 @@ if TYPE_CHECKING:
     from zkd.tree.state import Applied, TreeState
 
 SLICE_S = 0.003
-"""The time for which one slice of loading occupies the loop."""
+"""The longest time for which loading the tree occupies the event loop at a stretch."""
 ROWS_AT_ONCE = 32
-"""The number of rows that are loaded between two readings of the clock."""
+"""The number of transactions that are replayed between two checks of the clock."""
 
 Write = Append | SaveEpochs | Truncate | InstallSnapshot
 
 
 class Disk:
-    """Queues the core's writes for storage, and applies appended transactions to the tree."""
+    """Queues the Zab core's writes for storage, and applies appended transactions to the tree."""
 
     def __init__(
         self,
@@ -68,9 +66,9 @@ class Disk:
         halt: Callable[[str], None],
         installed: Callable[[int], None],
     ) -> None:
-        """`fences` is called after a digest mismatch, and returns whether this server stops
-        serving. `halt` gets the reason why only a snapshot can help. `installed` gets the zxid of a
-        snapshot."""
+        """Start with an empty queue. `fences` gets a transaction with a wrong digest, and returns
+        whether to stop serving. `halt` gets the reason why only a snapshot can repair the data.
+        `installed` gets the zxid of each installed snapshot."""
         self._loop = loop
         self._log_path = log_dir / LOG_NAME
         self._driver = driver
@@ -87,12 +85,11 @@ class Disk:
         self._loading: _Loading | None = None
         self._scheduled = False
         self._version_read = -1
-        """The version of the tree's file when it was last opened."""
+        """Storage's version number of the tree file when the peer last opened that file."""
         self._put_aside = ""
-        """The reason for storage to keep the old data when it installs a snapshot; empty: discard
-        it."""
+        """Why storage must keep the old data at the next snapshot; empty if it need not."""
         self._fenced = False
-        """Whether the tree was found to be wrong. No write is executed until the next `begin`."""
+        """Whether a digest mismatch has stopped all writes until the next incarnation."""
         self._differs: Applied | None = None
         """The last transaction, if its digest does not match the tree."""
 
@@ -105,26 +102,26 @@ class Disk:
         self.reload()
 
     def may_serve(self) -> bool:
-        """Return whether this learner may begin to serve, judging by the last transaction's digest.
-        Data of another ensemble may have been mistaken for a prefix of the leader's log."""
+        """Return whether this learner may serve, judging by the last transaction's digest. Another
+        ensemble's data may have been mistaken for a prefix of the leader's log."""
         if self._differs is not None and self._fences(self._differs):
             self._fenced = True
         return not self._fenced
 
     def end(self) -> None:
-        """Drop the queued writes and the tree, because the core has ended."""
+        """Drop the queued writes and the tree, because the Zab core has ended."""
         self._queue.clear()
         self._under_way = None
         self._drop()
 
     def keep_old_data(self, reason: str) -> None:
-        """Have storage put the current data aside at the next snapshot; "" cancels that."""
+        """Have storage keep a copy of its data at the next snapshot; an empty reason cancels."""
         self._put_aside = reason
 
     # -- the core's writes ---------------------------------------------------------------------
 
     def submit(self, write: Write) -> None:
-        """Execute a write after all earlier writes."""
+        """Queue a disk write of the Zab core. Writes are sent to storage in order."""
         self._queue.append(write)
         self._pump()
 
@@ -206,8 +203,7 @@ class Disk:
             self.installed(message.zxid)
 
     def durable(self, zxid: int, tree_version: int) -> None:
-        """Notify the core that the log is durable up to `zxid`, and follow a new version of the
-        tree's file."""
+        """Report `zxid` to the Zab core as durable, and reopen the tree file if it changed."""
         if self._under_way is None and zxid > self.logged:
             self.logged = zxid
             self._metrics.latencies.durable(zxid)
@@ -219,11 +215,11 @@ class Disk:
         self._load_soon()
 
     def saved(self, accepted: int, current: int) -> None:
-        """Notify the core that the epochs are durable."""
+        """Notify the Zab core that acceptedEpoch and currentEpoch are durable."""
         self._driver.feed(EpochsSaved(accepted, current))
 
     def truncated(self, zxid: int) -> None:
-        """Continue with a log that ends at `zxid`; halt if the truncation was IMPOSSIBLE."""
+        """Reload the tree after a truncation at `zxid`; ask for a snapshot if truncation failed."""
         under_way, self._under_way = self._under_way, None
         assert isinstance(under_way, Truncate)
         if zxid == IMPOSSIBLE:
@@ -235,7 +231,7 @@ class Disk:
         self._pump()
 
     def installed(self, zxid: int) -> None:
-        """Continue with the installed snapshot at `zxid` and the rows after it."""
+        """Reload the tree and notify the Zab core, after storage has installed a snapshot."""
         under_way, self._under_way = self._under_way, None
         assert isinstance(under_way, InstallSnapshot)
         end = under_way.txns[-1][0] if under_way.txns else zxid
@@ -250,7 +246,7 @@ class Disk:
     # -- the tree ------------------------------------------------------------------------------
 
     def reload(self) -> None:
-        """Discard the tree's state, and load it again from the disk."""
+        """Discard the tree, and load it again from the tree file and the log."""
         self._drop()
         self._load_soon()
 
@@ -264,7 +260,7 @@ class Disk:
         self._service.prepared.clear()
 
     def _load_soon(self) -> None:
-        """Schedule the next slice of loading, once every transaction sent to storage is durable."""
+        """Schedule the next slice of loading the tree, once all sent transactions are durable."""
         if (
             self._validator.tree is None
             and self._under_way is None
@@ -275,7 +271,7 @@ class Disk:
             self._loop.call_soon(self._load)
 
     def _load(self) -> None:
-        """Load one slice. After the last slice, begin a waiting role and the queued writes."""
+        """Load the tree for SLICE_S. When it is complete, start the role and the queued writes."""
         self._scheduled = False
         storage, validator = self._storage, self._validator
         if validator.tree is not None or self._under_way is not None or not storage.incarnation:
@@ -311,11 +307,10 @@ class Disk:
 
 
 class _Loading:
-    """A tree state that is being built from the tree on disk and the log above it."""
+    """A tree that is being loaded, by replaying the log over the tree file."""
 
     def __init__(self, validator: Validator, log: Path, committed: int, upto: int) -> None:
-        """Prepare to replay the log up to `upto`. Transactions above `committed` are collected in
-        `held`."""
+        """Prepare to replay the log to `upto`; `held` collects what is above `committed`."""
         self.took_s = 0.0
         self.held: list[tuple[Any, ...]] = []
         self.base = validator.open_tree()
@@ -325,7 +320,7 @@ class _Loading:
         self._committed = committed
 
     def work(self, until: float) -> bool:
-        """Replay rows until the monotonic time `until`. Return True if rows are left."""
+        """Replay the log until the monotonic time `until`. Return True if more is left."""
         began = now = monotonic()
         process = self.tree.process
         while now < until:
@@ -352,16 +347,16 @@ class _Loading:
 
 
 class LogHistory:
-    """Gives the core access to the log's rows (the interface in `zkd/zab/history.py`)."""
+    """The Zab core's read access to the transaction log (see `zkd/zab/history.py`)."""
 
     def __init__(self, config: Config) -> None:
         self._data_dir = config.data_dir
         self._log = LogReader(config.data_log_dir / LOG_NAME)
         self._damaged = 0
-        """The zxid of the last row that could not be sent; 0 if all could."""
+        """The highest zxid found damaged while a learner was synchronized; 0 if none was."""
 
     def skip(self, zxid: int) -> None:
-        """Treat the log as if it began at a damaged row: a learner below it gets a snapshot."""
+        """Treat the log as beginning at the damaged `zxid`: an older learner gets a snapshot."""
         self._damaged = max(self._damaged, zxid)
 
     def first(self) -> int | None:

@@ -1,14 +1,13 @@
 """Detects and repairs a member whose tree differs from the trees of the other members.
 
-Each proposal carries the digest of the leader's tree after it. A serving learner compares it with
-its own digest before logging the proposal; before serving, it compares the digest of the last
-transaction. After a mismatch the learner stops serving, notifies the leader, and returns with a
-snapshot from a leader that a quorum agrees with (`zkd/zab/leading/learners.py` decides who is
-wrong). The evidence is kept in dataDir: as `diverged.json` until the snapshot is installed, so that
-it survives a restart, and then as `diverged-ZXID.json`.
+A serving learner compares each proposal's digest with its own before logging the proposal; before
+serving, it compares the digest of the last transaction. After a mismatch the learner stops serving,
+notifies the leader, and gets a snapshot from a leader that a quorum agrees with
+(`zkd/zab/leading/learners.py`). The evidence is kept in dataDir: as `diverged.json` until the
+snapshot is installed, so that it survives a restart, and then as `diverged-ZXID.json`.
 
-If a leader's digests do not match its own snapshot, another snapshot cannot help. So the repair
-happens once an epoch. Later mismatches are only counted, as Apache ZooKeeper counts all of them.
+If a leader's digests do not match its own snapshot, another snapshot cannot help. The repair
+therefore happens once an epoch, and later mismatches are only counted, as in Apache ZooKeeper.
 """
 
 from __future__ import annotations
@@ -41,7 +40,7 @@ WITH_A_PATH = frozenset({fx.CREATED, fx.DELETED, fx.CHANGED, fx.ACL, fx.STAT})
 
 
 class Divergence:
-    """Records whether this server's tree may be wrong, and leaves the role after a mismatch."""
+    """Tracks whether this server's tree may be wrong, and ends the role after a digest mismatch."""
 
     def __init__(
         self,
@@ -54,7 +53,7 @@ class Divergence:
         metrics: PeerMetrics,
         restart_core: Callable[[str], None],
     ) -> None:
-        """`restart_core` ends the current core for the given reason, and starts another."""
+        """Load any unresolved digest mismatch. `restart_core` takes the reason for a restart."""
         self._loop = loop
         self._log = log
         self._driver = driver
@@ -66,14 +65,14 @@ class Divergence:
         self.sound = True
         """False after a quorum has found this server's tree to be wrong."""
         self.doubts: int | None = None
-        """The ID of the leader whose digest has differed; None if no mismatch is unresolved."""
+        """The ID of the leader whose digest differed from this server's; None once resolved."""
         self._healed_in = -1
         """The epoch in which a snapshot has last repaired the tree."""
         self._counter = metrics.counter("zkd_divergences_total")
         self._read()
 
     def _read(self) -> None:
-        """Restore an unresolved mismatch that an earlier launch has recorded."""
+        """Load the unresolved digest mismatch, if any, from diverged.json."""
         try:
             kept = json.loads(self.path.read_text())
             self.sound, self.doubts = bool(kept["sound"]), kept["leader"]
@@ -91,8 +90,7 @@ class Divergence:
     # -- a learner -----------------------------------------------------------------------------
 
     def fences(self, applied: Applied) -> bool:
-        """Handle a digest mismatch after this transaction. Return True if this server stops
-        serving."""
+        """Handle a transaction with a wrong digest. Return True if this server stops serving."""
         core, tree = self._driver.core, self._validator.tree
         assert tree is not None
         if core is None or not isinstance(core.role, Learner) or not core.serving:
@@ -118,8 +116,8 @@ class Divergence:
         return True
 
     def _leave(self, core: QuorumPeer, role: Learner, zxid: int, digest: int) -> None:
-        """Notify the leader, and restart the core. The role may have ended, but the disk stays
-        fenced as long as the core lives."""
+        """Report a digest mismatch to the leader, and restart the Zab core. The restart is needed
+        even if the role has ended, because disk writes stay blocked while this core lives."""
         if self._driver.core is not core:
             return
         link = self._links.by_number.get(role.conn or 0)
@@ -160,7 +158,7 @@ class Divergence:
             self._log.error("member.diverged_not_kept", path=str(self.path), error=str(e))
 
     def healed(self, zxid: int) -> None:
-        """Resolve a mismatch, because a snapshot has replaced the tree."""
+        """Clear a recorded digest mismatch, because a snapshot has replaced the tree."""
         if self.suspected:
             core = self._driver.core
             role = core.role if core is not None else None
@@ -168,8 +166,8 @@ class Divergence:
             self._over(zxid, "a snapshot has replaced the tree")
 
     def serves(self, committed: int) -> None:
-        """Resolve a mismatch when this server serves again: its tree matches the new leader's, so
-        the earlier leader's tree was wrong."""
+        """Clear a recorded digest mismatch when this server serves again: its tree matches the new
+        leader's, so the earlier leader's tree was wrong."""
         if self.doubts is not None:
             self._over(committed, "the tree matches the tree of the current leader")
 

@@ -1,7 +1,6 @@
-"""The driver, which steps the core (zkd/zab) and executes its outputs (docs/development/zab.md).
+"""Feeds inputs to the Zab core (zkd/zab), and executes the core's outputs.
 
-The outputs of a step are executed in order before the next step. Inputs that they cause wait for
-the end of the step.
+One input is one step. A step's outputs are executed in order, and inputs that they cause wait.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ if TYPE_CHECKING:
     from zkd.zab.peer import QuorumPeer
 
 LATE_S: Final = 0.05
-"""The delay above which a tick waits until the sockets have been read."""
+"""If the Zab core's timer fires later than this, the sockets are read before timeouts apply."""
 ROLE_INPUTS: Final = (
     i.Propose,
     i.LearnerSync,
@@ -29,27 +28,27 @@ ROLE_INPUTS: Final = (
     i.ReportSessions,
     i.NeighborAnswered,
 )
-"""The inputs that are dropped when a role ends."""
+"""The types of queued inputs to the Zab core that are dropped when a role ends."""
 
 
 def now_ms() -> int:
-    """Return the core's clock: monotonic milliseconds."""
+    """Return the monotonic time in milliseconds, which is the Zab core's clock."""
     return int(monotonic() * 1000)
 
 
 def nothing() -> None:
-    """The callback before `Driver.connect`."""
+    """Do nothing: the default for the callbacks of `Driver`."""
 
 
 class Driver:
-    """Holds the core, queues its inputs, and passes each output to its executor."""
+    """Holds the Zab core, queues its inputs, and passes each output to the handler of its type."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self.core: QuorumPeer | None = None
-        """None before storage has opened an incarnation, and between two cores."""
+        """The Zab state machine; None until storage has opened an incarnation for it."""
         self.stepping = False
-        """Whether the outputs of a step are being executed."""
+        """Whether the Zab core's outputs are being executed, so that new inputs must wait."""
         self._events: list[i.Input] = []
         self._executors: Mapping[type, Callable[[Any], None]] = {}
         self._stepped: Callable[[], None] = nothing
@@ -66,9 +65,9 @@ class Driver:
         settled: Callable[[], None],
         delivered: Callable[[], bool],
     ) -> None:
-        """Set the callbacks. `executors` has a function for each type of output. `stepped` is
-        called after each step, and `settled` when no input is left. `delivered`: see
-        `ElectionNet.delivered`."""
+        """Set the callbacks. `executors` handles each type of the Zab core's output. `stepped` is
+        called after each input, and `settled` when no input is left. `delivered` returns whether
+        the queue of votes to some server is empty."""
         self._executors = executors
         self._stepped = stepped
         self._settled = settled
@@ -78,12 +77,12 @@ class Driver:
         self.core = core
 
     def end(self) -> None:
-        """Drop the core and its queued inputs."""
+        """Drop the Zab core and its queued inputs."""
         self.core = None
         self._events.clear()
 
     def leader(self) -> Leader | None:
-        """Return the core's leader role; None if this server does not lead."""
+        """Return the Zab core's leader state; None if this server does not lead."""
         role = self.core.role if self.core is not None else None
         return role if isinstance(role, Leader) else None
 
@@ -92,8 +91,7 @@ class Driver:
         self._events = [e for e in self._events if not isinstance(e, ROLE_INPUTS)]
 
     def feed(self, *events: i.Input) -> None:
-        """Step the core with the inputs and with all inputs that result. During a step, only queue
-        them."""
+        """Queue inputs for the Zab core, and process the queue unless the core is running."""
         self._events.extend(events)
         if self.stepping or self.core is None:
             return
@@ -109,8 +107,8 @@ class Driver:
         self._arm()
 
     def busy(self, zxid: int) -> None:
-        """Notify the learners at once that this transaction may take long. The input bypasses the
-        queue, because learners' requests are prepared between two steps."""
+        """Notify the learners at once that preparing `zxid` may delay heartbeats. This bypasses the
+        input queue, because learners' requests are prepared while that queue is being processed."""
         if self.core is not None and self.core.next_zxid is not None:
             for output in self.core.step(i.Busy(zxid), now_ms()):
                 self._executors[type(output)](output)
@@ -118,8 +116,7 @@ class Driver:
     # -- time ----------------------------------------------------------------------------------
 
     def _arm(self) -> None:
-        """Schedule the next tick: after one period, or at the core's deadline if that is
-        earlier."""
+        """Set the Zab core's timer to one period, or to the core's deadline if that is earlier."""
         if self.core is None:
             return
         deadline_ms = self.core.deadline_ms

@@ -1,5 +1,5 @@
-"""Why a member does not serve, in words for the operator: data of another ensemble, absent servers,
-an epoch conflict, or a stalled disk. Each cause is logged once, and shown in the status."""
+"""Explains to operators why a member does not serve: data of another ensemble, absent servers, an
+epoch conflict, or a stalled disk. Each cause is logged once, and shown in the status."""
 
 from __future__ import annotations
 
@@ -21,15 +21,13 @@ if TYPE_CHECKING:
     from zkd.zab.peer import QuorumPeer
 
 REPORTED_MAX: Final = 100
-"""The maximum number of foreign servers that are logged. Any host that reaches the port may be
-one."""
+"""The maximum number of other ensembles' servers that are logged, since any host can claim one."""
 REPORT_AFTER_S: Final = 3.0
-"""How long an election waits for particular servers before that is logged."""
+"""How long an election waits for absent servers before a warning is logged."""
 
 
 class IdentityKeeper:
-    """Stores the ensemble identity (docs/development/zab.md), and logs when it blocks an
-    election."""
+    """Stores the ID of the ensemble that the data belongs to, and logs blocked elections."""
 
     def __init__(self, config: Config, log: Log) -> None:
         self._config = config
@@ -40,8 +38,8 @@ class IdentityKeeper:
         self._report_at: float | None = None
 
     def read(self, *, blank: bool) -> EnsembleIdentity:
-        """Read the identity from disk. `blank`: the server has neither a transaction nor an epoch,
-        so an ID from a standalone start is dropped. Raises OperatorError."""
+        """Read the ensemble identity from disk. `blank`: the server has neither a transaction nor
+        an epoch, so an ID from a standalone start is dropped. Raises OperatorError."""
         stored = identity.read(self._config.data_dir)
         self._identity = (
             EnsembleIdentity(floor=stored.floor) if blank and stored.settled else stored
@@ -49,17 +47,17 @@ class IdentityKeeper:
         return self._identity
 
     def current(self) -> EnsembleIdentity:
-        """Return the identity, even while there is no core. Raises OperatorError."""
+        """Return the ensemble identity, reading it from disk if needed. Raises OperatorError."""
         return self._identity or self.read(blank=False)
 
     def save(self, output: SaveIdentity) -> None:
-        """Write the identity to disk. Raises OperatorError."""
+        """Write the ensemble identity to disk. Raises OperatorError."""
         identity.write(self._config.data_dir, output.identity)
         self._identity = stored = output.identity
         self._log.info("member.identity", ensemble=stored.id, settled=stored.settled)
 
     def stranger(self, output: Stranger) -> None:
-        """Log each server of another ensemble once."""
+        """Log a server whose data belongs to another ensemble, once for each server."""
         key = (output.sid, output.theirs.id, output.ours.id)
         if key not in self._strangers and len(self._strangers) < REPORTED_MAX:
             self._strangers.add(key)
@@ -72,7 +70,7 @@ class IdentityKeeper:
             )
 
     def watch(self, core: QuorumPeer | None, now: float) -> None:
-        """Log once if the election has waited for particular servers for REPORT_AFTER_S."""
+        """Log once when an election has waited REPORT_AFTER_S for absent servers that it needs."""
         wait = "" if core is None or core.serving else _waits_for(core)
         if wait != self._wait:
             self._wait, self._report_at = wait, now + REPORT_AFTER_S if wait else None
@@ -82,8 +80,8 @@ class IdentityKeeper:
 
 
 def election_blocker(core: QuorumPeer) -> str:
-    """Return which rule about identities or absent servers keeps this server from serving, with the
-    remedy; empty if none does."""
+    """Return an explanation and a remedy if another ensemble's data or an absent server blocks the
+    election; otherwise an empty string."""
     own = core.state.identity
     if core.serving or own is None:
         return ""
@@ -99,8 +97,8 @@ def election_blocker(core: QuorumPeer) -> str:
 
 
 def _remedy(sid: int, theirs: EnsembleIdentity, ours: EnsembleIdentity) -> str:
-    """Return the remedy for two identities. It blames neither side: only the operator knows which
-    data is wanted."""
+    """Return the advice for two servers whose data belongs to different ensembles. It blames
+    neither server, because only the operator knows which data is wanted."""
     remedy = (
         "stop the server that has the wrong data, run `zkd init CONFIG --myid N --empty` there, "
         "and start it"
@@ -140,29 +138,26 @@ def _numbers(sids: Iterable[int]) -> str:
 
 
 class EpochConflict:
-    """Reports that this server cannot follow, because the leader's epoch is below an accepted
-    epoch.
-
-    Usually the directory has the data of another ensemble. The core tries again after every
-    election, as Apache ZooKeeper does, but the conflict is logged only once."""
+    """Reports that this server cannot follow, because it has accepted an epoch above the leader's.
+    The Zab core retries after every election, but the conflict is logged only once."""
 
     def __init__(self, log: Log, config: Config) -> None:
         self._log = log
         self._config = config
         self._logged: LeaderBelow | None = None
-        """The conflict that was logged last, while it lasts."""
+        """The epoch conflict that was logged last; None once it is over."""
         self.repeats = False
         """Whether the current role ends because of a conflict that is already logged."""
 
     @property
     def reason(self) -> str:
-        """The conflict and its remedy; empty if this server can follow."""
+        """The epoch conflict and its remedy, for operators; empty if this server can follow."""
         if self._logged is None:
             return ""
         return f"{self._why(self._logged)}. {self._remedy(self._logged, 'CONFIG')}"
 
     def report(self, output: LeaderBelow) -> None:
-        """Log a conflict, unless it is the same as before."""
+        """Log an epoch conflict, unless it is the one that was logged last."""
         self.repeats = True
         if output == self._logged:
             return
@@ -174,8 +169,7 @@ class EpochConflict:
         )
 
     def role_changed(self, output: RoleChanged) -> bool:
-        """Follow a change of role. Return True if it only begins or ends a retry, and need not be
-        logged."""
+        """Note a change of role. Return True if it is only a retry in a logged epoch conflict."""
         if output.role is not ServerState.LOOKING:
             self.repeats = False
             if self._logged is not None and output.leader != self._logged.leader:
@@ -187,7 +181,7 @@ class EpochConflict:
         return repeated
 
     def clear(self) -> None:
-        """Forget the conflict, because this server serves."""
+        """Forget the epoch conflict, because this server serves again."""
         self._logged = None
         self.repeats = False
 
@@ -213,8 +207,7 @@ class EpochConflict:
 
 
 class DiskStall:
-    """Logs when the core steps down because the disk does not answer, and when the disk answers
-    again."""
+    """Logs when a stalled disk makes this member leave its role, and when the disk recovers."""
 
     def __init__(self, log: Log, log_dir: Path) -> None:
         self._log = log
@@ -223,12 +216,11 @@ class DiskStall:
 
     @property
     def reason(self) -> str:
-        """The text for the status during a stall; otherwise empty."""
+        """The status text while the disk is stalled; otherwise empty."""
         return "" if self._since is None else DISK_STALLED
 
     def check(self, core: QuorumPeer | None, now: float) -> None:
-        """Log a change of the core's disk state. Without a core, storage is restarting and a stall
-        continues."""
+        """Log the start or the end of a disk stall. A stall continues while storage restarts."""
         if core is None:
             return
         if core.disk.stalled and self._since is None:

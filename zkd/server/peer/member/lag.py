@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from zkd.zab.leading.learner_handler import LearnerHandler
 
 IN_TIME_MS: Final = 1000
-"""The time within which an observer that is up to date answers a PING."""
+"""An observer that answers a PING within this time counts as up to date."""
 
 CHECK_EVERY_S: Final = 0.25
 
@@ -38,10 +38,9 @@ class Behind:
 
     sid: int
     txns: int
-    """The proposals that the learner has not acknowledged; for an observer, the commits that it
-    lacks."""
+    """The number of proposals not acknowledged; for an observer, of commits that it lacks."""
     waiting_ms: int
-    """How long the oldest of these transactions has waited."""
+    """The age of the oldest unacknowledged proposal; for an observer, of the unanswered PING."""
     queued_bytes: int
 
 
@@ -94,7 +93,7 @@ class LagMonitor:
 
 
 class LearnerMonitor:
-    """Follows the learners of this leader for the log, the events and the metrics."""
+    """Monitors this leader's learners: logs their lag, joins and departures, and samples queues."""
 
     def __init__(
         self, config: Config, log: Log, driver: Driver, links: QuorumLinks, latencies: Latencies
@@ -117,7 +116,7 @@ class LearnerMonitor:
         return behind(leader.handlers.values(), self._queued_bytes, now_ms(), leader.committed)
 
     def in_step(self) -> set[int]:
-        """Return the followers that are synchronized and acknowledge within a tick."""
+        """Return the IDs of the synchronized followers that acknowledge within tickTime."""
         live = [handler for handler in self._handlers() if handler.phase is HandlerPhase.LIVE]
         followers = [handler for handler in live if not handler.observer]
         lags = behind(followers, self._queued_bytes, now_ms())
@@ -125,7 +124,7 @@ class LearnerMonitor:
         return prompt - set(relayed(followers))
 
     def tick(self, now: float) -> None:
-        """Sample the learners' queues, and log changes, at most every CHECK_EVERY_S."""
+        """Sample the learners' send queues and log changes of lag, at most every CHECK_EVERY_S."""
         if now < self._check_at:
             return
         self._check_at = now + CHECK_EVERY_S

@@ -39,23 +39,22 @@ if TYPE_CHECKING:
     from zkd.telemetry.logs import Log
 
 UNCHECKED: Final = frozenset({Op.CREATE_SESSION, Op.CLOSE_SESSION})
-"""The opcodes that need not come from the session's owner."""
+"""The opcodes for which the leader does not check that the sender owns the session."""
 REASON_MAX: Final = 400
-"""The maximum length of a logged reason for refusing a reconfiguration, which quotes the
-request."""
+"""The maximum number of characters logged of a refused reconfiguration's reason."""
 
 
 class _Slot:
-    """An answer's place in a connection's order. `tag` names a sync, or is 0 for another answer."""
+    """An answer's place in a connection's queue. `tag` identifies a sync; 0 for other answers."""
 
     def __init__(self, tag: int, answer: tuple[Any, ...] | None) -> None:
         self.tag = tag
         self.answer = answer
-        """None until the sync has completed."""
+        """The answer for the front-end; None until the sync has completed."""
 
 
 class LeaderRole(Primary):
-    """Prepares the transactions of an ensemble, which the core then proposes."""
+    """The leader's role: turns requests into transactions, which the Zab core then proposes."""
 
     def __init__(
         self,
@@ -72,8 +71,8 @@ class LeaderRole(Primary):
         standalone_enabled: bool = True,
         multi_address: bool = False,
     ) -> None:
-        """`local`: None unless `localSessionsEnabled` is set. `zxid`: the zxid before this epoch's
-        first transaction. `standalone_enabled` and `multi_address` restrict reconfigurations."""
+        """Create the role. `zxid` precedes the epoch's first transaction. `local` is None unless
+        `localSessionsEnabled` is set. The keyword arguments restrict reconfigurations."""
         super().__init__(log, frontends, sessions, validator, metrics)
         self.leads = True
         self._sessions = sessions
@@ -84,15 +83,14 @@ class LeaderRole(Primary):
         self._standalone_enabled = standalone_enabled
         self._multi_address = multi_address
         self._asked: deque[LearnerRequest | RevalidateAsked] = deque()
-        """The learners' requests that wait for `resume`, in the order of arrival."""
+        """The learners' requests that are not handled yet, in the order of arrival."""
         self._syncs: dict[int, tuple[FrontEndLink, Conn, int]] = {}
-        """The syncs in progress, by tag: front-end, connection and xid."""
+        """The front-end, connection and xid of each sync in progress, by the sync's number."""
         self._last_tag = 0
         self._reconfigured = 0
         """The zxid of the last reconfiguration that was accepted."""
         self._lines: dict[tuple[int, int], deque[_Slot]] = {}
-        """The answers of each connection that has a sync in progress, by launch and connection
-        number."""
+        """The answers queued behind a sync in progress, by front-end launch and connection."""
 
     def begin(self) -> None:
         tree = self.validator.tree
@@ -158,8 +156,7 @@ class LeaderRole(Primary):
             del self._lines[key]
 
     def answer(self, link: FrontEndLink, answer: tuple[Any, ...]) -> None:
-        """Queue an answer that needs no transaction. It waits only for its client's earlier
-        syncs."""
+        """Queue an answer that needs no transaction, behind its client's unfinished syncs."""
         line = self._lines.get((link.launch, answer[0]))
         if line is None:
             link.answers.append(answer)
@@ -176,8 +173,7 @@ class LeaderRole(Primary):
         expected: int,
         zxid: int,
     ) -> bytes:
-        """Return the text of the requested configuration. Raises ClientRefusal if it cannot be
-        proposed."""
+        """Return the configuration text that a reconfig results in, or raise ClientRefusal."""
         core = self._driver.core
         assert core is not None
         committed, present = core.state.committed, core.state.last_seen
@@ -206,7 +202,7 @@ class LeaderRole(Primary):
         return after.text().encode()
 
     def _is_proposed(self, committed: int) -> bool:
-        """Return whether a reconfiguration is prepared and has not reached the core yet."""
+        """Return whether a reconfig above version `committed` is already prepared in the tree."""
         tree = self.validator.tree
         assert tree is not None
         node = tree.get(CONFIG)
@@ -218,7 +214,7 @@ class LeaderRole(Primary):
     # -- learners ------------------------------------------------------------------------------
 
     def learner_asks(self, request: LearnerRequest | RevalidateAsked) -> None:
-        """Queue a learner's request until the outputs of the core's current step are executed."""
+        """Queue a learner's request until the Zab core's current outputs have been executed."""
         self._asked.append(request)
 
     def touched(self, output: Touched) -> None:

@@ -1,8 +1,7 @@
 """Transfers the leadership: on request, to a preferred server, before a shutdown, or after damage.
 
-The protocol between the servers is in the core (`zkd/zab/leading/handover.py`). An operator asks
-any member (`zkd leader move`), and a follower forwards the request to the leader. A leader that is
-stopped first finds a successor, so that the others need not detect its end and vote.
+A follower forwards `zkd leader move` to the leader. A stopping leader first finds a successor, so
+that the others need not detect its end and vote. The protocol is in `zkd/zab/leading/handover.py`.
 """
 
 from __future__ import annotations
@@ -23,11 +22,11 @@ if TYPE_CHECKING:
 STOP_WITHIN_S: Final = 2.0
 """The maximum time that a stopping leader waits for a successor."""
 STEP_DOWN_EVERY_S: Final = 30.0
-"""The minimum time between two handovers because of damage, in case all voters have it."""
+"""The minimum time between leader handovers for a damaged tree, in case all voters are damaged."""
 
 
 class LeaderMove:
-    """Starts handovers, and delays the stop of a leader until its handover is over."""
+    """Starts leader handovers, and delays the stop of a leader until its handover is over."""
 
     def __init__(
         self,
@@ -37,20 +36,20 @@ class LeaderMove:
         leads: Callable[[], bool],
         stop: Callable[[], None],
     ) -> None:
-        """`leads` returns whether this server leads and serves. `stop` ends this process."""
+        """Start idle. `leads` returns whether this server leads; `stop` ends this process."""
         self._loop = loop
         self._log = log
         self._driver = driver
         self._leads = leads
         self._stop = stop
         self.refused = ""
-        """Why the last handover has failed; empty if it has not."""
+        """Why the last leader handover failed; empty if it did not."""
         self._preference = Preference()
         self._stopping = False
         self._step_down_at = 0.0
 
     def request(self, to: int) -> None:
-        """Start a handover to server `to`."""
+        """Start moving the leadership to server `to`."""
         self.refused = ""
         if self._driver.core is None:
             self.refused = "this server is still starting"
@@ -58,21 +57,22 @@ class LeaderMove:
         self._move(to)
 
     def prefer(self, config: Config, in_step: Collection[int], now: float) -> None:
-        """Hand over to a server of `leader.preferred` once it has kept up for long enough."""
+        """Hand the leadership to a better server of `leader.preferred` among `in_step`, the
+        followers that keep up, once it has kept up for long enough."""
         order, after_s = config.leader_preferred, config.leader_preferred_after / 1000
         better = self._preference.choose(order, config.my_id or 0, in_step, now, after_s)
         if better is not None:
             self.request(better)
 
     def step_down(self) -> None:
-        """Let another server lead if one can, because this server cannot send a snapshot."""
+        """Let another server lead if one can, because this server's tree file is damaged."""
         now = self._loop.time()
         if self._leads() and not self._stopping and now >= self._step_down_at:
             self._step_down_at = now + STEP_DOWN_EVERY_S
             self._move(None)
 
     def on_asked(self, output: HandOverAsked) -> None:
-        """Start the handover that another member has forwarded."""
+        """Start the leader handover that another member has requested."""
         self._move(output.to)
 
     def _move(self, to: int | None) -> None:
@@ -103,7 +103,7 @@ class LeaderMove:
 
 
 class Preference:
-    """Chooses a preferred leader (`leader.preferred`) once it has kept up for long enough."""
+    """Chooses a server of `leader.preferred` as leader once it has kept up for long enough."""
 
     def __init__(self) -> None:
         self._best: int | None = None
@@ -119,9 +119,8 @@ class Preference:
     ) -> int | None:
         """Return the server that should take over; None if the current leader should stay.
 
-        `order`: server IDs, the best first. `in_step`: the followers that keep up with the
-        leader. A server is named when it has been the best of them for `after_s` seconds, and again
-        after the same time if it does not lead then.
+        `order`: server IDs, the best first. `in_step`: the followers that keep up with the leader.
+        The best of these is returned once every `after_s` seconds for which it stays the best.
         """
         better = order[: order.index(leader)] if leader in order else order
         best = next((sid for sid in better if sid in in_step), None)

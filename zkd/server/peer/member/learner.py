@@ -57,18 +57,18 @@ SYNC: Final = 1
 ANSWER: Final = 2
 """The state of a request whose answer needs no transaction, and waits for earlier requests."""
 DONE: Final = 3
-"""The state of a request whose transaction has arrived before an earlier request's."""
+"""The state of a request whose transaction has arrived while an earlier request still waits."""
 
 
 class Waiting:
-    """A client's request, until it and all earlier requests of its session are answered."""
+    """A client's request on a learner, queued until it can be answered in the client's order."""
 
     __slots__ = ("answer", "launch", "number", "state", "xid")
 
     def __init__(self, state: int, xid: int, launch: int, number: int, answer: Any = None) -> None:
-        """`launch`, `number`: of the front-end and of the connection, 0 if no client waits.
-        `answer` depends on the state: results that take the place of the transaction's, or None
-        (TXN); kind and payload (ANSWER); the transaction's zxid (DONE)."""
+        """Record a request of connection `number` on front-end `launch`; both 0 without a client.
+        `answer` depends on `state`: for TXN, results to replace the transaction's, or None; for
+        ANSWER, the kind and the payload; for DONE, the transaction's zxid."""
         self.state = state
         self.xid = xid
         self.launch = launch
@@ -77,7 +77,7 @@ class Waiting:
 
 
 class _Ordered:
-    """An answer for the front-end with this launch, to be sent when `zxid` is committed."""
+    """An answer for a front-end that is held until `zxid` is committed."""
 
     def __init__(self, zxid: int, launch: int, answer: tuple[Any, ...]) -> None:
         self.zxid = zxid
@@ -99,7 +99,7 @@ class LearnerRole(PeerRole):
         validator: Validator,
         metrics: MemberMetrics,
     ) -> None:
-        """`local`: None unless `localSessionsEnabled` is set."""
+        """Create the role. `local` handles local sessions; None if they are not enabled."""
         super().__init__(validator)
         self._driver = driver
         self._service = service
@@ -110,13 +110,13 @@ class LearnerRole(PeerRole):
         self._forwarded: dict[int, list[Waiting]] = {}
         """The waiting requests of each session, in the client's order."""
         self._requests: list[Request] = []
-        """The requests that `_send` forwards together."""
+        """The requests that are collected to be forwarded to the leader in one batch."""
         self._ordered: list[_Ordered] = []
         """The answers without a transaction that wait for a commit."""
         self._syncs: dict[int, tuple[FrontEndLink, Conn, Waiting]] = {}
-        """The clients' syncs that wait for the leader, by tag."""
+        """The clients' syncs that wait for the leader, by the sync's number."""
         self._barriers: dict[int, Callable[[int], None]] = {}
-        """The callbacks of this server's own syncs, by tag."""
+        """The callback of each sync that this server has sent for itself, by the sync's number."""
         self._last_tag = 0
         self._screens = bool(config.enable_eager_acl_check and not config.skip_acl)
         """Whether ACLs are checked before a write is forwarded (enableEagerACLCheck)."""
@@ -167,7 +167,7 @@ class LearnerRole(PeerRole):
             self._driver.feed(Forward(requests))
 
     def _screen(self, op: int, payload: bytes, conn: Conn) -> int:
-        """Return the error code by which this server's ACLs refuse a write; 0 if they allow it."""
+        """Return the error code if a local ACL check refuses a write; 0 if the check allows it."""
         tree = self.validator.tree
         if tree is None:
             return 0
@@ -188,7 +188,7 @@ class LearnerRole(PeerRole):
                 self.handle(link, [item])
 
     def _refuse(self, link: FrontEndLink, number: int, xid: int, kind: int) -> None:
-        """Answer a request with `kind` instead of forwarding it, in its client's order."""
+        """Queue the refusal `kind`, such as THROTTLED, behind the client's earlier requests."""
         conn = link.conns.get(number)
         if conn is not None:
             self._answer_behind(link, conn.session, number, xid, (kind, None))
@@ -203,7 +203,7 @@ class LearnerRole(PeerRole):
         self._driver.feed(Sync(self._last_tag, data, conn.identities))
 
     def barrier(self, then: Callable[[int], None]) -> None:
-        """Call `then` with a zxid when the leader has handled every request forwarded so far."""
+        """Send a sync, and call `then` with its zxid once the leader has handled all before it."""
         self._send()
         self._last_tag += 1
         self._barriers[self._last_tag] = then
@@ -227,7 +227,7 @@ class LearnerRole(PeerRole):
     def _ask(
         self, link: FrontEndLink, number: int, session: int, cxid: int, timeout: bytes, results: Any
     ) -> None:
-        """Forward a createSession. `results` replaces the transaction's results in the answer."""
+        """Queue a createSession for the leader. The client gets `results`, unless that is None."""
         self._requests.append((quorum.request(session, cxid, Op.CREATE_SESSION, timeout), None))
         line = self._forwarded.setdefault(session, [])
         line.append(Waiting(TXN, cxid, link.launch, number, results))
@@ -262,7 +262,7 @@ class LearnerRole(PeerRole):
             self._local_item(link, number, xid, op, payload)
 
     def _local_item(self, link: FrontEndLink, number: int, xid: int, op: int, payload: Any) -> None:
-        """Handle an item of `LocalClients`: an upgrade, a close, or a refusal."""
+        """Handle a local session's upgrade, its close, or the refusal of its ephemeral znode."""
         sessions, conn = self._sessions, link.conns.get(number)
         if conn is None:
             return
@@ -317,13 +317,12 @@ class LearnerRole(PeerRole):
         self.barrier(lambda _: self._attach(conn, timeout_ms, old, valid=answers == [True]))
 
     def revalidate(self, session: int, timeout_ms: int, then: Callable[[bool], None]) -> None:
-        """Ask the leader to make this server the session's owner. `then` gets whether the session
-        exists."""
+        """Revalidate a session with the leader, and call `then` with whether the session exists."""
         self._revalidating.setdefault(session, deque()).append(then)
         self._driver.feed(Revalidate(session, timeout_ms))
 
     def revalidated(self, output: Revalidated) -> None:
-        """Pass the leader's answer to the oldest revalidation of the session."""
+        """Pass the leader's answer to the callback of the session's oldest revalidation."""
         line = self._revalidating.get(output.session)
         if not line:
             return
@@ -365,8 +364,8 @@ class LearnerRole(PeerRole):
         return launch, number, xid, results
 
     def _take(self, line: list[Waiting], applied: Applied) -> Waiting | None:
-        """Remove and return the request that a transaction answers. None: the request was sent
-        through another server, before the session moved here."""
+        """Remove and return the request in the session's queue `line` that a transaction answers;
+        None if the request was sent through another server."""
         session, cxid, zxid = applied.session, applied.cxid, applied.zxid
         request = line[0]
         if request.state == TXN and request.xid == cxid:
@@ -390,13 +389,12 @@ class LearnerRole(PeerRole):
         return request
 
     def _last_logged(self) -> int:
-        """Return the last zxid in the log. A client's write may be logged and uncommitted, and then
-        is no longer in `_forwarded`."""
+        """Return the last zxid in the log, whether it is committed or not."""
         return self._service.held.last(self._service.announced)
 
     def _settle(self, line: list[Waiting], session: int, zxid: int) -> None:
-        """Release the answers at the head of a session's queue. Its earlier requests end at
-        `zxid`."""
+        """Pass on the finished answers at the head of a session's queue `line`, to be sent once
+        `zxid`, the zxid of the session's earlier requests, is committed."""
         while line and line[0].state in (ANSWER, DONE):
             request = line.pop(0)
             if request.state == DONE:
@@ -408,8 +406,8 @@ class LearnerRole(PeerRole):
             self._forwarded.pop(session, None)
 
     def refused_by_relay(self, session: int, cxid: int) -> None:
-        """Answer MOVED to a request that the relay has refused, because its session has moved to a
-        neighbor."""
+        """Answer MOVED to a request that the relay (the server that feeds this observer) has
+        refused, because the session has moved to another server of the region."""
         line = self._forwarded.get(session, [])
         for request in line:
             if request.state == TXN and request.xid == cxid:
@@ -429,5 +427,5 @@ class LearnerRole(PeerRole):
                 link.answers.append(entry.answer)
 
     def touched(self, output: Touched) -> None:
-        """Add the sessions of this follower's observers to the touch table."""
+        """Add the active sessions of this server's observers to its next report to the leader."""
         self._sessions.table.update(output.sessions)

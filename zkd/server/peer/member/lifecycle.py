@@ -1,4 +1,4 @@
-"""The states of a member: when a core begins and ends, and in which role the server serves.
+"""A member's states: when its Zab core begins and ends, and in which role the server serves.
 
     no core --OPENED--> looking --RoleChanged--> synchronizing --Serving--> serving
                            ^                          |                        |
@@ -51,7 +51,7 @@ ORACLE_EVERY_S: Final = 0.5
 
 
 class Lifecycle:
-    """Creates and ends the core, and switches the clients' role as the core decides."""
+    """Creates and ends the Zab core, and switches this server's role as the core decides."""
 
     def __init__(
         self,
@@ -94,7 +94,7 @@ class Lifecycle:
             fences=self.divergence.fences, halt=self._halt, installed=self._snapshot_installed,
         )  # fmt: skip
         self.freshness = Freshness()
-        """The age of the data, which outlives each core."""
+        """Tracks when this server last had all of the leader's commits, across Zab cores."""
         self.looking = True
         """Whether this server knows no leader."""
         self.looking_since = 0.0
@@ -107,7 +107,7 @@ class Lifecycle:
         self._read_oracle_at = 0.0
 
     def executors(self) -> dict[type, Callable[[Any], None]]:
-        """Return the function that executes each of the core's outputs about its disk and role."""
+        """Return the handler of each type of the Zab core's output about the disk and the role."""
         disk, links = self.disk, self._network.links
         return {
             o.Append: disk.submit,
@@ -144,7 +144,7 @@ class Lifecycle:
     # -- the beginning and the end of a core ---------------------------------------------------
 
     def on_opened(self, message: OpenedMessage) -> None:
-        """Build a new core from the state that storage has found on the disk."""
+        """Build a new Zab core from the state that storage has found on disk."""
         if not self._storage.answers(message):
             return
         self._end_core("the storage process has reopened the log", keep=True)
@@ -198,7 +198,7 @@ class Lifecycle:
         self._end_core("the log is not accepting writes")
 
     def storage_launched(self, launch: int) -> None:
-        """End the core if storage has died, and connect to this launch; 0: storage is down."""
+        """Connect to storage's `launch` (0 if down), and end the Zab core if storage has died."""
         if self._driver.core is not None and self._storage.lost(launch):
             self._end_core("the storage process has died", keep=True)
         self._storage.connect(launch)
@@ -208,7 +208,7 @@ class Lifecycle:
         self._storage.open()
 
     def _end_core(self, reason: str, *, keep: bool = False) -> None:
-        """End the core and its role. `keep`: clients may wait for the next role."""
+        """End the Zab core and its role. `keep`: client connections may wait for the next role."""
         if not keep:
             self._service.dismiss()
         if self._driver.core is None:
@@ -230,7 +230,7 @@ class Lifecycle:
             self._halt(output.reason)
 
     def _halt(self, reason: str) -> None:
-        """Distrust this server's data, so that the next core asks for a snapshot."""
+        """Mark this server's data as untrusted, and restart the Zab core to get a snapshot."""
         self._log.error("member.halted", reason=reason)
         self._trusted = False
         self._restart_core(reason)
@@ -248,8 +248,8 @@ class Lifecycle:
         self.divergence.healed(zxid)
 
     def send_failed(self, error: Exception) -> None:
-        """React to damage that has kept a learner from being synchronized, so that its next attempt
-        can succeed. An observer tries another relay or observer master by itself."""
+        """Handle damage found while synchronizing a learner, so that its next attempt can succeed:
+        step down if the tree file is damaged, and stop sending a damaged part of the log."""
         if isinstance(error, RowDamaged):
             self._peer_metrics.damaged(error)
             self._leader_move.step_down()
@@ -302,7 +302,7 @@ class Lifecycle:
         self._service.take(self.roles.learner(), output)
 
     def _perhaps_read_only(self, now: float) -> None:
-        """Serve reads if no leader has been found for a while, unless the tree may be wrong."""
+        """Enter read-only mode after a time without a leader, unless the tree may be wrong."""
         if not self._trusted or self.divergence.suspected:
             return
         core, service = self._driver.core, self._service
@@ -340,7 +340,7 @@ class Lifecycle:
 
 
 class Roles:
-    """Creates the roles of a member, each with the parts that it uses."""
+    """Creates the leader, learner and read-only roles of a member."""
 
     def __init__(
         self,
@@ -358,10 +358,10 @@ class Roles:
         self._service = service
         self._metrics = metrics
         self.local_clients = LocalClients(parts.log, parts.frontends, sessions)
-        """The clients with local sessions, which outlive roles."""
+        """The handler of local sessions, which all roles share."""
 
     def _local(self) -> LocalClients | None:
-        """Return the local clients if `localSessionsEnabled` is set."""
+        """Return the handler of local sessions; None unless `localSessionsEnabled` is set."""
         return self.local_clients if self._config.local_sessions_enabled else None
 
     def leader(self) -> LeaderRole:

@@ -1,7 +1,6 @@
-"""The quorum connections of the current role, which the core knows by number.
+"""The quorum connections (links) of the current role, which the Zab core knows by number.
 
-A number is never used twice, and events of a link without a number are dropped. Packets for
-several learners are encoded once.
+Numbers are never reused, and the events of a link without a number are dropped.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ _DIFF_KINDS: Final = frozenset({Kind.DIFF, Kind.TRUNC})
 
 
 class QuorumLinks:
-    """Feeds received packets to the core, and sends the core's packets."""
+    """Feeds the packets of quorum connections to the Zab core, and sends the core's packets."""
 
     def __init__(
         self,
@@ -65,20 +64,20 @@ class QuorumLinks:
         self._numbers: dict[Link, int] = {}
         self._last_number = 0
         self.role_number = 0
-        """The number of roles that have ended. A task compares it to detect its role's end."""
+        """The number of roles that have ended, by which a task detects the end of its role."""
         self._observer_master = False
         self._unflushed: list[Link] = []
         self._held: dict[int, list[list[Packet]]] = {}
-        """The packets that have followed a SNAP whose snapshot is still being stored."""
+        """For each connection that is receiving a snapshot, the packets that followed the SNAP."""
         self._closing: dict[Link, float] = {}
-        """The links that this server has begun to close, and when."""
+        """The connections that this server has begun to close, with the time when it began."""
         tracked = config.message_tracker_enabled
         self._tracker = PacketLog(log, config.message_tracker_buffer_size) if tracked else None
 
     # -- beginning and end of links ------------------------------------------------------------
 
     def add(self, link: Link) -> int:
-        """Register a link, and return its number."""
+        """Register a quorum connection, and return the number by which the Zab core knows it."""
         self._last_number += 1
         self.by_number[self._last_number] = link
         self._numbers[link] = self._last_number
@@ -104,7 +103,7 @@ class QuorumLinks:
             self._driver.feed(i.Disconnected(number, reason))
 
     def close(self, output: o.Close, *, logged: bool = False) -> None:
-        """Close a link for the core. `logged`: the reason is in the log already."""
+        """Close a connection as the Zab core asks. `logged`: the reason was already logged."""
         link = self.by_number.pop(output.conn, None)
         if link is None:
             return
@@ -119,7 +118,7 @@ class QuorumLinks:
             link.close(output.reason)
 
     def role_over(self) -> None:
-        """Abort all links of the role that has ended."""
+        """Abort all quorum connections of the role that has ended."""
         self.role_number += 1
         self._observer_master = False
         links = list(self.by_number.values())
@@ -129,7 +128,7 @@ class QuorumLinks:
             link.abort("the role has ended")
 
     async def wait_closed(self) -> None:
-        """Wait until the followers have read their last packets, which name the next leader. If
+        """Wait until the closing connections have ended, so that followers read who leads next. If
         this process exited first, its kernel would answer their packets with a reset."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_WITHIN_S):
@@ -167,16 +166,16 @@ class QuorumLinks:
             self._metrics.master_received(monotonic() - began)
 
     def hold(self, conn: int) -> None:
-        """Keep a link's packets from the core until `release`."""
+        """Buffer a connection's packets until `release`, so the Zab core does not see them."""
         self._held[conn] = []
 
     def release(self, conn: int) -> list[list[Packet]]:
-        """Stop holding a link's packets, and return them. The caller must feed them to the core."""
+        """Stop buffering a connection's packets, and return them to be fed to the Zab core."""
         return self._held.pop(conn)
 
     def report_progress(self) -> None:
-        """Report partly received packets to the core: on a slow network, one packet may take longer
-        than syncLimit."""
+        """Report partly received packets to the Zab core as signs of life: on a slow network, one
+        packet may take longer than syncLimit."""
         for number, link in list(self.by_number.items()):
             if link.unfinished:
                 link.unfinished = False
@@ -201,8 +200,8 @@ class QuorumLinks:
     def _send(
         self, conns: Iterable[int], data: bytes, count: int = 1, *, at_once: bool = True
     ) -> None:
-        """Send `data`, which has `count` packets. `at_once`: do not wait for `flush`, so that the
-        receivers work in parallel with this server."""
+        """Send `count` encoded packets on each connection. Without `at_once` they wait for `flush`;
+        with it, the receivers can work in parallel with this server."""
         for conn in conns:
             link = self.by_number.get(conn)
             if link is not None:
@@ -216,7 +215,7 @@ class QuorumLinks:
                     self._unflushed.append(link)
 
     def flush(self) -> None:
-        """Write the packets that have waited until the core is idle."""
+        """Write the packets that were queued until the Zab core became idle."""
         while self._unflushed:
             self._unflushed.pop().flush()
 
@@ -245,7 +244,7 @@ class QuorumLinks:
             self._metrics.master_sent(monotonic() - began)
 
     def send_commits(self, output: o.SendCommits) -> None:
-        """Queue COMMITs, which leave after the messages for this server's own clients."""
+        """Queue COMMITs for learners, to be written after this server's front-ends are served."""
         zxids = range(output.first, output.last + 1)
         self._send(output.conns, quorum.encode_commits(zxids), len(zxids), at_once=False)
 
@@ -258,14 +257,14 @@ class QuorumLinks:
         self._send((output.conn,), encode(Kind.PING, output.zxid, table))
 
     def syncs_in_progress(self, kind: int) -> int:
-        """Return the number of learners that this leader is synchronizing by DIFF, or by SNAP."""
+        """Return how many learners this leader is synchronizing by `kind`: DIFF or SNAP."""
         leader = self._driver.leader()
         if leader is None:
             return 0
         return sum(handler.sync == kind for handler in leader.handlers.values())
 
     def _waits_at_relay(self, conn: int) -> bool:
-        """Return whether an observer waits for its turn at this relay, and is therefore silent."""
+        """Return whether `conn` is an observer that silently waits for this relay to sync it."""
         role = self._driver.core.role if self._driver.core is not None else None
         if not isinstance(role, Learner) or role.master is None or conn not in self.by_number:
             return False
@@ -274,10 +273,8 @@ class QuorumLinks:
 
 
 class PacketLog:
-    """Logs the last packets of a link when the link ends (`messageTracker.Enabled`).
-
-    It keeps the kind and the time of `size` packets for each direction. Of the packets that are
-    sent with one call, only the first is kept. Source: `MessageTracker.java`."""
+    """Logs the last packets of a quorum connection when it ends (`MessageTracker.java`): their kind
+    and time, `size` for each direction. Of packets sent together, only the first is kept."""
 
     def __init__(self, log: Log, size: int) -> None:
         self._log = log

@@ -1,8 +1,7 @@
-"""Clients with sessions that only this member knows (`localSessionsEnabled`, read-only mode).
+"""Handles sessions that only this member knows (`localSessionsEnabled`, read-only mode).
 
-Their requests are filtered before the role sees them. Connecting and reattaching are answered here.
-An upgrade, a close or a refusal must keep its place in the client's order, so it is passed to the
-role as an item with one of the opcodes below. See `zkd/zab/sessions/local_sessions.py`.
+Handshakes are answered here. An upgrade, a close or a refusal must keep its place among the
+client's requests, so it is passed to the role as a request with an internal opcode.
 """
 
 from __future__ import annotations
@@ -23,14 +22,14 @@ if TYPE_CHECKING:
     from zkd.telemetry.logs import Log
 
 UPGRADE: Final = -40
-"""The opcode for making a local session global. Its payload is the timeout in ms."""
+"""The internal opcode that makes a local session global. Its payload is the timeout in ms."""
 END: Final = -41
-"""The opcode for closing a local session."""
+"""The internal opcode that closes a local session."""
 REFUSE: Final = -42
-"""The opcode for answering EPHEMERALONLOCALSESSION."""
+"""The internal opcode that answers a request with EPHEMERALONLOCALSESSION."""
 OWN: Final = frozenset({UPGRADE, END, REFUSE})
 Settle = Callable[[Callable[[int], None]], None]
-"""A barrier: calls its argument with a zxid when all forwarded writes have completed."""
+"""A function that calls its argument with a zxid once all forwarded writes have completed."""
 
 
 class LocalClients:
@@ -44,8 +43,8 @@ class LocalClients:
     def filter(
         self, link: FrontEndLink, items: list[Any], settle: Settle | None = None
     ) -> list[Any]:
-        """Handle the items that concern only local sessions, and return the items for the role.
-        `settle`: see `reattach`."""
+        """Handle the handshakes of local sessions, and return the other requests for the role, with
+        upgrades and refusals inserted. `settle` waits for the writes forwarded to the leader."""
         sessions = self._sessions
         local, owners, conns = sessions.local, sessions.owners, link.conns
         left = []
@@ -74,7 +73,8 @@ class LocalClients:
         return left
 
     def _fences(self, claim: tuple[int, bytes, int, Any]) -> bool:
-        """Upgrade a returning local session if it needs a fence, and return whether it did."""
+        """Make a reconnecting client's local session global if writes from an earlier role may
+        still reach the leader. Return whether the session was upgraded."""
         sessions, (session, password, _, _) = self._sessions, claim
         return sessions.password_fits(session, password) and sessions.fence(session, monotonic())
 
@@ -97,8 +97,8 @@ class LocalClients:
         claim: tuple[int, bytes, int, Any],
         settle: Settle | None = None,
     ) -> None:
-        """Move a local session to a new connection. With `settle`, the answer waits for the writes
-        of the old connection, because clients reuse xids."""
+        """Move a local session to a new connection. `settle`, if given, delays the answer until the
+        old connection's writes have completed, because clients reuse xids."""
         session, password, timeout_ms, identities = claim
         sessions, frontends = self._sessions, self._frontends
         conn = link.add(number, session, identities)

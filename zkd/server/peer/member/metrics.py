@@ -1,7 +1,6 @@
 """A member's metrics: elections, proposals, commits, latencies and learner synchronization.
 
-The names are Apache ZooKeeper's (`ServerMetrics.java`); times are ms. Nothing here costs more than
-a few additions a batch. Values that can be read from the core on demand are in `status.py`.
+The names are Apache ZooKeeper's (`ServerMetrics.java`), and times are in milliseconds.
 """
 
 from __future__ import annotations
@@ -29,11 +28,10 @@ TIMED_MAX: Final = 1024
 
 
 class MemberMetrics:
-    """The counters of one process, over all its roles."""
+    """Records a member's metrics of elections and replication, across all of its roles."""
 
     def __init__(self, metrics: Metrics, marks: Mapping[str, Marks]) -> None:
-        """`marks`: the timestamps that explain slow writes. "prepared" and "committed" are set
-        here."""
+        """Register the metrics. `marks` records when transactions are prepared and committed."""
         self._metrics = metrics
         self._marks = marks
         self._looking = metrics.counter("looking_count")
@@ -68,7 +66,7 @@ class MemberMetrics:
         self._serves: ServerState | None = None
 
     def compressed(self, before: int, after: int) -> None:
-        """Count the bytes for another region before and after compression."""
+        """Count the bytes sent to another region, before and after compression."""
         self._plain.value += before
         self._compressed.value += after
 
@@ -94,8 +92,7 @@ class MemberMetrics:
             self._looking_since = None
 
     def serving(self, role: ServerState) -> int:
-        """Record that the role serves. Return the ms that a learner's synchronization took; 0 on a
-        leader."""
+        """Record that serving begins. Return how many ms synchronization took; 0 on a leader."""
         now, since = monotonic(), self._unserved_since
         self._count_leaderless(now)
         self._unserved_since = None
@@ -126,15 +123,14 @@ class MemberMetrics:
             self._counted_upto = now
 
     def left_by_voters(self, times: int) -> None:
-        """Record how often the current core has stopped leading because a voter chose another
-        server."""
+        """Record how often the Zab core has quit leading because a voter chose another server."""
         if times > self._left:
             counter = self._metrics.counter("quit_leading_due_to_disloyal_voter")
             counter.value += times - self._left
         self._left = times
 
     def refresh(self) -> None:
-        """Update the derived counters before the metrics are read."""
+        """Update the counters that are computed on demand, before the metrics are read."""
         self._count_leaderless(monotonic())
         done = self._commits.value + self._commits_received.value
         self._metrics.counter("request_commit_queued").value = done
@@ -180,7 +176,7 @@ class MemberMetrics:
     # -- learners ------------------------------------------------------------------------------
 
     def forwarded(self, count: int) -> None:
-        """Record the number of requests that this learner forwards in one write."""
+        """Record the size of a batch of requests that this learner forwards to the leader."""
         self._forwarded.add(count)
 
     def snapshot(self, under_way: int) -> None:
@@ -215,7 +211,7 @@ class MemberMetrics:
 
 
 SAMPLES_MAX: Final = 25
-"""The maximum number of batches that are sampled between two calls of `sample_queues`."""
+"""The maximum number of batches whose latency is sampled between two checks of the learners."""
 
 
 class Latencies:
@@ -229,16 +225,15 @@ class Latencies:
 
     def __init__(self, metrics: Metrics) -> None:
         self.left = SAMPLES_MAX
-        """The number of batches that may still be sampled. At 0, do not call `proposed` or
-        `received`."""
+        """The number of batches that may still be sampled in this period. Callers check it."""
         self.proposed_at: tuple[int, float] | None = None
         """The zxid and the time of the proposal whose ACKs are being timed."""
         self._acked: set[int] = set()
         self._undurable: deque[tuple[int, int]] = deque()
         self._uncommitted: deque[tuple[int, int]] = deque()
-        """Both queues hold a zxid and its time of preparation in ms."""
+        """The zxid and the preparation time in ms of each sampled, uncommitted transaction."""
         self._since: dict[int, float] = {}
-        """For each learner with queued items, since when its queue has not been empty."""
+        """When each learner's send queue became nonempty, by server ID."""
         self._received = metrics.summary("proposal_latency")
         self._created = metrics.summary("proposal_ack_creation_latency")
         self._committed = metrics.summary("commit_propagation_latency")
@@ -247,14 +242,14 @@ class Latencies:
         self._queue_ms = metrics.summary_set("learner_handler_qp_time_ms")
 
     def role(self) -> None:
-        """Drop the samples of the role that has ended."""
+        """Drop the unfinished latency samples, because the role has changed."""
         self.proposed_at = None
         self._undurable.clear()
         self._uncommitted.clear()
         self._since.clear()
 
     def proposed(self, zxid: int, body: bytes) -> None:
-        """Sample a transaction that this leader has proposed."""
+        """Begin to time a transaction that this leader has proposed."""
         self.left -= 1
         self._undurable.append((zxid, time_of(body)))
         now = monotonic()
@@ -263,7 +258,7 @@ class Latencies:
             self._acked.clear()
 
     def received(self, zxid: int, body: bytes) -> None:
-        """Sample a proposal that this learner has received."""
+        """Record the latency of a proposal that this learner has received, and keep timing it."""
         self.left -= 1
         prepared_ms = time_of(body)
         _add(self._received, prepared_ms)
@@ -271,20 +266,19 @@ class Latencies:
         self._uncommitted.append((zxid, prepared_ms))
 
     def durable(self, zxid: int) -> None:
-        """Record the latency of the samples that are now durable here."""
+        """Record the latency until durability of the sampled transactions up to `zxid`."""
         waiting = self._undurable
         while waiting and waiting[0][0] <= zxid:
             _add(self._created, waiting.popleft()[1])
 
     def committed(self, zxid: int) -> None:
-        """Record the latency of the samples that are now committed on this learner."""
+        """Record the commit latency of the sampled transactions up to `zxid`."""
         waiting = self._uncommitted
         while waiting and waiting[0][0] <= zxid:
             _add(self._committed, waiting.popleft()[1])
 
     def acknowledged(self, sid: int, packets: Sequence[Packet], followers: int) -> None:
-        """Record a follower's ACK of the timed proposal, if the packets contain it. Call this only
-        while `proposed_at` is set."""
+        """Record a follower's ACK latency if the packets acknowledge the proposal `proposed_at`."""
         assert self.proposed_at is not None
         zxid, at = self.proposed_at
         if sid in self._acked or not any(p[0] == Kind.ACK and p[1] >= zxid for p in packets):
@@ -295,8 +289,7 @@ class Latencies:
             self.proposed_at = None
 
     def sample_queues(self, waiting: Iterable[tuple[int, int]]) -> None:
-        """Record each learner's queue, given as (server ID, queued items), and allow new
-        samples."""
+        """Record the learners' send queues as (server ID, length); begin a new sampling period."""
         self.left = SAMPLES_MAX
         now = monotonic()
         for sid, items in waiting:
@@ -308,7 +301,7 @@ class Latencies:
 
 
 def _add(summary: Summary, since_ms: int) -> None:
-    """Add the time since `since_ms`, unless this clock is behind the leader's clock."""
+    """Add the time since the leader's timestamp `since_ms`, unless clock skew makes it negative."""
     ms = int(time.time() * 1000) - since_ms
     if ms >= 0:
         summary.add(ms)

@@ -1,10 +1,10 @@
-"""Assembles the parts that execute the core's outputs for other servers, and stops them.
+"""Assembles the objects that connect the Zab core to other servers.
 
-ElectionChannel (here)          votes, over the election port
-QuorumLinks (links.py)          packets, over the quorum connections of the current role
+ElectionChannel (here)          exchanges votes over the election port
+QuorumLinks (links.py)          exchanges packets over the quorum connections
 LeaderConnector (connector.py)  opens those connections as a learner
 LearnerPorts (ports.py)         accepts them as a leader, observer master or relay
-SyncTransfers (transfers.py)    histories and snapshots
+SyncTransfers (transfers.py)    transfers parts of the log, and snapshots
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _STATES: Final = frozenset(ServerState)
 
 
 class ElectionChannel:
-    """Translates between the core's votes and the messages of the election port."""
+    """Translates between the Zab core's votes and the messages of the election port."""
 
     def __init__(
         self,
@@ -64,7 +64,7 @@ class ElectionChannel:
         self.port.set_members(settings.election_addresses(self._configurations.servers()))
 
     def on_message(self, sid: int, message: bytes) -> None:
-        """Feed the core a notification, or a doubt about a silent leader. Drop other messages."""
+        """Pass a vote, or a message about a silent leader, to the Zab core; drop anything else."""
         doubt = votes.Doubt.read(message)
         if doubt is not None:
             self._driver.feed(i.Doubted(sid, doubt))
@@ -109,9 +109,10 @@ class Network:
         send_failed: Callable[[Exception], None],
         keep_log_after: Callable[[int], None],
     ) -> None:
-        """`failed` gets the exception of a task, and must end the process. `send_failed`: see
-        `SyncTransfers`. `keep_log_after`: see `PurgeHolds`. Raises OperatorError if a file for TLS
-        or SASL is missing."""
+        """Create the ports and links; raise OperatorError if a file for TLS or SASL is missing.
+        `failed` gets a task's exception, and must end the process. `send_failed` gets errors in
+        synchronizing a learner. `keep_log_after` gets the zxid above which learners need the
+        log."""
         security = settings.security(config, loop)
         link = settings.link_settings(config, security)
         snapshots = settings.snapshot_settings(config, tree_settings(config))
@@ -135,7 +136,7 @@ class Network:
         self._check = None if check_ms is None else ReachabilityCheck(loop, check_ms, self._all)
 
     def executors(self) -> dict[type, Callable[[Any], None]]:
-        """Return the function that executes each of the core's outputs for other servers."""
+        """Return the handler of each type of the Zab core's output for other servers."""
         election, links, transfers = self.election, self.links, self.transfers
         return {
             o.Notify: election.notify,
@@ -166,14 +167,13 @@ class Network:
         return [*self.links.by_number.values(), *self.election.port.connections]
 
     def role_over(self) -> None:
-        """End the quorum connections, the transfers and the listener of the role."""
+        """Close the quorum connections, transfers and listening port of the role that has ended."""
         self.holds.clear()
         self.links.role_over()
         self.transfers.role_over()
         self.ports.role_over()
 
     async def stop(self) -> None:
-        """Close all connections and ports."""
         if self._check is not None:
             self._check.stop()
         self.role_over()

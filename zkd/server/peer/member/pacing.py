@@ -1,8 +1,8 @@
-"""Decides when a leader proposes the next small batch. No I/O.
+"""Decides when a leader proposes the next small batch.
 
-Each batch costs every server a sync and several wake-ups, however small it is. So the next batch is
-collected until the last one is committed. If the followers are far away, that would add a round
-trip to each write; then the next batch waits only for the leader's own disk.
+Each batch costs every server an fsync and several wake-ups, however small it is. The next batch
+therefore waits until the last one is committed. If the followers are far away, that would add a
+round trip to each write, so the next batch then waits only for the leader's own disk.
 """
 
 from __future__ import annotations
@@ -10,18 +10,17 @@ from __future__ import annotations
 from typing import Final
 
 FULL_BATCH: Final = 128
-"""The number of transactions from which a batch is proposed without waiting."""
+"""The number of transactions at which a batch is proposed without waiting for the previous one."""
 NEAR_S: Final = 0.0002
-"""The delay between the leader's own sync and the commit within which the followers count as
-near."""
+"""Followers count as near if a commit follows the leader's own fsync within this time."""
 FAR: Final = 16
-"""The score from which the followers count as far away. Each late commit adds 1, up to 2 * FAR."""
+"""Followers count as far away at this distance score. A late commit adds 1, up to 2 * FAR."""
 NEAR_WEIGHT: Final = 4
-"""The amount that a commit within NEAR_S subtracts from the score."""
+"""The amount by which a prompt commit lowers the score that estimates the followers' distance."""
 
 
 class Pacing:
-    """Decides whether a leader's next batch waits. Times are seconds of a monotonic clock."""
+    """Decides whether a leader's next batch waits for the previous one, so that batches grow."""
 
     def __init__(self) -> None:
         self._proposed = 0
@@ -37,8 +36,7 @@ class Pacing:
             self._timed, self._durable_at = zxid, None
 
     def progress(self, durable: int, committed: int, now_s: float) -> None:
-        """Update the estimate of the followers' distance from the leader's durable and committed
-        zxids."""
+        """Estimate the followers' distance from how long a commit trails the leader's fsync."""
         if not self._timed:
             return
         if committed >= self._timed:

@@ -1,9 +1,8 @@
 """The ports on which a member accepts learners.
 
 Normally the quorum port is open while this server leads, and the observer master port while it
-follows (`LearnerPorts`). In a region (docs/development/regions.md), the quorum port opens with the
-first role that has neighbors, and stays open between roles (`RelayPort`). The successor in a
-handover (`zkd/zab/leading/handover.py`) opens it in the same way, for a limited time.
+follows. In a region (docs/development/regions.md), the quorum port stays open between roles, for
+the region's other members. The successor in a leader handover also opens it, for a limited time.
 """
 
 from __future__ import annotations
@@ -42,8 +41,7 @@ if TYPE_CHECKING:
 BIND_AGAIN_S: Final = 0.5
 """The pause between attempts to bind a port."""
 LEADS_WITHIN_S: Final = 0.5
-"""How long a learner's connection waits for a role: a learner may learn before this server that
-this server leads."""
+"""How long a learner's connection waits for this server to lead: the learner may know it first."""
 
 
 class LearnerPorts:
@@ -59,7 +57,7 @@ class LearnerPorts:
         addresses: Callable[[int], Sequence[Address]],
         tasks: Tasks,
     ) -> None:
-        """`addresses` returns the addresses of a member's quorum port."""
+        """Start with all ports closed. `addresses` returns a member's quorum port addresses."""
         self._loop = loop
         self._config = config
         self._settings = link_settings
@@ -70,7 +68,7 @@ class LearnerPorts:
         self.relay = RelayPort(loop, config, driver, link_settings, links, addresses, tasks)
         self._listener: LearnerListener | None = None
         self._last_change: asyncio.Task[None] | None = None
-        """The last task that opens or frees a port. The next such task waits for its end."""
+        """The latest task that opens or closes a port. The next one waits for it to finish."""
 
     def listen_as_leader(self) -> None:
         if self.relay.opened:
@@ -85,24 +83,24 @@ class LearnerPorts:
         self._open(settings.master_addresses(config), limited)
 
     def listen_for_neighbors(self) -> None:
-        """Open the quorum port to the region, if the learner role that has begun has neighbors."""
+        """Open the quorum port if this learner's region has other members, which may connect."""
         role = self._driver.core.role if self._driver.core is not None else None
         if isinstance(role, Learner) and role.neighbors is not None:
             self.relay.open(self._last_change)
 
     def open_for_handover(self, output: o.OpenQuorumPort) -> None:
-        """Open the quorum port for a limited time, to answer the probes of a handover."""
+        """Open the quorum port for a limited time, so that a leader handover can probe it."""
         self.relay.open(self._last_change, monotonic() + output.for_ms / 1000)
 
     def tick(self, now: float) -> None:
-        """Close the port of a handover when its time is over and this server serves as a learner.
-        `zkd ensemble add` treats an open quorum port as a mistake."""
+        """Close a quorum port that was opened for a leader handover, once its time is over and this
+        server serves as a learner. `zkd ensemble add` treats an open quorum port as a mistake."""
         core, relay = self._driver.core, self.relay
         if relay.is_expired(now) and core is not None and core.serving and core.next_zxid is None:
             self._last_change = self._tasks.spawn(relay.free(self._last_change))
 
     def role_over(self) -> None:
-        """Free the port of the role that has ended. The relay port stays open."""
+        """Close the listening port of the role that has ended. The relay port stays open."""
         self.relay.role_over()
         if self._last_change is not None:
             self._last_change = self._tasks.spawn(self._free(self._last_change))
@@ -147,10 +145,8 @@ class LearnerPorts:
 
 
 class RelayPort:
-    """A quorum port that outlives roles, and the questions between neighbors.
-
-    It answers the neighbors' questions at any time, and passes other connections to `QuorumLinks`
-    if the current role accepts them."""
+    """A quorum port that stays open between roles. It exchanges status with the other members of
+    the region at any time, and admits a learner's connection if the current role accepts it."""
 
     def __init__(
         self,
@@ -181,24 +177,23 @@ class RelayPort:
         self._tags = itertools.count(1)
         self._questions: set[asyncio.Task[None]] = set()
         self._rejected: set[int] = set()
-        """The neighbors whose failed handshake has been logged."""
+        """The IDs of the region's members whose failed handshake has been logged."""
 
     # -- the port ------------------------------------------------------------------------------
 
     def open(self, before: asyncio.Task[None] | None, until: float = math.inf) -> None:
-        """Listen until at least `until`, starting after the task `before` has freed the port."""
+        """Listen until at least the monotonic time `until`, once the task `before` has ended."""
         self._until = max(self._until, until)
         if not self.opened:
             self.opened = True
             self._opening = self._tasks.spawn(self._listen(before))
 
     def is_expired(self, now: float) -> bool:
-        """Return whether the port is open although its time is over."""
+        """Return whether the port is still open after the time for which it was opened."""
         return self.opened and now > self._until
 
     def free(self, before: asyncio.Task[None] | None) -> Coroutine[Any, Any, None]:
-        """Stop listening. The returned coroutine ends when `before` has ended and the port is
-        free."""
+        """Stop listening. Return a coroutine that waits for `before` and closes the port."""
         assert self._opening is not None
         self.opened = False
         self._opening.cancel()
@@ -298,8 +293,8 @@ class RelayPort:
         task.add_done_callback(self._questions.discard)
 
     async def _ask(self, sid: int, own: Status) -> None:
-        """Ask a neighbor for its status, after this server's own port listens. If two servers ask
-        each other at once, at least one then gets an answer."""
+        """Ask another member of the region for its status, and pass the result to the Zab core.
+        This server's port opens first, so if two servers ask each other, one gets an answer."""
         if self.opened:
             await self._tried.wait()
         within_s = self._config.sync_limit * self._config.tick_time / 1000
@@ -326,7 +321,7 @@ class RelayPort:
         self._driver.feed(i.NeighborAnswered(sid, status))
 
     def role_over(self) -> None:
-        """Cancel the questions of the role that has ended."""
+        """Cancel the status requests to the region's other members, at the end of a role."""
         for task in self._questions:
             task.cancel()
 
@@ -339,7 +334,7 @@ def _status_in(packet: Packet) -> Status | None:
 
 
 class _Answer:
-    """Collects the answer on a question's connection."""
+    """Receives the reply to a status request sent to another member of the region."""
 
     def __init__(self) -> None:
         self.status: Status | None = None

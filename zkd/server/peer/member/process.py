@@ -1,8 +1,4 @@
-"""The peer process of an ensemble member: wiring, the bus, the timer, start and stop.
-
-One event loop runs everything. The member's states are in lifecycle.py, and its answers to
-operators in status.py.
-"""
+"""The peer process of an ensemble member, which runs all of its parts in one event loop."""
 
 from __future__ import annotations
 
@@ -44,13 +40,13 @@ if TYPE_CHECKING:
 MESSAGES_MAX: Final = 64
 """The maximum number of bus messages that are handled before other sockets are read."""
 MESSAGES_S: Final = 0.02
-"""The maximum time for one run of bus messages, so that grants and ticks stay on time."""
+"""The longest time spent on bus messages at a stretch, so that grants and timers stay on time."""
 TICK_S: Final = 0.05
 """The interval of the periodic work on sessions, grants and containers."""
 
 
 class MemberProcess:
-    """Creates the parts of a member, and passes each bus message and core output to its part."""
+    """Creates a member's parts, and routes bus messages and the Zab core's outputs to them."""
 
     def __init__(self, child: Child, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
@@ -115,7 +111,7 @@ class MemberProcess:
     # -- start and stop ------------------------------------------------------------------------
 
     async def main(self) -> None:
-        """Open the election port and the bus, serve until `over` is set, and close the ports."""
+        """Open the election port, serve until the process must stop, and close all ports."""
         loop, child = self.loop, self.child
         await self.network.election.port.start()
         loop.add_reader(self.inbox.fd, self._on_inbox)
@@ -135,7 +131,7 @@ class MemberProcess:
             self.leader_move.stop()
 
     def fail(self, error: BaseException) -> None:
-        """End the process, which then raises the first such error."""
+        """Stop the process because of an error. The first error is raised when the loop ends."""
         self.failure = self.failure or error
         self.over.set()
 
@@ -164,7 +160,7 @@ class MemberProcess:
         }
 
     def _on_inbox(self) -> None:
-        """Handle waiting messages within MESSAGES_MAX and MESSAGES_S, then submit the batch."""
+        """Handle a limited number of waiting bus messages, and submit the resulting batch."""
         inbox, handlers = self.inbox, self.handlers
         service, validator = self.service, self.validator
         began = monotonic()
@@ -215,7 +211,7 @@ class MemberProcess:
             self.parts.bus.reply(message, self.status.answer(query))
 
     def _on_launches(self, launches: dict[str, int]) -> None:
-        """Follow the supervisor's list of running processes."""
+        """React to started and ended processes, given the current launch of each by name."""
         self.lifecycle.storage_launched(launches.get("storage", 0))
         self.frontends.forget_ended(launches)
         self.questions.on_launches(launches)
@@ -223,7 +219,7 @@ class MemberProcess:
     # -- the core's outputs --------------------------------------------------------------------
 
     def _executors(self) -> dict[type, Callable[[Any], None]]:
-        """Return the function that executes each output of the core."""
+        """Return the handler of each type of the Zab core's output."""
         service, log = self.service, self.parts.log
         return {
             **self.network.executors(),
@@ -319,14 +315,15 @@ class MemberProcess:
 
 
 PAUSE_S: Final = 0.001
-"""The pause between two steps of `Upkeep`, in which requests are handled."""
+"""The pause, left for requests, between two slices of freeing changes and expiring sessions."""
 
 
 class Upkeep:
-    """Releases tree changes that are on disk, and ends expired sessions, in steps between requests.
+    """Frees changes that the tree file has, and closes expired sessions, between requests.
 
-    Both may come by the thousand, and front-ends hold writes while the changes take too much
-    memory. So the steps continue even if no message arrives."""
+    Both may come by the thousand, and front-ends delay writes while the changes take too much
+    memory. The work therefore continues in short slices even if no message arrives.
+    """
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, validator: Validator, service: ClientService
@@ -337,7 +334,7 @@ class Upkeep:
         self._scheduled = False
 
     def schedule(self) -> None:
-        """Schedule the next step if work is left."""
+        """Schedule the next slice of cleanup if changes or expired sessions are left."""
         if not self._scheduled and (self._has_backlog() or self._expiring() is not None):
             self._scheduled = True
             self._loop.call_later(PAUSE_S, self._step)

@@ -1,10 +1,9 @@
-"""Relays questions between this server's processes and the other members.
+"""Relays operators' queries between this server's processes and the other members.
 
     zkd/ops/local/members.py -- QUERY --> ask --> wire/questions.py --> other members
     other members --> wire/questions.py --> answer -- QUERY --> admin process
 
-The bodies of questions and answers are not read here. The role of this server plays no part, so
-members also answer without a quorum.
+The bodies are not parsed here. Members answer in any role, even without a quorum.
 """
 
 from __future__ import annotations
@@ -31,19 +30,19 @@ if TYPE_CHECKING:
     from zkd.server.peer.wire.election_port import ElectionNet
 
 RELAYED_MAX: Final = 64
-"""The maximum number of questions from other members that wait for the admin process."""
+"""The maximum number of other members' queries that may wait for the admin process."""
 _APACHE: Final = pack_silence("apache", "it runs Apache ZooKeeper")
 
 
 class _Relayed(NamedTuple):
-    """Another member's question that waits for the admin process."""
+    """Another member's query that waits for the admin process's answer."""
 
     sent_at: float
     then: Then
 
 
 class MemberQuestions:
-    """Asks other members for local processes, and the admin process for other members."""
+    """Sends local queries to the other members, and their queries to the local admin process."""
 
     def __init__(
         self, config: Config, bus: Bus, port: ElectionNet, identity: Callable[[], EnsembleIdentity]
@@ -55,15 +54,14 @@ class MemberQuestions:
         self._members: dict[int, Asking] = {}
         self._admin: Outbox | None = None
         self._relayed: dict[int, _Relayed] = {}
-        """By the ident of the QUERY."""
+        """The queries that wait for the admin process, by the ID of their QUERY message."""
         self._idents = itertools.count(1)
         port.admit_asker = Askers(self._answer).admit
 
     # -- asking --------------------------------------------------------------------------------
 
     def ask(self, message: QueryMessage, query: AskMembers) -> None:
-        """Put a local process's question to the other members, and reply when each has answered or
-        failed."""
+        """Send a local query to the other members, and reply when all have answered or failed."""
         self.members_changed()
         asked = [sid for sid in self._members if query.only is None or sid in query.only]
         bodies: dict[int, bytes] = {}
@@ -84,7 +82,7 @@ class MemberQuestions:
                 self._members[sid].ask(query.body, query.timeout_s, partial(take, sid))
 
     def members_changed(self) -> None:
-        """Keep one `Asking` for each other member of the active configuration."""
+        """Keep one query client for each other member of the active configuration."""
         others = self._config.membership.servers.keys() - {self._config.my_id}
         for sid, member in list(self._members.items()):
             if sid not in others or member.addresses != self._port.addresses(sid):
@@ -96,9 +94,8 @@ class MemberQuestions:
         return self._identity().text().encode()
 
     def _is_apache(self, sid: int) -> bool:
-        """Return whether the member's votes state no identity. Apache ZooKeeper is not asked,
-        because it would log a stack trace for each connection
-        (`QuorumCnxManager.handleConnection`)."""
+        """Return whether a member runs Apache ZooKeeper, whose votes carry no ensemble identity.
+        Such a member is not queried, because it would log a stack trace for each connection."""
         vote = WireNotification.read(self._port.last_notification(sid))
         return vote is not None and not identities.is_stated(vote.config)
 
@@ -143,7 +140,7 @@ class MemberQuestions:
             relayed.then(message.answer["body"])
 
     def on_launches(self, launches: Mapping[str, int]) -> None:
-        """End the questions that an earlier launch of the admin process has not answered."""
+        """Fail the queries that wait for the admin process, if that process has ended."""
         if self._admin is not None and self._admin.launch != launches.get("admin"):
             self._admin.close()
             self._admin, relayed, self._relayed = None, self._relayed, {}

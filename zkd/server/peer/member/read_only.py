@@ -33,8 +33,7 @@ if TYPE_CHECKING:
     from zkd.server.peer.validator import Validator
 
 AFTER_S: Final = 2.0
-"""The time without a leader before read-only mode begins, unless tickTime is longer
-(`QuorumPeer.java`)."""
+"""The time without a leader before read-only mode, or tickTime if longer (`QuorumPeer.java`)."""
 
 
 def allowed(config: Config, looking_s: float) -> bool:
@@ -43,7 +42,7 @@ def allowed(config: Config, looking_s: float) -> bool:
 
 
 class ReadOnlyRole(PeerRole):
-    """Serves reads; every session is local."""
+    """The role of a member without a leader in read-only mode, in which every session is local."""
 
     def __init__(
         self,
@@ -84,8 +83,7 @@ class ReadOnlyRole(PeerRole):
                 link.answers.append((number, xid, seen, DENIED, Err.NOT_READONLY))
 
     def _reattach(self, link: FrontEndLink, number: int, payload: Any) -> None:
-        """Reattach a local session, disconnect the client of a global session, and refuse any
-        other."""
+        """Reattach a local session, disconnect a global session's client, or refuse the session."""
         session, tree = payload[0], self.validator.tree
         assert tree is not None
         if session in self._sessions.local:

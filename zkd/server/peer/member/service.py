@@ -1,14 +1,12 @@
 """A member's service to its clients: the current role, and the messages to the front-ends.
 
-    begun => there is a role, the tree is loaded, every front-end has been sent BEGIN
-    announced = the last COMMITTED that front-ends were sent; storage gets it a little later
-    held = rows of the log above `announced`, with their effects
+    begun       there is a role, the tree is loaded, and every front-end has been sent BEGIN
+    announced   the last zxid sent to front-ends as COMMITTED; storage gets it a little later
+    held        the logged transactions above `announced`, with their effects
 
 A front-end gets transactions together with their COMMITTED, because it cannot use them earlier and
-each message costs a wake-up. Answers that precede them in a client's order are sent first.
-
-Requests of a role that has ended are lost. Nothing is announced between two roles, so front-ends
-that have kept their connections get every transaction with the next BEGIN.
+each message costs a wake-up. No commit is sent between two roles, so front-ends that have kept
+their connections get every transaction with the next BEGIN. An ended role's requests are lost.
 """
 
 from __future__ import annotations
@@ -52,9 +50,9 @@ if TYPE_CHECKING:
     from zkd.zab.outputs import Committed, Serving, Synced, Touched
 
 STORAGE_AFTER_S: Final = 0.01
-"""The maximum delay of COMMITTED to storage, compared with the front-ends."""
+"""The longest time by which storage learns of a commit later than the front-ends."""
 BEGIN_BYTES: Final = 64 << 20
-"""The maximum size of the committed transactions that front-ends get with a BEGIN."""
+"""The maximum size of the committed transactions sent to front-ends when a role begins."""
 TIMER_S: Final = 0.001
 """The resolution of the loop's timers."""
 
@@ -69,8 +67,7 @@ class _Queued:
 
 
 class ClientService:
-    """Runs the current role, proposes its batches, and delivers commits to storage and
-    front-ends."""
+    """Runs the current role, proposes its batches, and sends commits to storage and front-ends."""
 
     def __init__(
         self,
@@ -90,30 +87,29 @@ class ClientService:
         self._validator = validator
         self._metrics = metrics
         self.role: PeerRole | None = None
-        """None during an election and during synchronization."""
+        """The current role; None during an election and during synchronization."""
         self.begun = False
         self.serial = 0
-        """The number of the current role, by which front-ends recognize outdated messages."""
+        """The sequence number of the current role, by which outdated messages are recognized."""
         self._serving: Serving | None = None
-        """The core's output that began the current role; None in read-only mode."""
+        """The Zab core's output that began the current role; None in read-only mode."""
         self._awaited_until = 0.0
         self._taken_at = 0.0
         """When the current role began."""
         self.configuration: ConfiguredMessage | None = None
-        """The value of /zookeeper/config that was agreed without a transaction."""
+        """The content of /zookeeper/config, if it was activated without a transaction."""
         self.announced = 0
         self.committed = 0
-        """The last zxid that the core has committed; `announced` follows it."""
+        """The last zxid that the Zab core has committed; front-ends may not know it yet."""
         self.held = HeldTxns()
         self.prepared: list[tuple[Any, ...]] = []
-        """The transactions, with effects, that this leader has proposed and the core has not
-        appended yet."""
+        """This leader's transactions, with effects, that are proposed but not sent to storage."""
         self._pacing = Pacing()
         self._queue: list[_Queued] = []
         self._queued_after = 0
-        """The last zxid that front-ends have; `_queue` begins above it."""
+        """The last zxid that was sent to the front-ends; later batches wait in `_queue`."""
         self._storage_knows = 0
-        """The last COMMITTED that storage was sent."""
+        """The last zxid that was reported to storage as committed."""
         self._storage_due = 0.0
         """The deadline for the next COMMITTED to storage."""
         self._announcing: asyncio.TimerHandle | None = None
@@ -121,22 +117,21 @@ class ClientService:
     # -- beginning and end ---------------------------------------------------------------------
 
     def start_at(self, committed: int) -> None:
-        """Start with a new incarnation of storage, which has committed up to `committed`."""
+        """Reset the commit positions to `committed`, for a new incarnation of storage."""
         self.announced = self.committed = self._storage_knows = committed
 
     def snapshot_installed(self, zxid: int, end: int) -> None:
-        """Reset the positions after a snapshot at `zxid`, with a log that ends at `end`."""
+        """Reset the commit positions after a snapshot at `zxid`, with a log that ends at `end`."""
         self.announced = self._storage_knows = zxid
         # The ensemble may have continued from less than was committed here.
         self.committed = max(zxid, min(self.committed, end))
 
     def configure(self, text: bytes, version: int, time_ms: int) -> None:
-        """Show a configuration in /zookeeper/config from the next BEGIN on."""
+        """Set the content of /zookeeper/config, which front-ends get when the next role begins."""
         self.configuration = ConfiguredMessage(text, version, time_ms)
 
     def take(self, role: PeerRole, serving: Serving | None = None) -> None:
-        """Serve in this role as soon as the tree is loaded. `serving` is None for read-only
-        mode."""
+        """Serve in this role once the tree is loaded. `serving` is None in read-only mode."""
         self.role, self._serving, self._taken_at = role, serving, monotonic()
         self.serial += 1
         self._pacing = Pacing()
@@ -185,7 +180,7 @@ class ClientService:
 
     @property
     def awaited(self) -> bool:
-        """Whether front-ends may be keeping connections for the next role."""
+        """Whether front-ends may still be keeping client connections open for the next role."""
         return monotonic() < self._awaited_until
 
     def dismiss(self) -> None:
@@ -195,8 +190,8 @@ class ClientService:
             self._frontends.grant(NO_GRANT, REFUSE)
 
     def join(self, name: str, launch: int, living: list[Any]) -> None:
-        """Register a front-end, and send it BEGIN if this server serves. `living`: the connections
-        that it has kept from the previous peer process."""
+        """Register a front-end, and let it serve if this server does. `living`: the client
+        connections that it has kept from the previous peer process."""
         link = self._frontends.join(name, launch)
         if link is None:
             return
@@ -229,14 +224,13 @@ class ClientService:
     # -- grants --------------------------------------------------------------------------------
 
     def grant(self) -> None:
-        """Renew the front-ends' permission to serve."""
+        """Send the front-ends a new grant, if this server serves."""
         if self.begun:
             self._send_freshness()
             self._frontends.grant(self._until(), self._writes())
 
     def _send_freshness(self) -> None:
-        """Send an observer's front-ends the age of its data, so that they enforce
-        `observer.maxStaleness`."""
+        """Send an observer's front-ends the age of its data, for `observer.maxStaleness`."""
         serving, core = self._serving, self._driver.core
         if serving is None or core is None or serving.role is not ServerState.OBSERVING:
             return
@@ -246,14 +240,13 @@ class ClientService:
             link.outbox.send(message)
 
     def grant_if_changed(self) -> None:
-        """Send a grant at once if writes must now be held, or need no longer be held."""
+        """Send a new grant at once if the rule for writes has changed."""
         ready = self.begun and self._validator.tree is not None
         if ready and self._writes() != self._frontends.writes:
             self.grant()
 
     def _until(self) -> float:
-        """Return the end of a grant: from the core's lease, or in read-only mode from the local
-        clock."""
+        """Return a new grant's deadline: from the Zab core's lease, unless in read-only mode."""
         if self.role is not None and self.role.read_only:
             return monotonic() + self._frontends.grace_s
         core = self._driver.core
@@ -274,38 +267,36 @@ class ClientService:
         return self.role is not None and self.role.leads
 
     def seen_zxid(self) -> int:
-        """Return the last zxid that a client must see if it gets a session now."""
+        """Return the zxid up to which a newly connected client must see writes."""
         return self._validator.zxid if self.leads else self.announced
 
     def resume(self) -> None:
-        """Let the role do the work that has waited for the end of the core's step."""
+        """Let the role do the work that it deferred while the Zab core's outputs were executed."""
         if self.role is not None:
             self.role.resume()
 
     def on_committed(self, output: Committed) -> None:
-        """Note a commit. `flush` announces it when the core is idle."""
+        """Record a commit, which `flush` sends to the front-ends when the Zab core is idle."""
         self.committed = output.zxid
         self._metrics.committed(output.zxid)
 
     def synced(self, output: Synced) -> None:
-        """Pass a completed sync to the role."""
         if self.role is not None:
             self.role.synced(output)
 
     def touched(self, output: Touched) -> None:
-        """Pass a learner's report of active sessions to the role."""
         if self.role is not None:
             self.role.touched(output)
 
     def answered_by(self, applied: Applied) -> tuple[int, int, int, Any]:
-        """Return the local request that a leader's transaction answers (see
-        `PeerRole.answered_by`)."""
+        """Return the launch, connection and xid of the local request that a leader's transaction
+        answers (NOBODY if it answers none), and the results for the client."""
         if self.role is None:
             return (*NOBODY, applied.results)
         return self.role.answered_by(applied)
 
     def submit_paced(self) -> None:
-        """Like `submit`, but let a small batch wait for the previous batch (pacing.py)."""
+        """Send the waiting answers, and propose the batch. A small batch may wait to grow."""
         if self._waits():
             self._send_answers()
         else:
@@ -321,8 +312,7 @@ class ClientService:
         return self._pacing.waits(size, self._storage.durable, leader.committed)
 
     def submit(self) -> None:
-        """Send the waiting answers, and give the prepared batch to the core, which logs and
-        proposes it."""
+        """Send the waiting answers, and have the Zab core log and propose the prepared batch."""
         self._send_answers()
         validator = self._validator
         if validator.batch:
@@ -360,7 +350,7 @@ class ClientService:
             self._queue.append(_Queued(batch[0][ZXID], batch[-1][ZXID], frame))
 
     def flush(self) -> None:
-        """Announce new commits, and propose a batch that has waited for them."""
+        """Send new commits to the front-ends, and propose a batch that has waited for them."""
         self.announce()
         leader = self._driver.leader()
         if leader is not None:
@@ -369,8 +359,7 @@ class ClientService:
             self.submit()
 
     def announce(self) -> None:
-        """Send new commits to the front-ends, after the answers that precede them in a client's
-        order."""
+        """Send the front-ends the waiting answers, and then the new commits."""
         if self.role is None or self._validator.tree is None:
             return
         self.role.before_commit(self.committed)
@@ -402,7 +391,7 @@ class ClientService:
             failpoints.hit("peer.between-frontends")
 
     def _announce_to_storage(self) -> None:
-        """Send storage a COMMITTED that no batch has carried. No client waits for this message."""
+        """Send storage a delayed COMMITTED, unless one has meanwhile gone with a batch."""
         self._announcing = None
         connected = self._storage.outbox is not None and self._driver.core is not None
         if not connected or self.announced <= self._storage_knows:
@@ -415,8 +404,8 @@ class ClientService:
             self._storage.send(CommittedMessage(self._storage.incarnation, self.announced))
 
     def _send_answers(self) -> None:
-        """Send the waiting answers. A new leader's zxid names no transaction yet, so answers wait
-        only for the tree's last zxid."""
+        """Send the waiting answers, each with at most the tree's last zxid. A new leader's zxid
+        belongs to no transaction yet, so a front-end would wait for it in vain."""
         tree = self._validator.tree
         if tree is not None and self._validator.zxid > tree.zxid:
             for link in self._frontends.links.values():

@@ -1,9 +1,8 @@
-"""A member's sessions: all sessions on a leader, and only its own clients' sessions on a learner.
+"""A member's session table: all sessions on a leader, and only its own clients' on a learner.
 
-A leader tracks every session of the ensemble, whose owner is a local connection or a learner. A
-learner tracks no expiry: it reports its active sessions to the leader. Local sessions outlive
-elections. Source: `LeaderSessionTracker.java`, `LearnerSessionTracker.java`, `LearnerHandler.java`
-of Apache ZooKeeper; docs/development/quorum-protocol.md 9.
+A learner tracks no expiry, but reports its active sessions to the leader. Local sessions outlive
+elections. Source: `LeaderSessionTracker.java`, `LearnerSessionTracker.java`, `LearnerHandler.java`;
+docs/development/quorum-protocol.md 9.
 """
 
 from __future__ import annotations
@@ -30,14 +29,12 @@ if TYPE_CHECKING:
 
 
 class MemberSessions(SessionTable):
-    """Adds learners as owners, the touch table, and local sessions to a standalone server's
-    table."""
+    """An ensemble member's session table, which also has local sessions and learners as owners."""
 
     def __init__(self, config: Config) -> None:
         super().__init__(config)
         self.known: Callable[[], Mapping[int, int]] = dict
-        """Returns the tree's sessions with their timeouts. The process sets it once it has a
-        validator."""
+        """A function that returns the timeout of each session in the tree, by session ID."""
         self.local = LocalSessions(
             config.tick_time, upgrading=config.local_sessions_upgrading_enabled
         )
@@ -46,7 +43,7 @@ class MemberSessions(SessionTable):
         """In read-only mode, the local sessions that existed before that mode; otherwise None."""
         self.grace_ms = GRACE_MS
         self._spared: dict[int, float] = {}
-        """Sessions that are created again if their clients return before these times."""
+        """The sessions that are recreated after expiry if their client returns, with deadlines."""
         self.unfenced: set[int] = set()
         """Local sessions whose writes from an earlier role may still reach the present leader."""
         self._epoch = 0
@@ -61,8 +58,8 @@ class MemberSessions(SessionTable):
         return answer if session in self.local else (*answer, self.known().get(session, timeout_ms))
 
     def returning(self, session: int, password: bytes, timeout_ms: int, now_s: float) -> None:
-        """Touch the session of a client that waits for a confirmation before it reattaches. The
-        confirmation may take longer than the session's timeout."""
+        """Touch the session of a reconnecting client whose handshake waits for the leader to
+        confirm the session. The confirmation may take longer than the session's timeout."""
         now_ms = int(now_s * 1000)
         if not self.password_fits(session, password) or self.local.touch(session, now_ms):
             return
@@ -72,23 +69,20 @@ class MemberSessions(SessionTable):
             self.table[session] = timeout_ms
 
     def lead(self, sessions: dict[int, int], now_s: float) -> None:
-        """Begin to track all sessions of the ensemble, each with a full timeout and without an
-        owner."""
+        """Track all sessions of the ensemble as its leader, with full timeouts and no owners."""
         self.reset()
         self.leading = True
         self.restart(sessions, now_s)
 
     def reset(self) -> None:
-        """Forget all owners, at the end or the beginning of a role. Local sessions get a full
-        timeout, as global sessions do from a new leader. Sessions that began in read-only mode
-        end."""
+        """Forget all owners, at a change of role. Local sessions get a full timeout, as global
+        sessions do from a new leader, except that those created in read-only mode are closed."""
         self.leading = False
         self.owners = {}
         self.timeouts: dict[int, int] = {}
         """The timeouts of the sessions of this learner's own clients."""
         self.table: dict[int, int] = {}
-        """The touch table: the sessions that were active since the last report, with their
-        timeouts."""
+        """The timeouts of the sessions that were active since the last report to the leader."""
         older, self._before_read_only = self._before_read_only, None
         known, now_ms = self.known(), int(monotonic() * 1000)
         for session in list(self.local.tracker):
@@ -98,7 +92,7 @@ class MemberSessions(SessionTable):
                 self.local.close(session)
 
     def begin_read_only(self) -> None:
-        """Reset the table, and remember which local sessions outlive read-only mode."""
+        """Forget all owners, and remember the existing local sessions, which outlive this mode."""
         self.reset()
         self._before_read_only = set(self.local.tracker)
 
@@ -138,7 +132,7 @@ class MemberSessions(SessionTable):
         return True, old if isinstance(old, Conn) else None
 
     def heard_by_learner(self, sessions: Sequence[tuple[int, int]], now_s: float) -> None:
-        """Touch the sessions in a learner's touch table."""
+        """Touch the sessions, given as (ID, timeout), that a learner reports as active."""
         now_ms = int(now_s * 1000)
         touch = self.tracker.touch
         for session, timeout_ms in sessions:
@@ -162,7 +156,7 @@ class MemberSessions(SessionTable):
                 table[session] = timeouts[session]
 
     def own(self, session: int, timeout_ms: int, conn: Conn) -> None:
-        """Make a local connection the owner of a session, and report the session to the leader."""
+        """Make `conn` the owner of a session, which the next report to the leader will touch."""
         self._spared.pop(session, None)
         self.owners[session] = conn
         self.timeouts[session] = self.table[session] = timeout_ms
@@ -187,19 +181,18 @@ class MemberSessions(SessionTable):
         self.timeouts.pop(session, None)
 
     def end_local(self, session: int) -> None:
-        """End a local session."""
         self.local.close(session)
         self.owners.pop(session, None)
 
     def take_table(self) -> Mapping[int, int]:
-        """Return the touch table, and begin an empty table."""
+        """Return and clear the timeouts of the sessions that were active since the last call."""
         table, self.table = self.table, {}
         return table
 
     # -- sessions that are created again -------------------------------------------------------
 
     def spare(self, session: int, until_s: float, now_s: float) -> None:
-        """Let a session without ephemerals be created again after its expiry, until `until_s`."""
+        """Let an expired session without ephemerals be recreated by a reconnect until `until_s`."""
         spared = self._spared
         spared.pop(session, None)
         spared[session] = until_s
@@ -207,19 +200,19 @@ class MemberSessions(SessionTable):
             del spared[oldest]
 
     def is_spared(self, session: int, now_s: float) -> bool:
-        """Return whether the session is created again if it has expired."""
+        """Return whether a reconnecting client may still recreate this session after its expiry."""
         return now_s < self._spared.get(session, 0.0)
 
     def serves(self, epoch: int) -> None:
-        """Note the epoch of a new role. A later leader executes no request of an earlier epoch, so
-        a new epoch needs no fences."""
+        """Note the epoch of a new role. A leader executes no request of an earlier epoch, so a new
+        epoch clears the set of local sessions whose old writes may still be in flight."""
         if epoch != self._epoch:
             self._epoch = epoch
             self.unfenced.clear()
 
     def fence(self, session: int, now_s: float) -> bool:
-        """Upgrade an unfenced local session to a global session, whose owner the leader checks.
-        Return False if the session needs no fence."""
+        """Make a local session global if its writes from an earlier role may still reach the
+        leader, whose owner check then refuses them. Return whether the session was upgraded."""
         if session not in self.unfenced or session not in self.local:
             return False
         self.unfenced.remove(session)
@@ -239,7 +232,7 @@ class MemberSessions(SessionTable):
             self.local.touch(conn.session, now_ms)
 
     def expired_local(self, now_s: float, links: Iterable[FrontEndLink]) -> list[int]:
-        """End and return the expired local sessions, except the sessions of stalled front-ends."""
+        """Close and return the expired local sessions, except for stalled front-ends' sessions."""
         now_ms = int(now_s * 1000)
         for link in links:
             if len(self.local) and self.is_stalled(link, now_s * 1000):
@@ -249,8 +242,7 @@ class MemberSessions(SessionTable):
     # -- seen from outside ---------------------------------------------------------------------
 
     def by_kind(self, known: Mapping[int, int], now_s: float, wall_s: float) -> dict[str, Any]:
-        """Return the local and global sessions for the command `dump`. `known`: the tree's
-        sessions."""
+        """Return the local sessions, and on a learner the global sessions `known`, for `dump`."""
         answer: dict[str, Any] = {}
         if self.config.local_sessions_enabled:
             answer["local_sessions"] = shown(self.local.tracker, now_s, wall_s)

@@ -1,4 +1,4 @@
-"""The settings of the core and of the ports between servers, from the configuration."""
+"""Derives the settings of the Zab core and of the ports between servers from the configuration."""
 
 from __future__ import annotations
 
@@ -31,17 +31,18 @@ if TYPE_CHECKING:
 
 QUORUM_QUEUE_BYTES_MAX = 256 << 20
 BRIEF_FINALIZE_MS: Final = 20
-"""The time that a leader which has left its role, but still runs, gets to vote."""
+"""How long an election waits for the vote of a former leader that is still running."""
 DIFF_BYTES: Final = 16 << 20
-"""The size of the small transactions that a learner applies in about `election.wait`."""
+"""The size up to which a DIFF is preferred to a snapshot. A learner applies that much in about
+`election.wait`, and so keeps its client connections."""
 CONNECT_S_MAX: Final = 130.0
 """The connect timeout if cnxTimeout=0. Linux gives up an unanswered connection after this time."""
 
 
 def sync_limits(config: Config) -> DiffLimits:
-    """Return the limits above which a learner gets a snapshot instead of a DIFF. Limits that an
-    operator has set apply unchanged."""
+    """Return the size limits of a DIFF, above which a learner gets a snapshot instead."""
     limits = DiffLimits(config.commit_log_count, config.snapshot_size_factor)
+    # Limits that an operator has set apply unchanged.
     keeps_connections = config.election_wait > 0 and limits == DiffLimits()
     return DiffLimits(least_bytes=DIFF_BYTES) if keeps_connections else limits
 
@@ -75,8 +76,7 @@ def core_settings(config: Config) -> ZabSettings:
 
 
 def warn_of_slow_sync(took_ms: int, config: Config) -> None:
-    """Warn if a learner's synchronization took more than half of initLimit: with more data, the
-    next one may time out."""
+    """Warn if a synchronization took over half of initLimit, since a larger one may time out."""
     enough = math.ceil(2 * took_ms / config.tick_time)
     if enough > config.init_limit:
         logs.get("peer").warning(
@@ -99,8 +99,8 @@ def stored_state(
     doubts: int | None = None,
     identity: EnsembleIdentity | None = None,
 ) -> StoredState:
-    """Return the state on disk for a new core. Imported data may lack epochs, which then come from
-    the last zxid, as in Apache ZooKeeper (`QuorumPeer.loadDataBase`)."""
+    """Return the persistent state from which a new Zab core starts. Imported data may lack epochs,
+    which then come from the last zxid (`QuorumPeer.loadDataBase`)."""
     assert config.my_id is not None
     logged = max(durable, committed)
     current = max(current, epoch_of(logged))
@@ -111,8 +111,7 @@ def stored_state(
 
 
 def read_oracle(config: Config) -> str | None:
-    """Return the content of the file `oraclePath`; "" if it is unreadable, None if the key is not
-    set."""
+    """Return the content of the `oraclePath` file; "" if unreadable, None if not configured."""
     if config.oracle_path is None:
         return None
     try:
@@ -122,15 +121,15 @@ def read_oracle(config: Config) -> str | None:
 
 
 def reachability_ms(config: Config) -> int | None:
-    """Return how long a network may be silent before another is used; None if the check is off or
-    no server has a second address."""
+    """Return how long a server's address may be silent before its next address is used; None if the
+    check is off or no server has a second address."""
     several = any(len(line.addresses) > 1 for line in config.membership.servers.values())
     wanted = several and config.multi_address_reachability_check_enabled
     return config.multi_address_reachability_check_timeout if wanted else None
 
 
 def _options(config: Config, ticks: int) -> SocketOptions:
-    """Return socket options that end a connection whose peer accepts no data for `ticks`."""
+    """Return socket options that end a connection after `ticks` tickTimes of unaccepted data."""
     check_ms = reachability_ms(config)
     return SocketOptions(
         nodelay=config.leader_nodelay and config.follower_nodelay,
@@ -164,8 +163,7 @@ def _tls(config: Config) -> Security:
 
 
 def security(config: Config, loop: asyncio.AbstractEventLoop) -> Security:
-    """Return the TLS and SASL settings between servers. Raises OperatorError if they are
-    unusable."""
+    """Return the TLS and SASL settings between servers. Raises OperatorError if unusable."""
     tls = _tls(config)
     if not config.quorum_auth_enable_sasl:
         return tls
@@ -177,7 +175,6 @@ def security(config: Config, loop: asyncio.AbstractEventLoop) -> Security:
 
 
 def election_settings(config: Config, secured: Security) -> ElectionPortSettings:
-    """Return the settings of this server's election port."""
     assert config.my_id is not None
     handshake_ms = config.quorum_cnxn_timeout
     if handshake_ms < 0:
@@ -196,9 +193,8 @@ def election_settings(config: Config, secured: Security) -> ElectionPortSettings
 
 
 def link_settings(config: Config, secured: Security) -> LinkSettings:
-    """Return the settings of quorum connections. Their timeouts allow for synchronization, because
-    a learner reads nothing while it stores a snapshot. The core applies syncLimit from UPTODATE
-    on."""
+    """Return the settings of quorum connections. The timeouts cover initLimit, because a learner
+    reads nothing while it stores a snapshot. The Zab core applies syncLimit after UPTODATE."""
     ticks = max(config.init_limit, config.sync_limit)
     return LinkSettings(
         limit=config.jute_maxbuffer + config.jute_maxbuffer_extrasize,
@@ -222,8 +218,7 @@ def snapshot_settings(config: Config, tree: TreeSettings) -> SnapshotSettings:
 
 
 def remote_settings(config: Config, snapshots: SnapshotSettings) -> RemoteSettings:
-    """Return the settings of connections to other regions. Servers without a region count as one
-    region."""
+    """Return the settings of links to other regions. Servers without a region form one region."""
     own = config.region_of(config.my_id or 0)
     return RemoteSettings(
         lambda sid: config.region_of(sid) != own, config.quorum_compression, snapshots
@@ -231,7 +226,6 @@ def remote_settings(config: Config, snapshots: SnapshotSettings) -> RemoteSettin
 
 
 def election_addresses(servers: Mapping[int, ServerLine]) -> dict[int, list[Address]]:
-    """Return the addresses of each server's election port."""
     return {
         sid: [(address.host, address.election_port) for address in line.addresses]
         for sid, line in servers.items()

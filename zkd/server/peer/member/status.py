@@ -1,8 +1,7 @@
 """A member's answers to operators: statistics, gauges, and systemd's status line.
 
-Everything is read from the core and the other parts on demand. The terms are Apache ZooKeeper's
-(`QuorumPeer.getDetailedPeerState`, `LeaderZooKeeperServer.registerMetrics`). A gauge that only a
-leader has is None on other servers, and is then not shown.
+The terms are Apache ZooKeeper's (`QuorumPeer.getDetailedPeerState`,
+`LeaderZooKeeperServer.registerMetrics`). A leader's gauge is None elsewhere, and is not shown.
 """
 
 from __future__ import annotations
@@ -42,8 +41,8 @@ if TYPE_CHECKING:
 READ_ONLY: Final = "read-only"
 
 REFUSED_S: Final = 10.0
-"""How long a looking server still reports an epoch conflict. It usually finds the same leader again
-within that time."""
+"""How long into an election the status still shows that the last leader's epoch was too low. The
+election usually finds the same leader within that time."""
 _MODES: Final = {
     ServerState.LEADING: "leader",
     ServerState.FOLLOWING: "follower",
@@ -54,8 +53,7 @@ _HEADS: Final = {Kind.DIFF: "diff", Kind.TRUNC: "trunc", Kind.SNAP: "snap"}
 
 
 def mode(core: QuorumPeer, *, read_only: bool = False) -> str:
-    """Return "leader", "follower", "observer", "read-only", or "looking" while no client is
-    served."""
+    """Return "leader", "follower", "observer", "read-only" or "looking"."""
     return READ_ONLY if read_only else _MODES[core.server_state]
 
 
@@ -74,7 +72,7 @@ def detailed_state(core: QuorumPeer) -> str:
 
 
 def statistics(core: QuorumPeer, *, read_only: bool = False) -> dict[str, Any]:
-    """Return the core's part of the statistics (`Peer` in zkd/telemetry/status/answers.py)."""
+    """Return the statistics that the Zab core knows: mode, state, last zxid and leader."""
     answer: dict[str, Any] = {
         "mode": mode(core, read_only=read_only),
         "serving": core.serving or read_only,
@@ -101,8 +99,7 @@ def behind_ms(core: QuorumPeer | None) -> int:
 
 
 def data_age_s(freshness: Freshness, core: QuorumPeer | None) -> float | None:
-    """Return the time since this server last knew that it had all of the leader's commits; None if
-    it has not known that since the peer process started."""
+    """Return the seconds since this server last knew it had all commits; None if it never did."""
     fresh_ms = freshness.fresh_ms(0 if core is None else core.state.positions.delivered)
     return None if fresh_ms is None else max(0, now_ms() - fresh_ms) / 1000
 
@@ -115,7 +112,7 @@ def leader_of(core: QuorumPeer) -> int | None:
 
 
 def ensemble(core: QuorumPeer, links: Mapping[int, Link], *, forget: bool) -> dict[str, Any]:
-    """Return the active configuration and the observers that this server feeds
+    """Return the active configuration, and the statistics of this server's observers
     (`LearnerHandler.getLearnerHandlerInfo`). `forget`: reset their packet counters first."""
     seen, observers = Followers(core), []
     for learner in seen.links():
@@ -142,8 +139,7 @@ def ensemble(core: QuorumPeer, links: Mapping[int, Link], *, forget: bool) -> di
 
 
 class Followers:
-    """Counts the learners of a leader or an observer master. A count is None in a role without
-    it."""
+    """Counts the learners of a leader or observer master. Counts are None in other roles."""
 
     def __init__(self, core: QuorumPeer) -> None:
         self._core = core
@@ -196,8 +192,7 @@ class Followers:
 
 
 def _leader_timeout_s(core: QuorumPeer | None) -> float | None:
-    """Return the silence after which this learner suspects its leader; None if it is no serving
-    learner."""
+    """Return the silence after which a serving learner suspects its leader; otherwise None."""
     if core is None or not core.serving or not isinstance(core.role, Learner):
         return None
     heartbeats = core.role.heartbeats
@@ -207,8 +202,7 @@ def _leader_timeout_s(core: QuorumPeer | None) -> float | None:
 def register(
     metrics: Metrics, core: Callable[[], QuorumPeer | None], led_ms: Callable[[], int | None]
 ) -> None:
-    """Add the gauges that are read from the core. `core` returns the current core, or None.
-    `led_ms` returns how long this server has led, or None."""
+    """Register the gauges read from the Zab core. `led_ms` returns the leader's uptime, or None."""
 
     def of(read: Callable[[QuorumPeer], int | None]) -> Callable[[], int | None]:
         return lambda: read(present) if (present := core()) is not None else None
@@ -275,7 +269,7 @@ class MemberStatus:
         return f"{NOT_SERVING}, {text}: {self._hindrance() or usual}"
 
     def answer(self, query: Query) -> Reply:
-        """Answer a query for statistics, after executing its order if it is one."""
+        """Execute a query's command (reset, move the leader), if any, and return statistics."""
         return reply(query, self._statistics, {Reset: self._reset, MoveLeader: self._move_leader})
 
     def _reset(self, order: Reset) -> Reply:

@@ -1,7 +1,7 @@
-"""The transfers that synchronize a learner: a part of the log (a history), or a snapshot.
+"""The transfers that synchronize a learner: a part of the log, or a snapshot.
 
-While this server sends either, the log keeps the rows that the learner still needs. While it
-receives a snapshot, the core gets no packet from that link.
+While this server sends a transfer, the part of the log that the learner still needs is not purged.
+While this server receives a snapshot, the Zab core gets no packet from that connection.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 
 class SyncTransfers:
-    """Executes the core's outputs SendHistory, SendSnapshot and ReceiveSnapshot."""
+    """Sends parts of the log and snapshots to learners, and receives the leader's snapshot."""
 
     def __init__(
         self,
@@ -45,7 +45,7 @@ class SyncTransfers:
         metrics: MemberMetrics,
         send_failed: Callable[[Exception], None],
     ) -> None:
-        """`send_failed` gets each error that keeps a history or a snapshot from a learner."""
+        """Start without transfers. `send_failed` gets each error in synchronizing a learner."""
         self._settings = settings
         self._driver = driver
         self._links = links
@@ -55,7 +55,7 @@ class SyncTransfers:
         self._metrics = metrics
         self._send_failed = send_failed
         self._received: int | None = None
-        """The generation of a tree that was received and is not installed yet."""
+        """The generation of the tree file that was received as a snapshot and is not installed."""
 
     # -- sending -------------------------------------------------------------------------------
 
@@ -89,8 +89,7 @@ class SyncTransfers:
             self._holds.release(link)
 
     def _track(self, link: Link, conn: int, after: int) -> None:
-        """Hold the log's rows above `after` until the link's queue is written, and then notify the
-        core."""
+        """Protect the log above `after` from purging until it is sent; then report AllSent."""
         progress = TransferProgress(link)
         self._holds.hold(progress, after)
 
@@ -142,12 +141,12 @@ class SyncTransfers:
             self._driver.feed(outcome, *[i.Received(conn, packets) for packets in held if packets])
 
     def installing(self) -> None:
-        """Forget the received tree without removing it: storage installs it."""
+        """Leave the received snapshot's file to storage, which is about to install it."""
         self._received = None
         self._remote.installing()
 
     def role_over(self) -> None:
-        """Remove a received tree. A resumable snapshot is kept as long as the core lives."""
+        """Delete an uninstalled snapshot, unless it is resumable and the Zab core continues."""
         self._remove_received()
         if self._driver.core is None:  # storage opens again, and removes unfinished trees
             self._remote.clear()
