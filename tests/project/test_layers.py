@@ -7,6 +7,8 @@ docs/development/architecture.md draws the same layers.
 from __future__ import annotations
 
 import ast
+import re
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from importlib import import_module
 from pathlib import Path
@@ -131,6 +133,12 @@ def test_bundled_plugins_use_only_the_public_api() -> None:
                 used |= {f"{node.module}.{alias.name}" for alias in node.names}
     assert "zkd.plugins.support.listen" in used
     assert {name for name in used if name.startswith("zkd.")} - public == set()
+
+
+def test_no_two_public_classes_have_one_name() -> None:
+    sources = "\n".join(path.read_text() for path in modules().values())
+    names = Counter(re.findall(r"(?m)^class ([A-Z]\w*)", sources))
+    assert [name for name, count in names.items() if count > 1] == []
 
 
 def test_every_module_is_in_a_folder() -> None:

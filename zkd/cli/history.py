@@ -17,7 +17,7 @@ from zkd.cli.tables import RowPrinter
 from zkd.cli.znodes import data_fields, data_text
 from zkd.ops.archive.changes import HistoryEntry
 from zkd.ops.archive.history import Moment, time_text
-from zkd.ops.archive.timeline import Span
+from zkd.ops.archive.timeline import ZxidSpan
 from zkd.ops.client.target import Target
 from zkd.ops.diagnosis.member_callers import with_callers
 from zkd.ops.local.authors import with_authors
@@ -173,7 +173,7 @@ def _print(table: RowPrinter, change: HistoryEntry, with_data: bool) -> None:
         print(f"    {data_text(change.data)}")
 
 
-def _limits(spans: Sequence[Span], since: Moment, *, found_any: bool) -> list[str]:
+def _limits(spans: Sequence[ZxidSpan], since: Moment, *, found_any: bool) -> list[str]:
     """Return remarks on where the history begins, and on its gaps."""
     if not spans:
         return ["the history is empty"]

@@ -1,11 +1,8 @@
-"""Determines from the configuration who must authenticate to this server, and who may send which
-four-letter command. Such a word comes before any login, so only a certificate proves its sender.
-Pure."""
+"""Determines from the configuration who must authenticate to this server. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Set
-from fnmatch import fnmatchcase
+from collections.abc import Set
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -111,37 +108,3 @@ def useless_schemes(config: Config, connection: Set[str], in_root: Set[str]) -> 
         if not client_port_accepts(config, {scheme, *connection})
         and not proves(config, {scheme, *connection})
     )
-
-
-PATH_WORDS: Final = frozenset({"dump", "wchc", "wchp"})
-"""These words list paths of znodes, whatever the ACLs say."""
-CHANGING_WORDS: Final = frozenset({"crst", "srst", "stmk"})
-SETTING_WORDS: Final = frozenset({"conf", "dirs", "envi", "gtmk"})
-NUMBER_WORDS: Final = frozenset({"srvr", "ruok", "isro", "mntr", "uptm", "info"})
-"""These words show no client, session, file or host."""
-
-
-def is_stranger(config: Config, *, has_certificate: bool) -> bool:
-    """Whether the sender of a word has proved no identity to a server whose clients must.
-
-    A certificate counts only if the client port serves a client that has nothing else.
-    """
-    is_client = has_certificate and client_port_accepts(config, {config.ssl_auth_provider})
-    return not is_client and strangers_are_refused(config)
-
-
-def lacks_role(config: Config, common_names: Iterable[str]) -> bool:
-    """Whether `roles.required` limits the sender of a word to NUMBER_WORDS, without names.
-    `common_names`: the names in the sender's verified certificate. `*` needs no certificate."""
-    listed = config.four_letter_operators
-    return config.roles_required and not any(
-        fnmatchcase(name, pattern) for name in (*common_names, "") for pattern in listed
-    )
-
-
-def withheld_from_strangers(config: Config) -> frozenset[str]:
-    """The words that list paths and that no key of the configuration allows explicitly."""
-    explicit = config.four_letter_whitelist
-    if "4lw.loopback.whitelist" in config.raw:
-        explicit |= config.four_letter_loopback_whitelist
-    return PATH_WORDS - explicit

@@ -21,6 +21,7 @@ from zkd.config.kinds import INT_MAX, show_ms
 from zkd.config.reader import COMMAND_LINE, Settings
 from zkd.config.runtime import default_runtime_dir
 from zkd.config.servers import OBSERVER, Membership, ServerLine, faults
+from zkd.config.words import FOUR_LETTER_WORDS, HARMLESS_WORDS
 
 _PLAUSIBLE = (
     ("election.wait", "election_wait", range(100_000), "ms"),
@@ -28,13 +29,6 @@ _PLAUSIBLE = (
     ("observer.maxStaleness", "observer_max_staleness", range(86_400_001), "ms"),
 )
 """A key, its attribute, its plausible values in milliseconds, and the unit of other values."""
-
-HARMLESS_WORDS = frozenset(
-    ("conf", "cons", "dirs", "dump", "envi", "hash", "isro", "mntr", "ruok", "srvr", "stat", "wchs")
-)
-"""Words that only read and whose answer does not grow with the number of watches."""
-
-FOUR_LETTER_WORDS = HARMLESS_WORDS | {"crst", "gtmk", "info", "srst", "stmk", "wchc", "wchp"}
 
 LOOPBACK = tuple(ip_network(text) for text in ("127.0.0.0/8", "::1/128"))
 ID_MAX = 255

@@ -23,22 +23,24 @@ from ipaddress import ip_address
 from zkd.base.system import rights
 from zkd.config import exposures
 from zkd.config.logins import (
-    CHANGING_WORDS,
-    NUMBER_WORDS,
-    PATH_WORDS,
-    SETTING_WORDS,
     UNPROVED,
     callers_show_certificates,
-    lacks_role,
     login_required,
     strangers_are_refused,
     weak_schemes,
-    withheld_from_strangers,
 )
 from zkd.config.model import Config
 from zkd.config.redaction import is_secret
 from zkd.config.roles import REQUIRE_ROLES
 from zkd.config.sections.security import StoreSettings
+from zkd.config.words import (
+    CHANGING_WORDS,
+    NUMBER_WORDS,
+    PATH_WORDS,
+    SETTING_WORDS,
+    lacks_role,
+    withheld_from_strangers,
+)
 
 ANY_CLIENT = "any client"
 """A common name that only a wildcard matches."""

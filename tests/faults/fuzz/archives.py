@@ -25,7 +25,7 @@ from zkd.base.omitted import placeholder
 from zkd.ops.archive import callers
 from zkd.ops.archive.changes import ChangeFinder
 from zkd.ops.archive.filed_callers import callers_in
-from zkd.ops.archive.manifest import Manifest, Origin
+from zkd.ops.archive.manifest import Manifest, ServerOrigin
 from zkd.ops.archive.names import SegmentFile, SnapshotFile
 from zkd.ops.archive.packing import packed
 from zkd.ops.archive.replay import write_tree_at
@@ -206,11 +206,11 @@ def manifest(data: bytes) -> None:
 
 
 def manifests() -> Iterator[bytes]:
-    origin = Origin("zk1", "/var/lib/zkd", 1, ("zk1:2888", "zk2:2888"))
+    origin = ServerOrigin("zk1", "/var/lib/zkd", 1, ("zk1:2888", "zk2:2888"))
     yield Manifest(
         origin, 9, TIME_MS, samples.IDENTITY, ("00000001",), ("00000002",), (), 1
     ).encode()
-    yield Manifest(Origin("zk1", "/var/lib/zkd")).encode()
+    yield Manifest(ServerOrigin("zk1", "/var/lib/zkd")).encode()
 
 
 def records(data: bytes) -> None:

@@ -18,7 +18,7 @@ from zkd.ops.archive.omitting import is_same_transaction
 from zkd.ops.archive.packing import Damaged
 from zkd.ops.archive.segment import Segment, time_of
 from zkd.ops.archive.store import Store
-from zkd.ops.archive.timeline import Span, Timeline, timelines
+from zkd.ops.archive.timeline import Timeline, ZxidSpan, timelines
 from zkd.storage.snapshots.renewal import Renewal, lineage_of, related
 from zkd.storage.txnlog.log import MAX_ZXID
 
@@ -68,7 +68,7 @@ class ArchiveHistory:
         self.timelines = timelines
         self.where = where
 
-    def spans(self) -> list[Span]:
+    def spans(self) -> list[ZxidSpan]:
         """The ranges in which all transactions are known, by their beginnings."""
         spans = [span for timeline in self.timelines for span in timeline.spans()]
         return sorted(spans, key=lambda span: span.first_ms)
@@ -139,7 +139,7 @@ class ArchiveHistory:
     def _segments(self, after: int, upto: int, earliest: float, latest: float) -> Iterator[Segment]:
         """The transactions of all timelines that may lie between two zxids and two times. One that
         several timelines have comes once, with the callers that all of them know."""
-        done: list[tuple[Timeline, Span]] = []
+        done: list[tuple[Timeline, ZxidSpan]] = []
         spans = [(timeline, span) for timeline in self.timelines for span in timeline.spans()]
         if all(related(timeline.ensemble, spans[0][0].ensemble) for timeline, _ in spans):
             spans.sort(key=lambda pair: (pair[0].ensemble.floor, pair[1].first))
@@ -327,7 +327,7 @@ def _is_lost(timeline: Timeline, zxid: int) -> bool:
     return not any(span.first < zxid <= span.last for span in timeline.spans())
 
 
-def _shared_end(timeline: Timeline, span: Span, earlier: Timeline, its: Span) -> int:
+def _shared_end(timeline: Timeline, span: ZxidSpan, earlier: Timeline, its: ZxidSpan) -> int:
     """The zxid up to which a span has the same transactions as a span that began earlier; 0 if it
     has none of them."""
     last = min(span.last, its.last)
@@ -364,7 +364,7 @@ def timeline_text(timeline: Timeline) -> str:
     return f"{timeline.name} (ensemble ID {timeline.ensemble}, {server}{end})"
 
 
-def span_text(span: Span) -> str:
+def span_text(span: ZxidSpan) -> str:
     """A span for messages."""
     times = f"{time_text(span.first_ms)} to {time_text(span.last_ms)}"
     return f"{times} (0x{span.first:x} to 0x{span.last:x})"

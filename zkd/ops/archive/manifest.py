@@ -15,7 +15,7 @@ FORMAT: Final = 1
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class ServerOrigin:
     """A server, for messages and for release 0.2, which compares origins. `members`: the quorum
     addresses of its ensemble as HOST:PORT, none if it is standalone. `server`: its number, or 0."""
 
@@ -37,7 +37,7 @@ class Manifest:
     `follows`, `peers` and `rivals` name other timelines of the archive. They record what the
     writer knew and identities do not say (lineage.py)."""
 
-    origin: Origin
+    origin: ServerOrigin
     zxid: int = 0
     time_ms: int = 0
     ensemble: EnsembleIdentity = field(default_factory=EnsembleIdentity)
@@ -67,7 +67,9 @@ class Manifest:
             given = fields["origin"]
             members = tuple(map(str, given["members"]))
             return cls(
-                Origin(str(given["host"]), str(given["data_dir"]), int(given["server"]), members),
+                ServerOrigin(
+                    str(given["host"]), str(given["data_dir"]), int(given["server"]), members
+                ),
                 int(fields["zxid"]),
                 int(fields["time_ms"]),
                 EnsembleIdentity.from_fields(fields.get("ensemble", {})),

@@ -12,7 +12,7 @@ from typing import Final
 from zkd.base.errors import OperatorError
 from zkd.base.system.ownership import make_folder
 from zkd.config.model import Config
-from zkd.ops.archive.manifest import Manifest, Origin
+from zkd.ops.archive.manifest import Manifest, ServerOrigin
 from zkd.ops.archive.names import SegmentFile, SnapshotFile, parse
 from zkd.ops.archive.retention import HistoryLimits, snapshot_is_due, superfluous
 from zkd.ops.archive.segment import now_ms
@@ -53,7 +53,7 @@ def recorded(timeline: ServerTimeline) -> int:
     return max((file.last for file in timeline.files), default=0)
 
 
-def begin(timeline: ServerTimeline, origin: Origin, first: int | None = None) -> Manifest:
+def begin(timeline: ServerTimeline, origin: ServerOrigin, first: int | None = None) -> Manifest:
     """Make the directory and the manifest, unless they exist and name the server's present
     identity. `first`: for a manifest that has none. Raises OperatorError, OSError."""
     make_folder(timeline.store.path)
@@ -72,7 +72,7 @@ def _other_names(timeline: ServerTimeline) -> tuple[str, ...]:
     return tuple(sorted(names - {timeline.name}))
 
 
-def record(timeline: ServerTimeline, origin: Origin, upto: int) -> Iterator[SegmentFile]:
+def record(timeline: ServerTimeline, origin: ServerOrigin, upto: int) -> Iterator[SegmentFile]:
     """Write the log's transactions above the last segment, up to `upto`, and yield each new file.
     Raises OperatorError, OSError."""
     after = recorded(timeline)
@@ -83,7 +83,7 @@ def record(timeline: ServerTimeline, origin: Origin, upto: int) -> Iterator[Segm
         yield timeline.files[-1]
 
 
-def seal(timeline: ServerTimeline, origin: Origin) -> None:
+def seal(timeline: ServerTimeline, origin: ServerOrigin) -> None:
     """Write the rest of a stopped server's log, and record that no transaction has followed until
     now. Raises OperatorError, OSError."""
     manifest = begin(timeline, origin)
@@ -133,7 +133,7 @@ def trim(store: FolderStore, present: str, limits: HistoryLimits) -> None:
         store.remove(name)
 
 
-def origin_of(config: Config) -> Origin:
+def origin_of(config: Config) -> ServerOrigin:
     """Describe the server of a configuration on this machine. A member's loopback or wildcard
     address is prefixed with the host name, because it is the same on every machine."""
     here = socket.gethostname()
@@ -143,7 +143,9 @@ def origin_of(config: Config) -> Origin:
             is_local = address.host in _LOCAL or address.host.startswith("127.")
             host = f"{here}/{address.host}" if is_local else address.host
             members.append(f"{host}:{address.quorum_port}")
-    return Origin(here, str(config.data_dir.resolve()), config.my_id or 0, tuple(sorted(members)))
+    return ServerOrigin(
+        here, str(config.data_dir.resolve()), config.my_id or 0, tuple(sorted(members))
+    )
 
 
 def seal_history(config: Config, *, may_be_short: bool = False) -> None:

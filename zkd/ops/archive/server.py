@@ -29,7 +29,7 @@ from zkd.ops.archive.omitting import without_values
 from zkd.ops.archive.packing import PIECE_BYTES, packed
 from zkd.ops.archive.segment import SEGMENT_BYTES, Segment, now_ms, time_of
 from zkd.ops.archive.store import FolderStore, Store
-from zkd.ops.archive.timeline import Span, Timeline
+from zkd.ops.archive.timeline import Timeline, ZxidSpan
 from zkd.storage import database, identity
 from zkd.storage.errors import TreeDamaged
 from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME, find_log, tree_path
@@ -80,7 +80,7 @@ class ServerTimeline(Timeline):
 
     def _open(self, committed: int | None) -> None:
         self.opened_ms = now_ms()
-        self._runs: tuple[list[SegmentFile], list[Span]] | None = None
+        self._runs: tuple[list[SegmentFile], list[ZxidSpan]] | None = None
         self.meta = self.log.meta()
         self._ensemble = identity.read(self.data_dir)
         with closing(open_tree(self.data_dir, self.log_dir, cache_bytes=CACHE_BYTES)) as tree:
@@ -135,25 +135,25 @@ class ServerTimeline(Timeline):
 
     # -- with the log --------------------------------------------------------------------------
 
-    def pieces(self) -> list[Span]:
+    def pieces(self) -> list[ZxidSpan]:
         with self._explained(), self.log.db:
             after = min(self.log.meta().purged_to, self.committed)
             ends = [self.log.body(zxid) for zxid in (self.log.first() or 0, self.committed)]
         if after == self.committed or ends[0] is None or ends[1] is None:
-            logged = Span(self.committed, self.committed, self.opened_ms, self.opened_ms)
+            logged = ZxidSpan(self.committed, self.committed, self.opened_ms, self.opened_ms)
         else:
-            logged = Span(after, self.committed, time_of(ends[0]), time_of(ends[1]))
+            logged = ZxidSpan(after, self.committed, time_of(ends[0]), time_of(ends[1]))
         if self.files and after > max(file.last for file in self.files):
             self.list_again(self.store.names())  # the server may have moved rows into a segment
         return [*super().pieces(), logged]
 
-    def runs(self) -> list[Span]:
+    def runs(self) -> list[ZxidSpan]:
         if self._runs is None or self._runs[0] != self.files:
             runs, after = [], 0
-            for run in [*super().runs(), Span(self.committed, self.committed, 0, 0)]:
+            for run in [*super().runs(), ZxidSpan(self.committed, self.committed, 0, 0)]:
                 logged = self._logged(after, min(run.first, self.committed))
                 runs += [
-                    Span(file.after, file.last, file.first_ms, file.last_ms) for file in logged
+                    ZxidSpan(file.after, file.last, file.first_ms, file.last_ms) for file in logged
                 ]
                 runs.append(run)
                 after = max(after, run.last)

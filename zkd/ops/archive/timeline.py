@@ -24,7 +24,7 @@ MANIFEST_BYTES_MAX: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class Span:
+class ZxidSpan:
     """States of the tree without a gap, from the zxid `first` up to `last`, with their times in ms
     since 1970. The transactions above `first` are known."""
 
@@ -82,16 +82,16 @@ class Timeline:
 
     # -- what it covers ------------------------------------------------------------------------
 
-    def pieces(self) -> list[Span]:
+    def pieces(self) -> list[ZxidSpan]:
         """Return the span that each file covers."""
         snapshots = [
-            Span(file.zxid, file.zxid, file.time_ms, file.time_ms) for file in self.snapshots
+            ZxidSpan(file.zxid, file.zxid, file.time_ms, file.time_ms) for file in self.snapshots
         ]
         return Timeline.runs(self) + snapshots
 
-    def runs(self) -> list[Span]:
+    def runs(self) -> list[ZxidSpan]:
         """The ranges of transactions within which the times do not go back, by their beginnings."""
-        return [Span(file.after, file.last, file.first_ms, file.last_ms) for file in self.files]
+        return [ZxidSpan(file.after, file.last, file.first_ms, file.last_ms) for file in self.files]
 
     def quiet_until(self) -> tuple[int, int]:
         """A zxid, and the time in ms until which no transaction followed it; zeros if unknown."""
@@ -107,10 +107,10 @@ class Timeline:
         """Return the latest time in the names of the timeline's files; 0 without files."""
         return max((piece.last_ms for piece in self.pieces()), default=0)
 
-    def spans(self) -> list[Span]:
+    def spans(self) -> list[ZxidSpan]:
         """The ranges in which all transactions are known, the oldest first. A snapshot's time does
         not extend a range: the server may have been stopped, or its tree behind its log."""
-        spans: list[Span] = []
+        spans: list[ZxidSpan] = []
         for piece in sorted(self.pieces(), key=lambda span: (span.first, span.first_ms)):
             if not spans or piece.first > spans[-1].last:
                 spans.append(piece)
@@ -126,7 +126,7 @@ class Timeline:
         """The zxid and the time of each snapshot that a replay can begin with, the oldest first."""
         return [(snapshot.zxid, snapshot.time_ms) for snapshot in self.snapshots]
 
-    def restorable(self) -> list[Span]:
+    def restorable(self) -> list[ZxidSpan]:
         """The ranges in which the tree of every zxid can be made, the oldest first."""
         spans = []
         bases = self.bases()
@@ -136,7 +136,7 @@ class Timeline:
             elif within := [base for base in bases if span.first <= base[0] <= span.last]:
                 zxid, time_ms = within[0]
                 first_ms = span.first_ms if zxid == span.first else min(time_ms, span.last_ms)
-                spans.append(Span(zxid, span.last, first_ms, span.last_ms))
+                spans.append(ZxidSpan(zxid, span.last, first_ms, span.last_ms))
         return spans
 
     # -- reading -------------------------------------------------------------------------------

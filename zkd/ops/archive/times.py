@@ -16,7 +16,7 @@ from zkd.base.ensemble_identity import EPOCH_JUMP
 from zkd.ops.archive.lineage import comparable, floor_of
 from zkd.ops.archive.omitting import is_same_transaction
 from zkd.ops.archive.segment import time_of, zxid_of
-from zkd.ops.archive.timeline import Span, Timeline
+from zkd.ops.archive.timeline import Timeline, ZxidSpan
 
 SKEW_MS: Final = 1000
 """The largest difference between the clocks of two machines that does not count as a clock step."""
@@ -56,7 +56,7 @@ def states_at(timeline: Timeline, time_ms: float) -> Iterator[TimedState]:
 
 
 def _state_in(
-    timeline: Timeline, span: Span, runs: Sequence[Span], time_ms: float
+    timeline: Timeline, span: ZxidSpan, runs: Sequence[ZxidSpan], time_ms: float
 ) -> TimedState | None:
     zxid, since_ms, following = span.first, span.first_ms, None
     for run in runs:

@@ -11,7 +11,7 @@ from enum import Enum, auto
 from zkd.base.errors import OperatorError
 from zkd.ops.archive import lineage
 from zkd.ops.archive.history import timeline_text
-from zkd.ops.archive.manifest import Manifest, Origin
+from zkd.ops.archive.manifest import Manifest, ServerOrigin
 from zkd.ops.archive.segment import time_of
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.timeline import Timeline
@@ -55,7 +55,11 @@ class Place:
 
 
 def admit(
-    server: ServerTimeline, catalog: Catalog, origin: Origin, same_data: SameData, take_over: bool
+    server: ServerTimeline,
+    catalog: Catalog,
+    origin: ServerOrigin,
+    same_data: SameData,
+    take_over: bool,
 ) -> Place:
     """Return the server's place at the destination. Without `take_over`, a server is refused a new
     timeline beside another ensemble's, and any timeline after another server has taken the

@@ -11,7 +11,7 @@ from typing import BinaryIO, Final
 
 from zkd.base.errors import OperatorError
 from zkd.config.kinds import DAY, MINUTE
-from zkd.ops.archive.manifest import Manifest, Origin
+from zkd.ops.archive.manifest import Manifest, ServerOrigin
 from zkd.ops.archive.names import ManifestFile, SegmentFile, SnapshotFile, parse
 from zkd.ops.archive.store import FolderStore, Store
 from zkd.ops.archive.timeline import Timeline, put_manifest
@@ -129,7 +129,9 @@ class Catalog(Store):
         return chunk
 
 
-def purge(catalog: Catalog, present: str, origin: Origin, rule: Rule, now_ms: int) -> Iterator[str]:
+def purge(
+    catalog: Catalog, present: str, origin: ServerOrigin, rule: Rule, now_ms: int
+) -> Iterator[str]:
     """Remove files one by one, and yield the name of each; the caller may stop at any of them.
 
     `present`: the name of the timeline that the server is in. Raises OperatorError."""

@@ -9,7 +9,7 @@ from typing import Any
 from zkd.ops.archive.history import time_text
 from zkd.ops.archive.names import SegmentFile, SnapshotFile
 from zkd.ops.archive.packing import Damaged
-from zkd.ops.archive.timeline import Span, Timeline
+from zkd.ops.archive.timeline import Timeline, ZxidSpan
 from zkd.ops.backup.job import BackupJob
 
 
@@ -30,7 +30,7 @@ def _rows(timeline: Timeline, sizes: Mapping[str, int]) -> Iterator[dict[str, An
     with suppress(Damaged):
         server = timeline.manifest and str(timeline.manifest.origin)
 
-    def row(kind: str, span: Span, files: list[SnapshotFile | SegmentFile]) -> dict[str, Any]:
+    def row(kind: str, span: ZxidSpan, files: list[SnapshotFile | SegmentFile]) -> dict[str, Any]:
         known = all(file.name in sizes for file in files)
         return {
             "timeline": timeline.name,
@@ -45,10 +45,12 @@ def _rows(timeline: Timeline, sizes: Mapping[str, int]) -> Iterator[dict[str, An
             "bytes": sum(sizes[file.name] for file in files) if known else None,
         }
 
-    before: Span | None = None
+    before: ZxidSpan | None = None
     for span in timeline.restorable():
         if before is not None:
-            yield row("nothing", Span(before.last, span.first, before.last_ms, span.first_ms), [])
+            yield row(
+                "nothing", ZxidSpan(before.last, span.first, before.last_ms, span.first_ms), []
+            )
         files: list[SnapshotFile | SegmentFile] = [
             *(file for file in timeline.snapshots if span.first <= file.zxid <= span.last),
             *(file for file in timeline.files if span.first < file.last <= span.last),
@@ -58,6 +60,6 @@ def _rows(timeline: Timeline, sizes: Mapping[str, int]) -> Iterator[dict[str, An
     if spans := timeline.spans():
         zxid, time_ms = max(timeline.quiet_until(), (spans[-1].last, spans[-1].last_ms))
         if before is None:
-            yield row("nothing", Span(spans[0].first, zxid, spans[0].first_ms, time_ms), [])
+            yield row("nothing", ZxidSpan(spans[0].first, zxid, spans[0].first_ms, time_ms), [])
         elif zxid > before.last:
-            yield row("nothing", Span(before.last, zxid, before.last_ms, time_ms), [])
+            yield row("nothing", ZxidSpan(before.last, zxid, before.last_ms, time_ms), [])

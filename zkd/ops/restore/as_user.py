@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 from zkd.base.jute.codec import Reader, buffer, int_, int_at, long, string, wrap_int
 from zkd.base.jute.protocol import Op, Perm
-from zkd.ops.restore.consequences import Change
+from zkd.ops.restore.consequences import ZnodeChange
 from zkd.ops.restore.live import CHANGE, CREATE, DELETE, Plan
 from zkd.storage.treefile.reader import Node, Row, RowSource
 from zkd.storage.treefile.schema import join
@@ -90,7 +90,7 @@ class UserPlan:
     writes: list[Write] = field(default_factory=list)
     counters: list[bytes] = field(default_factory=list)
     seen: dict[str, bytes] = field(default_factory=dict)
-    changes: list[Change] = field(default_factory=list)
+    changes: list[ZnodeChange] = field(default_factory=list)
 
     def fingerprint(self, zxid: int) -> str:
         """A text that is equal for two plans of a zxid only if they write the same over the same.
@@ -260,7 +260,7 @@ class Reducer:
     ) -> None:
         self._plan.steps.append(step)
         self._plan.writes += writes
-        self._plan.changes.append(Change(step.path, before, after))
+        self._plan.changes.append(ZnodeChange(step.path, before, after))
         if before is not None:
             self._plan.seen[step.path] = before[1]
 

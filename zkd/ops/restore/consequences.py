@@ -75,7 +75,7 @@ class ExceededLimit:
         return f"{what} is exceeded: {self.usage:,} of {self.limit:,} {unit}"
 
 
-class Change(NamedTuple):
+class ZnodeChange(NamedTuple):
     """One znode before and after a step of a restore; None where it does not exist."""
 
     path: str
@@ -115,7 +115,7 @@ class _Growth:
     peak: tuple[int, int] = (0, 0)
     metadata: int = 0
 
-    def add(self, change: Change) -> None:
+    def add(self, change: ZnodeChange) -> None:
         znodes, size = change.growth
         self.total = self.total[0] + znodes, self.total[1] + size
         self.peak = max(self.peak[0], self.total[0]), max(self.peak[1], self.total[1])
@@ -123,7 +123,7 @@ class _Growth:
 
 
 def exceeded_limits(
-    changes: Callable[[str], Iterable[Change]],
+    changes: Callable[[str], Iterable[ZnodeChange]],
     present: CurrentTree,
     tenants: Sequence[Tenant],
     *,

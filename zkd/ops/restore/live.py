@@ -32,7 +32,13 @@ from zkd.ops.local.processes import committed_of, folder_of_server, may_be_membe
 from zkd.ops.local.server_files import arguments_for
 from zkd.ops.local.tenants import tenants_at
 from zkd.ops.local.trusted import HEADER_BYTES
-from zkd.ops.restore.consequences import Change, ExceededLimit, WidenedAcl, exceeded_limits, gains
+from zkd.ops.restore.consequences import (
+    ExceededLimit,
+    WidenedAcl,
+    ZnodeChange,
+    exceeded_limits,
+    gains,
+)
 from zkd.ops.restore.past import PastTree, require_same_ensemble
 from zkd.ops.snapshots.taking import DEFAULT_FORMAT, take
 from zkd.plugins.trees import CurrentTree, open_current
@@ -247,11 +253,11 @@ def first_plan(past: PastTree, request: Request, committed: int | None) -> Itera
 
 
 def _with_consequences(plan: Plan, present: CurrentTree, past: RowSource, server: Config) -> Plan:
-    def changes(prefix: str) -> Iterator[Change]:
+    def changes(prefix: str) -> Iterator[ZnodeChange]:
         for verb, path in plan.steps():
             if path.startswith(prefix):
                 before = None if verb == CREATE else present.node(path)
-                yield Change(path, before, None if verb == DELETE else past.node(path))
+                yield ZnodeChange(path, before, None if verb == DELETE else past.node(path))
 
     widened = []
     for verb, path in plan.steps():

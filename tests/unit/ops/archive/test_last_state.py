@@ -17,7 +17,7 @@ from zkd.base.errors import OperatorError
 from zkd.config.kinds import DAY, HOUR
 from zkd.ops.archive import recording
 from zkd.ops.archive.history import ArchiveHistory, Moment
-from zkd.ops.archive.manifest import Manifest, Origin
+from zkd.ops.archive.manifest import Manifest, ServerOrigin
 from zkd.ops.archive.recording import origin_of
 from zkd.ops.archive.server import ServerTimeline
 from zkd.storage import identity
@@ -176,7 +176,7 @@ def test_the_log_fills_in_what_the_history_has_dropped(site: Site) -> None:
     for _ in range(3):
         machine.write(site.clock, 2)
         with closing(ServerTimeline(machine.data, machine.data)) as server:
-            files = list(recording.record(server, Origin("", ""), server.committed))
+            files = list(recording.record(server, ServerOrigin("", ""), server.committed))
     for path in (machine.data / "history").glob("*.zst"):
         if path.name != files[0].name:
             path.unlink()
@@ -375,7 +375,7 @@ def test_a_wildcard_address_is_not_shared_with_other_machines(tmp_path: Path) ->
 
 
 def test_a_manifest_keeps_the_keys_that_release_0_2_reads() -> None:
-    manifest = Manifest(Origin("zk1", "/d"), 3, 9, named(1), ("0000000a",), first=0)
+    manifest = Manifest(ServerOrigin("zk1", "/d"), 3, 9, named(1), ("0000000a",), first=0)
     assert Manifest.decode(manifest.encode(), "") == manifest
     origin = {"host": "zk1", "data_dir": "/d", "server": 0, "members": []}
     known = {"format": 1, "origin": origin, "zxid": 3, "time_ms": 9}
@@ -452,7 +452,7 @@ def test_a_fork_that_goes_back_to_before_the_fork_stays_a_fork(site: Site) -> No
     machine = site.machine(named(1))
     machine.write(site.clock, 3)
     with closing(ServerTimeline(machine.data, machine.data)) as server:
-        recording.seal(server, Origin("", ""))
+        recording.seal(server, ServerOrigin("", ""))
     machine.purge()
     machine.rename(named(2, machine.ensemble.forked()))
     assert cli.main(["restore", "--data", str(machine.data), "--to-zxid", "2", "--replace"]) == 0
@@ -506,6 +506,6 @@ def test_an_upgraded_server_takes_its_old_backup_without_a_common_znode(site: Si
     machine.backup()
     site.as_of_release_0_2()
     with closing(ServerTimeline(machine.data, machine.data)) as server:
-        recording.seal(server, Origin("", ""))
+        recording.seal(server, ServerOrigin("", ""))
     machine.install(EMPTY.next(BEGIN_MS), named(1))
     assert cli.main(["restore", str(site.to), "--data", str(machine.data), "--replace"]) == 0

@@ -12,12 +12,12 @@ from machines import EMPTY, Clock, Machine, Version, history_of, named, restored
 from zkd import cli
 from zkd.base.errors import OperatorError
 from zkd.ops.archive import recording
-from zkd.ops.archive.manifest import Origin
+from zkd.ops.archive.manifest import ServerOrigin
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.backup.rounds import warnings_of
 from zkd.ops.backup.verification import _read_all
 
-ORIGIN = Origin("", "")
+ORIGIN = ServerOrigin("", "")
 
 
 @pytest.fixture(name="clock")

@@ -16,7 +16,7 @@ from zkd.base.jute.protocol import Op
 from zkd.ops.archive.callers import JOURNAL, OPEN, Caller, Callers, journal_lines, read_journal
 from zkd.ops.archive.changes import ChangeFinder
 from zkd.ops.archive.history import ArchiveHistory, Moment
-from zkd.ops.archive.manifest import Manifest, Origin
+from zkd.ops.archive.manifest import Manifest, ServerOrigin
 from zkd.ops.archive.moments import time_in
 from zkd.ops.archive.packing import Damaged
 from zkd.ops.archive.segment import Segment, zxid_of
@@ -74,9 +74,9 @@ def test_times_are_known_where_a_tree_and_all_later_transactions_are(
 
 def test_the_manifest_says_how_long_nothing_followed_and_what_is_missing(tmp_path: Path) -> None:
     store = archive(tmp_path, (0, 3))
-    put_manifest(store, NAME, Manifest(Origin("zk1", "/d"), 3, 9000))
+    put_manifest(store, NAME, Manifest(ServerOrigin("zk1", "/d"), 3, 9000))
     assert ArchiveHistory(timelines(store), "").find(Moment(time_ms=9000)).zxid == 3
-    put_manifest(store, NAME, Manifest(Origin("zk1", "/d"), 4, 9000))
+    put_manifest(store, NAME, Manifest(ServerOrigin("zk1", "/d"), 4, 9000))
     with pytest.raises(OperatorError, match="is not available"):
         ArchiveHistory(timelines(store), "").find(Moment())
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from zkd.config.kinds import DAY, HOUR
-from zkd.ops.archive.manifest import Manifest, Origin
+from zkd.ops.archive.manifest import Manifest, ServerOrigin
 from zkd.ops.archive.names import SegmentFile, SnapshotFile
 from zkd.ops.archive.segment import SEGMENT_BYTES, Segment
 from zkd.ops.archive.store import FolderStore
@@ -60,7 +60,7 @@ def test_ended_timelines_are_thinned_and_a_living_members_is_left(
     tmp_path: Path, silent_days: int, removed: bool
 ) -> None:
     store, state = FolderStore(tmp_path), BackupState(tmp_path, "")
-    me, member = (Origin(f"zk{n}", "/data", n, ("zk1:2888", "zk2:2888")) for n in (1, 2))
+    me, member = (ServerOrigin(f"zk{n}", "/data", n, ("zk1:2888", "zk2:2888")) for n in (1, 2))
     lives = {A: life(A, range(1, 30), [0, 24]), B: life(B, range(1, 60), [0, 48])}
     lives[C] = life(C, range(73, 99), [72])
     for name, origin, zxid in ((A, me, 29), (B, member, 59), (C, me, 98)):

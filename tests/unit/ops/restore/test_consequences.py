@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness.wire import RAW_STAT
 from zkd.base.omitted import placeholder
-from zkd.ops.restore.consequences import Change, exceeded_limits, gains
+from zkd.ops.restore.consequences import ZnodeChange, exceeded_limits, gains
 from zkd.plugins.trees import CurrentTree
 from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.reader import Node, TreeReader
@@ -27,7 +27,7 @@ def node(data: bytes = b"", acl: bytes | None = None) -> Node:
 
 
 OLD = node(b"12345")
-CREATE, DELETE = Change("/app/new", None, node(b"123")), Change("/app/old", OLD, None)
+CREATE, DELETE = ZnodeChange("/app/new", None, node(b"123")), ZnodeChange("/app/old", OLD, None)
 
 
 @pytest.fixture(name="present")
@@ -41,9 +41,9 @@ def _present(tmp_path: Path) -> Iterator[CurrentTree]:
 
 
 def exceeded(
-    present: CurrentTree, changes: list[Change], *tenants: Tenant, at_peak: bool = False
+    present: CurrentTree, changes: list[ZnodeChange], *tenants: Tenant, at_peak: bool = False
 ) -> list[tuple[object, ...]]:
-    def below(prefix: str) -> Iterator[Change]:
+    def below(prefix: str) -> Iterator[ZnodeChange]:
         return (one for one in changes if one.path.startswith(prefix))
 
     return [astuple(one)[2:] for one in exceeded_limits(below, present, tenants, at_peak=at_peak)]
@@ -78,11 +78,11 @@ def test_an_exceeded_limit_is_named_only_if_its_usage_grows(
     present: CurrentTree, kind: str
 ) -> None:
     tenants = limit(present, kind, 1, 1)
-    assert exceeded(present, [Change("/app/old", OLD, node(b"123456"))], *tenants) == [
+    assert exceeded(present, [ZnodeChange("/app/old", OLD, node(b"123456"))], *tenants) == [
         ("bytes", 1, 6)
     ]
-    assert exceeded(present, [Change("/app/old", OLD, node(placeholder(9)))], *tenants) == []
-    assert exceeded(present, [Change("/apple", None, node())], *tenants) == []
+    assert exceeded(present, [ZnodeChange("/app/old", OLD, node(placeholder(9)))], *tenants) == []
+    assert exceeded(present, [ZnodeChange("/apple", None, node())], *tenants) == []
 
 
 def test_the_usage_includes_what_only_the_log_has(present: CurrentTree) -> None:
@@ -94,10 +94,10 @@ def test_a_long_path_or_acl_exceeds_the_limit_of_a_tenant(present: CurrentTree) 
     tenant, acl = Tenant("app", ("/app",), metadata=7), acls.encode([(31, "ip", "::1")])
     assert exceeded(present, [CREATE], tenant) == [("metadata", 7, 8)]
     closed = node(b"12345", acl)
-    assert exceeded(present, [Change("/app/old", OLD, closed)], tenant) == [
+    assert exceeded(present, [ZnodeChange("/app/old", OLD, closed)], tenant) == [
         ("metadata", 7, len(acl))
     ]
-    assert exceeded(present, [Change("/app/old", closed, node(b"1", acl))], tenant) == []
+    assert exceeded(present, [ZnodeChange("/app/old", closed, node(b"1", acl))], tenant) == []
 
 
 def test_the_open_acl_is_the_widest() -> None:

@@ -25,7 +25,14 @@ from zkd.ops.archive.replay import tree_at
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.restore import consequences, live
 from zkd.ops.restore.as_user import UNDOABLE, Reducer, User, UserPlan
-from zkd.ops.restore.consequences import HARD_QUOTA, TENANT, Change, ExceededLimit, Gain, WidenedAcl
+from zkd.ops.restore.consequences import (
+    HARD_QUOTA,
+    TENANT,
+    ExceededLimit,
+    Gain,
+    WidenedAcl,
+    ZnodeChange,
+)
 from zkd.plugins.trees import CACHE_BYTES, CurrentTree, open_current
 from zkd.server.admin.console import history_routes, past, past_acls
 from zkd.server.admin.console.call import Call
@@ -242,7 +249,7 @@ class Warnings:
 
 
 def _warnings(call: Call, plan: UserPlan, present: CurrentTree, past: RowSource) -> Warnings:
-    def changes(prefix: str) -> Iterator[Change]:
+    def changes(prefix: str) -> Iterator[ZnodeChange]:
         return (change for change in plan.changes if change.path.startswith(prefix))
 
     try:

@@ -14,8 +14,8 @@ from typing import Final
 
 from zkd.base.bus.queries import Query, Reset, SetTraceMask, Statistics
 from zkd.config import Config
-from zkd.config.logins import CHANGING_WORDS, NUMBER_WORDS, is_stranger, lacks_role
 from zkd.config.tls.names import common_names
+from zkd.config.words import CHANGING_WORDS, NUMBER_WORDS, is_stranger, lacks_role
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.server.frontend.reporting.queries import QueryHandler
