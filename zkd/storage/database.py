@@ -25,7 +25,7 @@ from zkd.storage.paced_sync import Patience, write_back
 
 BUSY_TIMEOUT_MS = 5000
 CLOSING_WAIT_MS = 200
-"""How long the last checkpoint waits for a reader's open transaction."""
+"""The longest that the checkpoint before a close waits for a reader's open transaction."""
 WRITER_FLAGS = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE
 STATEMENTS = 512
 """The size of the cache of prepared statements, which is apsw's maximum. The log has a statement
@@ -38,7 +38,7 @@ WAL_KEPT_BYTES = 128 << 20
 """The size to which a larger WAL is cut back when it restarts. A WAL grows that large when a reader
 holds an old state during heavy writes."""
 PAGE_BYTES = 4096
-"""The page size of a new database. Releases before 0.8 assume it after a failed sync."""
+"""The page size of a new database. Releases before 0.8 assume this size after a failed sync."""
 FRAME_HEADER_BYTES = 24
 """The size of the header before each page in a WAL. It begins with the page number."""
 WAL_HEADER_BYTES = 32
@@ -50,8 +50,7 @@ _FLOCK = Struct("hhqqi4x")
 """Linux's `struct flock`: type, whence, start, length, process."""
 
 _in_use: dict[Path, bool] | None = None
-"""Within `leaving_no_trace`, whether another process has each database open, as first determined.
-Otherwise None."""
+"""Whether another process has each database open; cached within `leaving_no_trace`, else None."""
 
 INDEX_HEADER_BYTES = 96
 """The size of the two copies of the WAL index header, at the start of a `-shm`."""
@@ -94,12 +93,9 @@ def open_writer(
 
 @contextlib.contextmanager
 def leaving_no_trace() -> Iterator[None]:
-    """Within the block, open readers without creating, changing or locking a stopped server's
-    files. SQLite would otherwise leave a `-wal` and a `-shm` behind.
-
-    Use this only in a process that does not write: the test whether a database is in use drops this
-    process's locks on it. For the same reason, a nested block reuses the results of the outer one.
-    """
+    """Within the block, open readers without creating a stopped server's `-wal` and `-shm` files,
+    and without changing or locking any. Use this only in a process that does not write: testing
+    whether a database is in use drops this process's locks on it."""
     global _in_use
     before, _in_use = _in_use, {} if _in_use is None else _in_use
     try:
@@ -145,8 +141,8 @@ def _keep_plans(db: apsw.Connection) -> None:
 
 
 def _is_in_use(path: Path, known: dict[Path, bool]) -> bool:
-    """Whether another process has the database open. This is tested only once for each path, before
-    this process has a lock that the test would drop."""
+    """Whether another process has the database open. The first answer is cached in `known`, because
+    a later test would drop this process's locks."""
     path = path.absolute()
     if path not in known:
         known[path] = has_connections(path)
@@ -190,11 +186,8 @@ def wal_path(path: Path) -> Path:
 
 
 def settle_wal(path: Path) -> None:
-    """Sync a WAL and drop it from the page cache. Call this before SQLite reads the WAL.
-
-    After a failed fsync, Linux marks the pages as clean, so the page cache may show rows that the
-    disk does not have.
-    """
+    """Sync a WAL and drop it from the page cache, before SQLite reads it. After a failed fsync,
+    Linux marks the pages as clean, so the page cache may show rows that the disk does not have."""
     try:
         fd = os.open(wal_path(path), os.O_RDWR)
     except FileNotFoundError:
@@ -207,11 +200,8 @@ def settle_wal(path: Path) -> None:
 
 
 def extend_wal(path: Path, size: int, *, sync: bool = True) -> None:
-    """Pad a WAL with zeros to `size` bytes, while no commit is in progress.
-
-    An fsync takes half as long if the file does not grow, and SQLite stops reading at the zeros. If
-    `sync` is false, the next commit syncs them. A full disk is not an error.
-    """
+    """Pad a WAL with zeros to `size` bytes, between commits; a full disk is ignored. An fsync takes
+    half as long if the file does not grow, and SQLite stops reading at the zeros."""
     fd = os.open(wal_path(path), os.O_RDWR | os.O_CLOEXEC)
     try:
         at = os.fstat(fd).st_size
@@ -227,8 +217,7 @@ def extend_wal(path: Path, size: int, *, sync: bool = True) -> None:
 
 
 def pages_in_wal(path: Path, page_bytes: int, first: int, end: int) -> set[int]:
-    """Return the numbers of the pages in the WAL's frames from `first` to before `end`. Frames
-    count from 0, and pages from 1."""
+    """Return the page numbers in the WAL's frames `first` to `end` - 1, which count from 0."""
     pages: set[int] = set()
     frame_bytes = FRAME_HEADER_BYTES + page_bytes
     with open_descriptor(wal_path(path), os.O_RDONLY | os.O_CLOEXEC) as fd:
@@ -241,8 +230,8 @@ def pages_in_wal(path: Path, page_bytes: int, first: int, end: int) -> set[int]:
 
 
 def sync_wal(path: Path, begin: int, end: int, patience: Patience) -> None:
-    """Make all commits to a database with synchronous=NORMAL durable. The new part of the WAL, from
-    offset `begin` to `end`, is first written in paced pieces."""
+    """Sync a database's WAL. The bytes from `begin` to `end` are first written in pieces, with
+    pauses set by `patience`, so that other files' syncs are not delayed."""
     with open_descriptor(wal_path(path), os.O_RDWR) as fd, never_repeated(wal_path(path)):
         write_back(fd, begin, end, patience)
         os.fdatasync(fd)
@@ -250,8 +239,8 @@ def sync_wal(path: Path, begin: int, end: int, patience: Patience) -> None:
 
 @contextlib.contextmanager
 def never_repeated(path: Path) -> Iterator[None]:
-    """Report every failure of a sync as EIO, even a full disk, so that no caller retries. The next
-    sync would succeed, but without the pages that this one has lost."""
+    """Turn every OSError of a sync in the block, even a full disk, into EIO, so that no caller
+    retries. A second sync would succeed, but without the pages that the first has lost."""
     try:
         yield
     except OSError as e:

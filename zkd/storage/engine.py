@@ -1,14 +1,12 @@
 """The storage engine: all file operations of the storage process, without the bus.
 
-    tree.zxid (T) <= committed <= durable = end of the log
+    the tree file's zxid <= committed <= durable = end of the log
 
-`append` is one commit and one fsync: when it returns, the batch is on the disk. Everything slower
-(folding, flushing, checkpoints, purging) happens in slices of `work`, and in two threads.
+`append` is one commit and one fsync. Everything slower (updating the tree file, checkpoints,
+purging) happens in slices of `work`, and in two threads.
 
-Nothing is accepted before `open_incarnation`. A full disk rolls the batch back, releases the
-reserve and closes the incarnation; `open_incarnation` succeeds again when the reserve fits. A
-failed write or fsync is never retried: the engine is dead, and the next process reads what is on
-the disk.
+A full disk rolls the batch back, deletes the file of reserved space, and closes the incarnation;
+`open_incarnation` succeeds when that file fits again. A failed write or fsync is never retried.
 """
 
 from __future__ import annotations
@@ -45,11 +43,11 @@ from zkd.storage.txnlog.mark import MarkClaims
 from zkd.storage.txnlog.replay import EffectsOf, FoldQueue, Txn
 
 ROOM_BYTES = 1 << 20
-"""The minimum free space, in addition to the reserve, for resuming after a full disk."""
+"""The minimum free bytes, besides the reserved space, for resuming writes after a full disk."""
 
 
 class Engine:
-    """The files of one server, locked, open and recovered."""
+    """One server's log and tree file: opens and recovers them, and performs all writes to them."""
 
     def __init__(
         self,
@@ -61,21 +59,18 @@ class Engine:
         progress: Progress | None = None,
         migrating: Progress | None = None,
     ) -> None:
-        """Lock the directories, open and check the files, and replay the log.
-
-        `progress` and `migrating` are as in `open_files`. Raises OperatorError, such as LogBehind,
-        LogCorrupt or TreeDamaged, if the server cannot continue from these files.
-        """
+        """Lock the directories, open and check the files, and replay the log. `progress` and
+        `migrating` get (done, total) of the replay and of a format conversion. Raises OperatorError
+        if the server cannot continue from these files."""
         self.settings = settings
         self.data_dir, self.log_dir = Path(data_dir), Path(log_dir)
         self.effects_of = effects_of
         self.needed_above = MAX_ZXID
-        """The history has not copied the rows above this zxid yet, so the purge spares them."""
+        """The zxid above which the purge keeps the log, for the history archive to copy."""
         self.learners_need_above = MAX_ZXID
-        """Learners still need the rows above this zxid, so the purge spares them."""
+        """The zxid above which the purge keeps the log, because learners still need that part."""
         self.owns_next_tree = False
-        """Whether the peer has passed the next generation's file to storage. If `switch_generation`
-        does not install the file, `open_incarnation` removes it."""
+        """Whether the peer has handed over a new tree file, which must be installed or removed."""
         self._migrating = migrating
         began = time.monotonic()
         log_path = find_log(self.log_dir)
@@ -140,11 +135,11 @@ class Engine:
         self.accepting = False
         """Whether an incarnation is open, so that `append` may be called."""
         self.full = False
-        """Whether the reserve is released because the disk is full."""
+        """Whether the disk is full, so that the file of reserved space is missing."""
         self.dead = ""
         """The error that has ended this engine; "" while it works."""
         self.halted = False
-        """Whether `save` has stopped all work, so that `close` must not flush."""
+        """Whether work has stopped because data files were removed, so `close` must not flush."""
         self.replayed = 0
         """The number of transactions that were replayed at startup."""
         self._claims = MarkClaims()
@@ -190,7 +185,7 @@ class Engine:
         database.settle_wal(tree.path)
 
     def _claim(self) -> None:
-        """Write the current durable state to the mark."""
+        """Record the last durable zxid and the epochs in the mark file, to detect a lost log."""
         meta, claims = self.log.meta, self._claims
         claims.log_id, claims.cut, claims.incarnation = meta.id, meta.cut, meta.incarnation
         claims.accepted_epoch, claims.current_epoch = meta.accepted_epoch, meta.current_epoch
@@ -202,12 +197,12 @@ class Engine:
 
     @property
     def tree_zxid(self) -> int:
-        """T, the zxid at which readers see the tree after a refresh."""
+        """The last zxid whose changes are in the tree file."""
         return self.tree.zxid
 
     @property
     def tree_version(self) -> int:
-        """A number that grows whenever readers of the tree should refresh, even at the same T."""
+        """A number that grows whenever readers should refresh their view of the tree file."""
         return self.tree.version
 
     @property
@@ -217,7 +212,7 @@ class Engine:
 
     @property
     def generation(self) -> int:
-        """The number in the name of the tree's file."""
+        """The N of the current tree-N.db."""
         return self.log.meta.generation
 
     @property
@@ -258,19 +253,15 @@ class Engine:
         return number
 
     def _remove_next_tree(self) -> None:
-        """Remove the file of a snapshot that was not installed. A refused commit that names the
-        file may be complete in the WAL and valid after a crash, so another commit overwrites it
-        first."""
+        """Remove the tree file of a snapshot that was not installed. A failed log commit that names
+        the file could become valid after a crash, so another commit first overwrites that one."""
         self._guarded(self.log.open_incarnation)
         remove_tree(tree_path(self.data_dir, self.generation + 1))
         self.owns_next_tree = False
 
     def append(self, txns: list[Txn]) -> int:
         """Write a non-empty batch of consecutive transactions durably, and return the last zxid.
-
-        Raises LogFull if nothing was written; nothing is then accepted until `open_incarnation`.
-        Raises LogFailed if the engine is dead.
-        """
+        Raises LogFailed, or LogFull, after which nothing is accepted until `open_incarnation`."""
         if not self.accepting:
             self._require_alive()
             raise LogFull(
@@ -387,11 +378,8 @@ class Engine:
             raise self._classify(e) from e
 
     def _classify(self, error: Exception) -> LogFull | LogFailed:
-        """Stop accepting, and return the exception to raise for an error of SQLite or the system.
-
-        FilesLost means that open files were removed or moved. LogFull means that the write was
-        rolled back on a full disk. Any other LogFailed means that the engine is dead.
-        """
+        """Stop accepting writes, and return the exception for an I/O error: FilesLost if files were
+        removed, LogFull if a full disk rolled the write back, and otherwise LogFailed."""
         self.accepting = False
         if isinstance(error, FileNotFoundError | apsw.CantOpenError) and self.lost():
             return FilesLost(str(error))
@@ -410,17 +398,17 @@ class Engine:
     # -- removed or moved files ----- -----------------------------------------------------------
 
     def lost(self) -> dict[Path, str]:
-        """Return the open files that were removed or moved; see `OpenFiles.lost`."""
+        """Map each open data file that was removed or moved to its new name, or "" if removed."""
         return self._files.lost()
 
     def check_files(self) -> list[Path]:
-        """Recreate a lost lock file or mark, and return their paths. Raises FilesLost if a file of
-        the log or the tree was removed or moved. Call this a few times a second."""
+        """Recreate a removed lock file or mark file (which records the last durable zxid), and
+        return their paths. Raises FilesLost if the log or the tree file was removed or moved."""
         return self._files.check(self._claims)
 
     def save(self, alive: Callable[[], None]) -> list[Path]:
-        """After FilesLost, stop all work and rewrite the lost files; see `OpenFiles.save`. The
-        caller must then close this engine and open a new one."""
+        """Stop all work, and rewrite the data files that were removed or moved. Returns the
+        directories to which files in the way were moved. The engine must then be closed."""
         self.accepting = False
         self.halted = True
         self._queue.close()
@@ -431,12 +419,9 @@ class Engine:
     # -- work ----------------------------------------------------------------------------------
 
     def work(self, budget_s: float, *, quiet: bool = True) -> bool:
-        """Fold, flush, checkpoint and purge for about `budget_s` seconds.
-
-        `quiet` means that no write is waiting; otherwise optional work is postponed. Returns True
-        if more work is ready. Raises LogFailed. Call this at least four times a second, even when
-        idle.
-        """
+        """Update the tree file, checkpoint and purge the log for about `budget_s` seconds; call
+        this at least four times a second. `quiet` means that no write is waiting, so optional work
+        may run. Returns True if more work is ready. Raises LogFailed."""
         self._require_alive()
         deadline = time.monotonic() + budget_s
         try:
@@ -461,7 +446,7 @@ class Engine:
             raise failure from e
 
     def fold_recent(self) -> None:
-        """Fold one slice of committed transactions while they are still in the CPU cache."""
+        """Merge a few commits into the tree's unwritten changes while they are in the CPU cache."""
         if not self._queue.has_pending_rows:
             self._fold(0.0)
 
@@ -473,7 +458,7 @@ class Engine:
         return min(self.tree.synced, self.needed_above, self.learners_need_above)
 
     def _fold(self, deadline: float) -> bool:
-        """Fold committed transactions until `deadline`. Returns True if some are left."""
+        """Merge commits into the tree's unwritten changes until `deadline`; True if some remain."""
         return self._queue.fold(self.committed, deadline)
 
     # -- closing -------------------------------------------------------------------------------

@@ -1,8 +1,4 @@
-"""The exceptions of storage.
-
-`LogFull` is temporary, and `LogFailed` ends the process. The others are for the operator: each
-names its file, and the zxid if there is one.
-"""
+"""The exceptions of storage. `LogFull` is temporary; `LogFailed` ends the process."""
 
 from __future__ import annotations
 
@@ -52,7 +48,7 @@ class LogCorrupt(OperatorError):
 
 
 class LogMissing(OperatorError):
-    """There is a tree, but no log."""
+    """The server has a tree file, but no transaction log."""
 
 
 class LogBehind(OperatorError):

@@ -21,46 +21,45 @@ from zkd.base.bus.places import SOCKETS_NAME, SOCKETS_RECORD
 from zkd.base.errors import OperatorError
 
 LOG_NAME = "transactions.db"
-"""In dataLogDir: the log."""
+"""The name of the transaction log, in dataLogDir."""
 MARK_NAME = "transactions.mark"
 OLD_LOG_NAME = "log.db"
 OLD_MARK_NAME = "log.mark"
 TREE_FILE = re.compile(r"tree-(\d+)\.db(-wal|-shm)?$")
 TREES = "tree-*.db"
-"""In dataDir: the tree's generations."""
+"""The glob pattern of the tree files in dataDir, one for each generation."""
 WAL_SUFFIXES = ("-wal", "-shm")
 """The suffixes of the files that SQLite keeps beside an open database."""
 LOCK_NAME = "zkd.lock"
 RESERVE_NAME = "reserve"
 SNAPSHOTS_NAME = "snapshots"
 HISTORY_NAME = "history"
-"""In dataDir: the archive of past transactions (zkd/ops/archive)."""
+"""The directory in dataDir with the archive of past transactions."""
 SAVED = ".saved"
-"""The suffix of a database that is being written to replace a lost one."""
+"""The suffix of the copy that is being written to replace a removed database file."""
 MEMBERS_NAME = "members.json"
 IDENTITY_NAME = "identity.json"
 PERMIT_NAME = "initialize"
-"""In dataDir: lets a server with db.autocreate=false start without data, once."""
+"""A file in dataDir that lets a server with db.autocreate=false start without data, once."""
 END_SESSIONS_NAME = "end-sessions"
-"""In dataDir: makes the next process that opens the data end all sessions, once."""
+"""A file in dataDir that makes the next process that opens the data end all sessions, once."""
 SMALL_FILES: tuple[str, ...] = ("myid", "session.key", MEMBERS_NAME, IDENTITY_NAME)
-"""In dataDir: files that the next start needs, a few bytes each."""
+"""The names of the small files in dataDir that the next start needs."""
 LIVE_FILES = (
     *(f"{LOG_NAME}*", MARK_NAME, f"{TREES}*", LOCK_NAME, RESERVE_NAME, *SMALL_FILES),
     *("process-starts.json", "observers/*"),
     *(SOCKETS_RECORD, f"{SOCKETS_NAME}/*"),
 )
-"""The files that a running server uses, or needs at its next start."""
+"""Glob patterns of the files that a running server uses, or needs at its next start."""
 UNPACKED = "snapshot-*.tmp*"
-"""In dataDir: the decompressed copy of a snapshot that a restore is reading."""
+"""The glob pattern of a snapshot's decompressed copy, which a restore keeps in dataDir."""
 PENDING_RESTORES = "restore-*.pending"
-"""In dataDir: snapshots that a running server was asked to restore at its next start."""
+"""The glob pattern of the snapshots in dataDir that the server will restore at its next start."""
 LOCK_RETRIES = 5
 LOCK_RETRY_S = 0.01
 
 
 def tree_path(folder: Path, generation: int) -> Path:
-    """Return the path of one generation of the tree."""
     return folder / f"tree-{generation}.db"
 
 
@@ -75,14 +74,13 @@ def database_files(path: Path) -> list[Path]:
 
 
 def find_log(folder: Path) -> Path:
-    """Return the path of the log in dataLogDir, even if no log exists. Use this in commands that
-    only read, because a stopped server's files may still have their old names."""
+    """Return the log's path in dataLogDir: log.db, its former name, if only that file exists."""
     path, old = folder / LOG_NAME, folder / OLD_LOG_NAME
     return old if old.exists() and not path.exists() else path
 
 
 def find_mark(folder: Path) -> Path:
-    """Return the path of the mark that belongs to the log from `find_log`."""
+    """Return the path of the mark file, which records the log's last durable zxid."""
     return folder / (OLD_MARK_NAME if find_log(folder).name == OLD_LOG_NAME else MARK_NAME)
 
 
@@ -145,7 +143,7 @@ class DirectoryLock:
 
 
 def _lock_file(fd: int) -> None:
-    """Lock a file, or raise OSError. A command that tests the lock holds it for an instant."""
+    """Lock a file or raise OSError, retrying briefly because `is_locked` may hold the lock."""
     for _ in range(LOCK_RETRIES):
         with contextlib.suppress(BlockingIOError):
             return fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -1,12 +1,9 @@
 """The storage formats that this version of zkd reads and writes.
 
-A format is the set of tables in a file, and their meaning. A row of `meta` that earlier versions
-can ignore does not need a new format. The log and the tree share one sequence of numbers: each file
-records the format in which its own tables last changed. Add a new format here and to the table in
-docs/operations.md.
-
-migration.py rewrites a tree of an earlier format at startup. Columns keep their names between
-formats, so the same statements read all of them.
+A format is the set of tables in a file, and their meaning; a `meta` row that earlier versions can
+ignore needs no new format. The log and the tree share one sequence of numbers: each file records
+the format in which its own tables last changed. Columns keep their names, so the same statements
+read all formats. Add a new format here and to the table in docs/operations.md.
 """
 
 from __future__ import annotations
@@ -18,11 +15,10 @@ from typing import Any, Final
 
 @dataclass(frozen=True)
 class Format:
-    """The tables of a log or of a tree."""
+    """One storage format: the SQL schema of a log or of a tree file."""
 
     since: str
-    """The first commit that writes this format. Each file records it, so that an older zkd can name
-    the version that the file needs."""
+    """The first git commit that writes this format; files record it for an older zkd's errors."""
     tables: str
 
 
@@ -67,9 +63,9 @@ CREATE UNIQUE INDEX path ON node(parent, name);
 }
 
 LOG: Final = max(LOGS)
-"""The format of a new log."""
+"""The number of the storage format in which a new log is created."""
 TREE: Final = max(TREES)
-"""The format of a new tree."""
+"""The number of the storage format in which a new tree file is created."""
 
 
 def refusal(meta: Mapping[str, Any], known: Mapping[int, Format]) -> tuple[str, str]:

@@ -13,16 +13,15 @@ from zkd.base.system.files import replace_bytes
 from zkd.storage.files import IDENTITY_NAME
 
 META_KEY: Final = "ensemble"
-"""The key of a snapshot's `meta` that holds `EnsembleIdentity.text()`."""
+"""The key in a snapshot's `meta` table under which the ensemble's identity is stored."""
 
 
 def new_id() -> str:
-    """Return a random ensemble ID."""
     return secrets.token_hex(8)
 
 
 def read(data_dir: Path) -> EnsembleIdentity:
-    """Return the identity of a data directory, empty if it has none. Raises OperatorError."""
+    """Return the ensemble identity in a data directory, empty if absent. Raises OperatorError."""
     path = data_dir / IDENTITY_NAME
     try:
         return EnsembleIdentity.parse(path.read_bytes())
@@ -39,8 +38,7 @@ def read(data_dir: Path) -> EnsembleIdentity:
 
 
 def read_or_empty(data_dir: Path) -> EnsembleIdentity:
-    """Return the identity of a data directory, or an empty one if it is missing or unreadable. For
-    backups and repairs, which must work on damaged data."""
+    """Return the ensemble identity in a data directory; an empty one if missing or unreadable."""
     try:
         return read(data_dir)
     except OperatorError:
@@ -48,7 +46,7 @@ def read_or_empty(data_dir: Path) -> EnsembleIdentity:
 
 
 def write(data_dir: Path, identity: EnsembleIdentity) -> None:
-    """Replace the identity of a data directory, durably. Raises OperatorError."""
+    """Replace the ensemble identity in a data directory, durably. Raises OperatorError."""
     path = data_dir / IDENTITY_NAME
     try:
         replace_bytes(path, f"{identity.text()}\n".encode(), sync="content and name", adopted=True)
@@ -59,7 +57,7 @@ def write(data_dir: Path, identity: EnsembleIdentity) -> None:
 
 
 def settle(data_dir: Path) -> EnsembleIdentity:
-    """Give a standalone server's data an ID if it has none. Raises OperatorError."""
+    """Give a standalone server's data an ensemble ID if it has none. Raises OperatorError."""
     identity = read(data_dir)
     if not identity.settled:
         identity = identity.named(new_id(), settled=True)
@@ -68,7 +66,7 @@ def settle(data_dir: Path) -> EnsembleIdentity:
 
 
 def of_snapshot(meta: Mapping[str, object], where: str) -> EnsembleIdentity:
-    """Return the identity in a snapshot's `meta`, empty if it has none. Raises OperatorError."""
+    """Return the ensemble identity in a snapshot's `meta` table, or an empty identity."""
     try:
         return EnsembleIdentity.parse(str(meta.get(META_KEY, "{}")))
     except ValueError as error:

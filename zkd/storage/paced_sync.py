@@ -1,9 +1,5 @@
-"""Paced syncs of many pages, which do not hold up the syncs of other files.
-
-A disk serves all files together: the log's sync of a few KB, for which clients wait, is as slow as
-a sync of 40 MB that is ahead of it. So flushes and checkpoints write in pieces, with pauses in
-between, and their final sync has little left to do.
-"""
+"""Writes a file's dirty pages in pieces with pauses, so that its sync does not delay others. The
+log's sync of a few KB, for which clients wait, is as slow as a sync of 40 MB ahead of it."""
 
 from __future__ import annotations
 
@@ -17,23 +13,22 @@ from typing import Final
 
 PIECE_BYTES: Final = 256 << 10
 WRITTEN_S: Final = 0.0001
-"""A piece that was written in less time had no dirty pages, and needs no pause."""
+"""The write time below which a piece of a file is taken to have been clean and needs no pause."""
 WRITE_AND_WAIT: Final = 7
-"""The flags of sync_file_range(2)."""
+"""The flags that make sync_file_range(2) write a range and wait for its completion."""
 PAUSE_MAX_S: Final = 0.1
-"""The longest pause. A piece can seem to take hours if this process was suspended."""
+"""The longest pause between two written pieces; a suspended process could compute hours."""
 UNSUPPORTED: Final = (errno.ENOSYS, errno.EPERM, errno.EINVAL, errno.ESPIPE)
 _libc = ctypes.CDLL(None, use_errno=True)
 
 Patience = Callable[[], float]
-"""Returns the length of the next pause, as a share of the time that the last piece took. At 0 or
-below, the rest is left to the sync, because a caller is waiting."""
+"""A function that returns the pause before the next piece is written, as a share of the last
+piece's write time. Zero or less means that a caller is waiting: sync the rest at once."""
 
 
 def write_back(fd: int, begin: int, end: int, patience: Patience) -> None:
-    """Write the dirty pages between two offsets of a file to the disk, in pieces. The caller must
-    still sync, and must treat an OSError as a failed sync: the descriptor reports an error only
-    once."""
+    """Write a file's dirty pages between two offsets to disk, in pieces with pauses. The caller
+    must still sync, and must treat an OSError as a failed sync: Linux reports it only once."""
     write = getattr(_libc, "sync_file_range", None)
     if write is None:
         return

@@ -13,16 +13,14 @@ MIB = 1024 * KIB
 
 @dataclass(frozen=True)
 class StorageSettings:
-    """The settings of the engine. Sizes are bytes, times are seconds."""
+    """The settings of the log and the tree file. Sizes are bytes, times are seconds."""
 
     commit_on_append: bool = True
-    """Whether a durable transaction is also committed, as on a standalone server. In an ensemble,
-    `Engine.commit` commits."""
+    """Whether a durable transaction counts as committed at once, as on a standalone server."""
     autocreate: bool = True
-    """Whether an empty database is created if none exists (db.autocreate). If False, this requires
-    the file `initialize` in dataDir, which is then removed."""
+    """Whether a server may start without data even if dataDir has no file `initialize`."""
     must_exist: bool = False
-    """Whether this server has already served, so that missing data must have been removed."""
+    """Whether missing data files are an error, because this server has already been serving."""
     create_folders: bool = True
     """Whether a missing dataDir or dataLogDir is created (zookeeper.datadir.autocreate)."""
     trust_empty: bool = False
@@ -34,30 +32,30 @@ class StorageSettings:
     before_giving_up: Callable[[int, int], None] | None = field(
         default=None, compare=False, repr=False
     )
-    """Called with `GivenUp.end` and `GivenUp.promised` just before the log is shortened."""
+    """A callback before a damaged log is cut; takes the new last zxid and the last durable one."""
     configuration: str = ""
     """The ensemble's configuration, for /zookeeper/config. "" leaves that znode unchanged."""
     configuration_version: int = 0
-    """The version of `configuration`."""
+    """The version of the ensemble's configuration in /zookeeper/config."""
     rank: Callable[[], tuple[int, int]] | None = field(default=None, compare=False, repr=False)
-    """Returns this member's rank and the number of members, which determine its slots (stagger.py).
-    A reconfiguration may change both at any time. None for a standalone server."""
+    """Returns this member's position among the members, and their number, so that they can take
+    turns at heavy disk work. A reconfiguration may change both. None for a standalone server."""
     tree: TreeSettings = field(default_factory=TreeSettings)
     """The settings that tell whether a znode's ephemeralOwner is a session or a TTL."""
     flush_interval_s: float = 2.0
-    """The age of the oldest unflushed transaction at which the tree is flushed."""
+    """The longest that a committed transaction waits to be written to the tree file."""
     flush_count: int = 50_000
-    """The number of changed znodes at which the tree is flushed earlier."""
+    """The number of changed znodes in memory at which they are written to the tree file."""
     flush_bytes: int = 32 * MIB
-    """The memory of unflushed changes at which the tree is flushed earlier."""
+    """The bytes of changes in memory at which they are written to the tree file."""
     log_wal_bytes: int = 32 * MIB
     """The size to which the log's WAL grows, and at which it is checkpointed and reused."""
     tree_wal_bytes: int = 16 * MIB
     """The size of the tree's WAL at which it is checkpointed."""
     tree_cache_bytes: int = 8 * MIB
-    """Page cache of the tree's writer."""
+    """The size of SQLite's page cache for the connection that writes the tree file."""
     log_cache_bytes: int = 2 * MIB
-    """Page cache of the log's writer."""
+    """The size of SQLite's page cache for the connection that writes the log."""
     purge: bool = True
     """Whether old rows are removed from the log."""
     log_retain: int = 100_000

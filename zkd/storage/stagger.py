@@ -2,9 +2,7 @@
 
 All members get the same transactions, so they would flush, checkpoint and take snapshots together,
 and the whole quorum would be slow at once. Unix time is therefore divided into cycles of one slot
-for each member, in the order of their IDs. This needs no messages, only clocks that agree to a
-fraction of a slot. No state is kept, so a clock that jumps moves the next slot by less than a
-cycle.
+for each member, in the order of their IDs. The clocks must agree to a fraction of a slot.
 
     work              starts                          does not wait if
     tree flush        in its slot of a 2 s cycle      the memory limit or snapCount is reached
@@ -18,20 +16,19 @@ from __future__ import annotations
 from typing import Final
 
 OPEN_SHARE: Final = 0.5
-"""The first part of a slot, in which work may begin. The rest is left for the work to finish."""
+"""The share of a member's time slot in which heavy work may begin; the rest is for finishing."""
 
 
 def wait_for_slot(rank: int, members: int, slot_s: float, now: float) -> float:
-    """Return the seconds from the Unix time `now` until the member of this rank (from 0) may begin
-    its work. The result is less than `members * slot_s`. It is 0.0 in the first half of the
-    member's slot, for a standalone server, and if `slot_s` is 0."""
+    """Return the seconds from Unix time `now` until member `rank` (from 0) has its turn for heavy
+    work. Turns last `slot_s`; the result is 0.0 in the first half of one, or without turns."""
     since = since_slot(rank, members, slot_s, now)
     return 0.0 if since <= slot_s * OPEN_SHARE else members * slot_s - since
 
 
 def since_slot(rank: int, members: int, slot_s: float, now: float) -> float:
-    """Return the seconds from the last start of this member's slot to the Unix time `now`; 0.0 for
-    a standalone server, and if `slot_s` is 0."""
+    """Return the seconds since member `rank` last began its turn for heavy work, at Unix time
+    `now`. Turns last `slot_s`; the result is 0.0 for a standalone server, and if `slot_s` is 0."""
     if members < 2 or slot_s <= 0:
         return 0.0
     return (now - rank * slot_s) % (members * slot_s)

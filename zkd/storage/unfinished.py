@@ -25,8 +25,8 @@ _FLAGS: Final = os.O_NOFOLLOW | os.O_NONBLOCK
 
 @contextmanager
 def claimed(path: Path) -> Iterator[None]:
-    """Protect a temporary file, and the files whose names begin with its name, from
-    `remove_abandoned`. Waits for another process that has claimed the same path. Raises OSError."""
+    """Within the block, keep `path` and files whose names begin with it from being removed as
+    abandoned. Waits while another process holds the same path. Raises OSError."""
     lock = path.with_name(path.name + LOCK_SUFFIX)
     while True:
         with open_descriptor(lock, os.O_RDWR | os.O_CREAT | _FLAGS, 0o600) as descriptor:
@@ -45,8 +45,8 @@ def claimed(path: Path) -> Iterator[None]:
 
 
 def remove_abandoned(folder: Path, temporary: re.Pattern[str]) -> list[Path]:
-    """Remove the temporary files that no process has claimed, and return their paths. `temporary`
-    matches the name that a writer claims. Raises OSError."""
+    """Remove the temporary files that killed processes have left, and return their paths.
+    `temporary` matches the start of such a file's name. Raises OSError."""
     groups: dict[str, list[Path]] = defaultdict(list)
     with suppress(FileNotFoundError):
         for name in os.listdir(folder):  # noqa: PTH208  a Path for each name is slow

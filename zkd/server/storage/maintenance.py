@@ -1,15 +1,10 @@
-"""The storage process's work on its files while it does not serve.
+"""The storage process's work on its files before and after its main loop.
 
-Before the engine opens, it runs a restore that was requested from the running server:
-
-    admin       writes the snapshot to restore-ID.pending
-    supervisor  stops the front-ends, the peer and storage, and starts them again
-    storage     creates its files from the snapshot, removes it, and reports the result when asked
-
-If the restore fails, the server continues with its old data. An interrupted restore is repeated.
-
-At startup, a standalone server also gives its data an identity, which members get from an election.
-After the main loop, the process saves data files that were removed or moved under it.
+Before the loop, the process runs any restore that was requested while the server ran: the admin
+process has written the snapshot to restore-ID.pending, and the supervisor has restarted the
+front-ends, the peer and storage. A failed restore leaves the old data; an interrupted one is
+repeated. A standalone server also gives its data an ensemble ID, which members get by election.
+After the loop, the process rewrites data files that were removed or moved while open.
 """
 
 from __future__ import annotations
@@ -41,19 +36,18 @@ ALIVE_EVERY_S: Final = 0.5
 """The interval between signs of life to the supervisor during a restore."""
 
 RETRY_S: Final = 1.0
-"""The pause after a failed attempt to save lost files, for example on a full disk."""
+"""The pause before retrying a failed rewrite of removed data files, as on a full disk."""
 ASK_AGAIN_S: Final = 5.0
 """The pause between two requests to the supervisor for a restart: one may be lost."""
 POLL_S: Final = 0.02
-"""The interval between reads of the control channel during those pauses."""
+"""The interval between checks for the supervisor's stop order while waiting for a retry."""
 
 
 def run_pending_restores(
     config: Config, settings: StorageSettings, log: Log, alive: Callable[[], None]
 ) -> dict[str, Any]:
-    """Run the pending restores. Call this before the engine is opened. Returns the result of the
-    last one, as {"ident", "zxid", "before"} or {"ident", "error"}, or {} if none was pending. Calls
-    `alive` regularly."""
+    """Restore from each restore-ID.pending in dataDir, before the engine opens. Returns the last
+    result, {"ident", "zxid", "before"} or {"ident", "error"}, or {} if no restore was pending."""
     if (config.data_dir / JOURNAL).exists():
         from zkd.storage.snapshots.restore import roll_back_interrupted
 
@@ -118,8 +112,8 @@ def _restore(
 
 
 def seal_before_fork(config: Config) -> None:
-    """If a standalone server starts on a member's data, complete their history, because the fork
-    begins a new timeline. This process must not have the databases open."""
+    """If a standalone server starts on an ensemble member's data, copy the rest of the log to the
+    history archive before a new timeline begins. The databases must not be open in this process."""
     with suppress(OperatorError):  # `settle_identity` reports it
         if _is_of_member(config.data_dir, identity.read(config.data_dir)):
             from zkd.ops.archive.recording import seal_history
@@ -133,12 +127,9 @@ def _is_of_member(data_dir: Path, ensemble: EnsembleIdentity) -> bool:
 
 
 def settle_identity(data_dir: Path, epoch: int, log: Log) -> None:
-    """Give a standalone server's data an ID. A member's data become a fork, because the other
-    members continue under the old ID with the same zxids. `epoch` is the accepted epoch.
-
-    If the disk is too full, the server starts anyway and tries again at its next start. Raises
-    OperatorError if the identity is damaged.
-    """
+    """Give a standalone server's data an ensemble ID. Data from an ensemble member gets a new ID,
+    because the other members reuse the same zxids under the old one. `epoch` is the accepted epoch.
+    A failed write is retried at the next start; a damaged ID file raises OperatorError."""
     before = identity.read(data_dir)
     try:
         if _is_of_member(data_dir, before):
@@ -151,8 +142,8 @@ def settle_identity(data_dir: Path, epoch: int, log: Log) -> None:
 
 
 def save_lost_files(engine: Engine, child: Child, log: Log) -> None:
-    """Write the open files to their original paths, then ask for a restart of the processes, which
-    still read the lost files. Returns when the supervisor orders a stop."""
+    """Rewrite the open data files that were removed or moved, then ask the supervisor to restart
+    the processes, which still read the old files. Returns when the supervisor orders a stop."""
     began = time.monotonic()
     lost = engine.lost()
     log.error(

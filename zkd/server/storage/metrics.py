@@ -1,4 +1,4 @@
-"""The metrics of the storage process. Batches are recorded after their reply and counted later."""
+"""The metrics of the storage process."""
 
 from __future__ import annotations
 
@@ -30,20 +30,17 @@ if TYPE_CHECKING:
     from zkd.telemetry.logs import Log
 
 BATCHES_MAX: Final = 64
-"""The number of batches that are recorded before they are counted."""
+"""The maximum number of log commits whose timings are buffered before they enter the metrics."""
 TICK_S: Final = 0.25
 """The length of one sampling period for the most written paths."""
 TREND_S: Final = 3600.0
 TREND_STEP_S: Final = 60.0
-"""The free disk space is recorded at this interval, and its trend is taken over TREND_S."""
+"""The interval between samples of the free disk space, from which a full disk is predicted."""
 
 
 class StorageMetrics(Metrics):
-    """The metrics of the storage process.
-
-    The stages of Apache ZooKeeper's SyncRequestProcessor are a single stage here: a batch waits for
-    the previous batch, and each of its transactions takes as long as the batch's commit.
-    """
+    """The metrics of the storage process. Apache ZooKeeper's SyncRequestProcessor metrics are
+    derived from batches: each transaction takes as long as its batch's commit to the log."""
 
     def __init__(self, config: Config, log: Log, engine: Engine, exposed: ExposedFiles) -> None:
         super().__init__("storage")
@@ -55,7 +52,7 @@ class StorageMetrics(Metrics):
         transactions, the age of the first one in ms, the last zxid, and the monotonic end time."""
         self._marks = {"append": Marks(), "durable": Marks()}
         self._took_ms = 0
-        """The duration of the previous commit, the longest that a batch can have queued."""
+        """The duration of the previous log commit, which bounds the next batch's time in queue."""
         self.stalls = Stalls(self, config, log)
         self._flushes = 0
         self._free: dict[Path, deque[tuple[float, int]]] = {path: deque() for path in self._folders}
@@ -74,9 +71,9 @@ class StorageMetrics(Metrics):
         self._samples = config.metrics_sampling
         self._shares, self._pace = Shares(self._paths), Pace()
         self._unsampled = self._gap = 0
-        """The transactions since the last sample, and the number at which the next is taken."""
+        """The number of transactions since their paths were last sampled, and until the next."""
         self._in_tick = 0
-        """The number of transactions in this tick, up to its last sample."""
+        """The number of transactions in this sampling period, up to its last sample."""
         self._tick_began = -math.inf
         self.gauge_set("zkd_top_path_writes", lambda: self._paths.top(time.monotonic()))
         self.gauge_set("zkd_top_path_writes_rate", lambda: self._paths.rates(time.monotonic()))
@@ -95,7 +92,7 @@ class StorageMetrics(Metrics):
     # -- recording-----------------------------------------------------------------------------
 
     def appended(self, batch: list[tuple[Any, ...]], took_s: float) -> None:
-        """Record a batch after its commit, which took `took_s`, and its announcement."""
+        """Record a batch of transactions whose commit to the log took `took_s` seconds."""
         prepared_ms = time_of(batch[0][BODY])
         late_ms = max(0, int(time.time() * 1000) - prepared_ms)
         now = time.monotonic()
@@ -119,7 +116,7 @@ class StorageMetrics(Metrics):
         self._top_log.look(now)
 
     def _sample(self, batch: list[tuple[Any, ...]], now: float) -> None:
-        """Pick a few transactions of a batch to represent all since the last sample."""
+        """Sample a few written paths of a batch, to stand for all writes since the last sample."""
         picks, offset = self._pace.picks(len(batch)), random()
         places = [min(int((n + offset) * len(batch) / picks), len(batch) - 1) for n in range(picks)]
         self._shares.picked([self._pick(batch[place]) for place in places])
@@ -136,7 +133,7 @@ class StorageMetrics(Metrics):
         return ()
 
     def tree_changed(self) -> None:
-        """Record the duration of a flush, if one caused the tree's new version."""
+        """Record the duration of the last flush to the tree file, unless already recorded."""
         tree = self._engine.tree
         if tree.flushes != self._flushes:
             self._flushes = tree.flushes
@@ -144,7 +141,7 @@ class StorageMetrics(Metrics):
             self.summary("snapshottime").add(round(tree.flush_s * 1000))
 
     def _count(self) -> None:
-        """Add the recorded batches to the metrics."""
+        """Add the buffered timings and sizes of log commits to the metrics."""
         batches, self._batches = self._batches, []
         if not batches:
             return
@@ -173,15 +170,13 @@ class StorageMetrics(Metrics):
         self._propagation.add_batches(late_ms, sizes)
 
     def steps(self, zxids: list[int]) -> dict[int, dict[str, float]]:
-        """Return when these transactions were appended and became durable, for the report of a slow
-        request. A zxid that is no longer known has no times."""
+        """Return when each known zxid was appended and became durable, to explain slow requests."""
         self._count()
         return known(self._marks, zxids)
 
     # -- reporting-----------------------------------------------------------------------------
 
     def dump(self) -> Dump:
-        """Return the current values of all metrics."""
         self._count()
         return super().dump()
 
@@ -196,7 +191,7 @@ class StorageMetrics(Metrics):
         super().reset()
 
     def _sequence(self) -> dict[str, int]:
-        """Return the path and value of the highest creation counter; empty if none is known."""
+        """Return {parent path: value} for the highest sequential-znode counter, if known."""
         path, counter = self._engine.tree.counters.highest()
         return {path: counter} if path else {}
 
@@ -218,9 +213,8 @@ class StorageMetrics(Metrics):
 
 
 def seconds_left(samples: deque[tuple[float, int]], now: float, free: int) -> float | None:
-    """Return how long `free` bytes last at the rate of the last hour, or None if the samples cover
-    too short a time or the space is not shrinking. `samples` are (time in s, free bytes); older
-    ones are removed."""
+    """Return the seconds until `free` bytes are used up at the last hour's rate; None if unknown or
+    never. `samples` are (time in s, free bytes); those older than an hour are removed."""
     while samples and now - samples[0][0] > TREND_S:
         samples.popleft()
     if not samples or now - samples[0][0] < TREND_STEP_S or samples[0][1] <= free:

@@ -1,17 +1,13 @@
 """The main loop of the storage process, and its handlers of bus messages.
 
-    peer -- TXNS --> _receive: collects all transactions that have arrived into one batch
-                     _append: one commit of the log, one fsync
-                     Subscribers.announce -- DURABLE --> front-ends, peer
-                     _work, in short slices: folds transactions into the tree, purges the log,
-                     and starts flushes and checkpoints, which run in threads
+The loop appends all waiting transactions (TXNS) to the log with one fsync, and announces DURABLE.
+Between batches, it updates the tree file and purges the log in short slices.
 
-On a standalone server, a durable transaction is committed. In an ensemble, the peer reports commits
-(COMMITTED) and orders changes of the history: new epochs, a truncation, or the installation of a
-snapshot. Each order is answered when it and everything before it is durable.
+On a standalone server, a durable transaction is committed. In an ensemble, the peer sends
+COMMITTED, and orders new epochs, a truncation, or the installation of a snapshot. Each order is
+answered when it and everything before it is durable.
 
-After an append has failed on a full disk, nothing is accepted until the peer opens the next
-incarnation. Messages of an older incarnation are dropped.
+After an append has failed on a full disk, nothing is accepted until the next incarnation.
 """
 
 from __future__ import annotations
@@ -64,23 +60,22 @@ if TYPE_CHECKING:
     from zkd.server.child import Child
 
 UPKEEP_EVERY_S: Final = 0.02
-"""The interval of `_upkeep`, which is also the longest wait for a message."""
+"""The interval between the main loop's periodic checks, and its longest wait for a message."""
 WORK_EVERY_S: Final = 0.001
 """The interval between slices of background work while messages keep arriving."""
 REST_S: Final = 0.005
-"""The interval after a slice that left no background work to do."""
+"""The delay before the next slice of background work, if the last slice left nothing to do."""
 SLICE_S: Final = 0.0003
 """The maximum duration of a slice of background work, which a write may have to wait for."""
 PAUSE_S: Final = 0.001
-"""The wait for a message between two slices. The scheduler lets a process that never sleeps keep
-its core for milliseconds, and the peer or a front-end may be waiting for that core. (epoll counts
-whole milliseconds.)"""
+"""The wait for a message between two slices of background work; epoll's minimum. A process that
+never sleeps keeps its CPU core for milliseconds, while the peer or a front-end may need it."""
 FILES_EVERY_S: Final = 0.25
 """The interval between checks for data files that were removed or moved."""
 REPORT_EVERY_S: Final = 1.0
-"""The interval between reports on the progress of a migration."""
+"""The minimum interval between progress reports while the tree file is converted at startup."""
 TIMES_EVERY_S: Final = 600.0
-"""The interval between calls of `touch_live_files`."""
+"""The interval between updates of the data files' timestamps, so that cleanup jobs spare them."""
 WAL_MEND: Final = (
     "another process was reading the database, or the disk is full; no data was lost, but do not "
     "delete this file, and do not copy the database without it"
@@ -88,7 +83,7 @@ WAL_MEND: Final = (
 
 
 class StorageProcess:
-    """The storage process: its main loop, its messages, and the engine that it drives."""
+    """The process that writes the log and the tree file, driven by messages from the bus."""
 
     def __init__(self, child: Child) -> None:
         self.child = child
@@ -97,7 +92,7 @@ class StorageProcess:
         settings = replace(storage_settings(config), must_exist=child.served)
         self.began = time.monotonic()
         self._reported_at = 0.0
-        """The monotonic time of the last report on the progress of a migration."""
+        """The monotonic time of the last progress report on the tree file's format conversion."""
         self.restored = maintenance.run_pending_restores(config, settings, self.log, child.alive)
         """The result of the restore that ran at the start of this launch; empty if none ran."""
         if not config.distributed:
@@ -123,7 +118,7 @@ class StorageProcess:
         self.accepting = False
         """Whether transactions of the current incarnation are appended to the log."""
         self.committed = 0
-        """The last zxid from COMMITTED, until `_commit` passes it to the engine; otherwise 0."""
+        """The last zxid that the peer has committed and the engine has yet to learn, or 0."""
         self.slow_commits = 0
         self.delay_s = self.poll_s = 0.0
         """The longest wait to fill a batch (flushDelay), and for one more message."""
@@ -135,7 +130,7 @@ class StorageProcess:
         folders = {config.data_dir, config.data_log_dir}
         self.warnings = EarlyWarnings(self.log, folders, self.exposed)
         self.files_at = self.times_at = 0.0
-        """The monotonic times of the next check of the files and the next `touch_live_files`."""
+        """When the data files are next checked, and next get new timestamps (monotonic)."""
         child.on_launches = self.subscribers.forget_ended
         child.on_reload = self._configure
 
@@ -240,7 +235,7 @@ class StorageProcess:
         return more
 
     def _upkeep(self, now: float) -> None:
-        """Read the control channel, check the files, and log early warnings, as each is due."""
+        """Read the supervisor's orders, check the data files, and log warnings, as each is due."""
         child, engine = self.child, self.engine
         child.read_control()
         child.alive(now)
@@ -258,12 +253,8 @@ class StorageProcess:
     # -- appending a batch ---------------------------------------------------------------------
 
     def _receive(self, frame: bytes | memoryview) -> bool:
-        """Handle `frame`, unless it is empty, and all other messages that have arrived.
-
-        Their transactions form one batch, which is appended at the end, or before a message that
-        must follow it. Returns True if a batch reached maxBatchSize: more messages may then be
-        waiting, but the main loop gets a turn first.
-        """
+        """Handle `frame`, unless empty, and all waiting messages, appending their transactions as
+        one batch. Returns True if it stopped at maxBatchSize to give the main loop a turn."""
         batch: list[tuple[Any, ...]] = []
         incarnation = self.engine.incarnation
         deadline = 0.0
@@ -365,7 +356,7 @@ class StorageProcess:
                 self._refuse(str(e))
 
     def _change_history(self, message: EpochsMessage | TruncateMessage | InstallMessage) -> None:
-        """Carry out an order of a member's peer, and answer when the change is durable."""
+        """Set the epochs, truncate the log or install a snapshot, and answer the peer."""
         engine, peer = self.engine, self.subscribers.peer
         assert peer is not None
         if isinstance(message, EpochsMessage):
@@ -445,7 +436,7 @@ class StorageProcess:
             self.metrics.reset()
 
     def _statistics(self, asked: Statistics) -> Reply:
-        """Return the statistics of the storage process (zkd/telemetry/status/answers.py)."""
+        """Answer a query for this process's statistics, with the optional parts requested."""
         engine = self.engine
         answer: dict[str, Any] = {
             "name": self.child.name,

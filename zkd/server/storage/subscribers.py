@@ -1,12 +1,9 @@
 """Notifies the other processes of durable transactions (DURABLE).
 
-On a standalone server, front-ends are notified after each commit of the log, because their clients
-are waiting. The peer only frees memory in response, so it is not woken for each batch.
-
-On a member of an ensemble, the peer is notified after each commit of the log, because it
-acknowledges to the leader. Front-ends are notified only when the tree's file has a new version.
-
-The admin process is notified at intervals, of the committed zxid instead of the durable one.
+On a standalone server, front-ends are notified after each append, because clients are waiting; the
+peer only frees memory, so it is notified at intervals. In an ensemble, the peer is notified after
+each append, to acknowledge to the leader, and front-ends only when the tree file changes. The admin
+process is notified at intervals, of the committed zxid instead of the durable one.
 """
 
 from __future__ import annotations
@@ -23,13 +20,13 @@ if TYPE_CHECKING:
     from zkd.storage.engine import Engine
 
 PEER_EVERY_S: Final = 0.01
-"""The minimum interval between notifications of a standalone server's peer."""
+"""The minimum interval between DURABLE messages to a standalone server's peer."""
 ADMIN_EVERY_S: Final = 0.1
-"""The minimum interval between notifications of the admin process."""
+"""The minimum interval between DURABLE messages to the admin process."""
 
 
 class Subscribers:
-    """The outboxes to the peer, the front-ends and the admin process."""
+    """Sends the last durable zxid (DURABLE) to the peer, the front-ends and the admin process."""
 
     def __init__(self, bus: Bus, engine: Engine, *, standalone: bool) -> None:
         self._bus = bus
@@ -40,9 +37,9 @@ class Subscribers:
         self._admin: Outbox | None = None
         self._sequence = 0
         self.tree_version = 0
-        """The version of the tree in the last announcement."""
+        """The tree file's version (`Engine.tree_version`) at the last DURABLE announcement."""
         self._peer_is_behind = False
-        """Whether there is an announcement that the peer has not been sent."""
+        """Whether the peer has yet to be sent the latest DURABLE message."""
         self._peer_at = 0.0
         self._admin_zxid = -1
         """The last committed zxid that was sent to the admin process."""
@@ -59,7 +56,7 @@ class Subscribers:
         return self.peer
 
     def join(self, name: str, launch: int) -> None:
-        """Subscribe a launch of a front-end or of the admin process."""
+        """Subscribe a launch of a front-end or of the admin process to DURABLE messages."""
         if name == "admin":
             if self._admin is not None:
                 if self._admin.launch >= launch:
@@ -77,8 +74,7 @@ class Subscribers:
         self.announce()
 
     def forget_ended(self, launches: dict[str, int]) -> None:
-        """Close the outboxes to processes that have been restarted; those subscribe again.
-        `launches` has the current launch number of each process."""
+        """Unsubscribe restarted processes, given the current launch of each process by name."""
         if self._admin is not None and launches.get("admin", 0) > self._admin.launch:
             self._admin.close()
             self._admin = None
@@ -90,7 +86,7 @@ class Subscribers:
     # -- notifications -------------------------------------------------------------------------
 
     def begin_incarnation(self) -> None:
-        """Restart the sequence numbers of announcements, and send the first one."""
+        """Restart the sequence numbers of DURABLE messages, and send the first one."""
         self._sequence = 0
         self.announce()
 

@@ -1,9 +1,8 @@
-"""Early warnings of the storage process, logged long before anything fails.
+"""Warnings that the storage process logs long before anything fails.
 
-They concern a disk that is filling up, a counter of sequential names that nears 2147483647 (after
-which clients see negative numbers), and files that every user can access. Each is logged when the
-condition worsens; the metrics have the current values (conf/alerts.yaml). A history that falls
-behind the log is also reported here, because its own thread may get no CPU time.
+They cover a disk that is filling up, a sequential-znode counter near overflow, files that every
+user can access, and a history archive that lags behind the log (the archive's own thread may get no
+CPU time to report that). Each is logged when the condition worsens.
 """
 
 from __future__ import annotations
@@ -22,27 +21,27 @@ if TYPE_CHECKING:
 CHECK_EVERY_S = 5.0
 COUNTER_MAX = 0x7FFF_FFFF
 COUNTER_STEPS = (80, 90, 95, 99)
-"""The percentages of COUNTER_MAX at which a warning is logged."""
+"""The percentages of its maximum at which a sequential-znode counter causes a warning."""
 LOW_SHARE = 0.05
 LOW_BYTES_MAX = 1 << 30
-"""A disk is low when its free space is below both LOW_SHARE of its size and this number."""
+"""The free bytes below which a disk causes a warning, unless LOW_SHARE of its size is less."""
 ENOUGH = 1.2
-"""A low disk has recovered when its free space is this many times the low-water mark."""
+"""The multiple of the low-space threshold at which a disk counts as having enough room again."""
 LAG_BYTES = 128 << 20
-"""The backlog at which the history lags, unless half of the purge's limit is smaller."""
+"""The bytes of log not yet copied to the history archive above which a warning is logged."""
 CAUGHT_UP = 4
-"""The history has caught up when its backlog is the threshold of a lag divided by this number."""
+"""The history archive counts as caught up at the warning threshold divided by this number."""
 
 EXPOSED_EVERY_S: Final = 10.0
 
 
 def low_water(total: int) -> int:
-    """Return the free bytes below which a disk of `total` bytes is low."""
+    """Return the free bytes below which a disk of `total` bytes causes a warning."""
     return min(int(total * LOW_SHARE), LOW_BYTES_MAX)
 
 
 class EarlyWarnings:
-    """Logs a warning when a disk, a sequence counter or the history nears its limit."""
+    """Warns of low disk space, a sequential-znode counter near overflow, or a lagging archive."""
 
     def __init__(
         self, log: Log, folders: Iterable[Path], exposed: ExposedFiles | None = None
@@ -55,8 +54,8 @@ class EarlyWarnings:
         self._next = 0.0
 
     def check(self, now: float, counter: tuple[str, int]) -> None:
-        """Check the disks, the file modes and `counter`, at most every CHECK_EVERY_S. `counter` is
-        the path and value of the highest creation counter; `now` is monotonic."""
+        """Check free disk space, file permissions and the highest sequential-znode counter, at most
+        every CHECK_EVERY_S. `counter` is (parent path, value); `now` is monotonic."""
         if now < self._next:
             return
         self._next = now + CHECK_EVERY_S
@@ -78,8 +77,8 @@ class EarlyWarnings:
         self._last_step = (path, step)
 
     def check_history(self, backlog: int, limit: int) -> None:
-        """Log once that the history lags by `backlog` bytes, until it has caught up. The purge
-        waits for the history while the log is smaller than `limit`."""
+        """Warn once if the history archive has too many bytes of log (`backlog`) left to copy.
+        `limit` is the log size above which the purge no longer waits for the archive."""
         mark = min(LAG_BYTES, limit // 2)
         if not self._lags and backlog > mark:
             self._lags = True
@@ -92,7 +91,7 @@ class EarlyWarnings:
             self._lags = False
 
     def check_disk(self, folder: Path, free: int, total: int) -> None:
-        """Log when a disk becomes low, and when it has enough room again."""
+        """Log when a disk's free space falls below the threshold, and when it recovers."""
         mark = low_water(total)
         if not self._low[folder] and free < mark:
             self._low[folder] = True
@@ -106,26 +105,23 @@ class EarlyWarnings:
 
 
 class ExposedFiles:
-    """Finds the server's files that every user of the machine may read or write.
-
-    The server may refuse its next start with such modes, so they are logged at once, with the
-    command that corrects them. `zkd status` shows them by the metric `zkd_exposed_files`.
-    """
+    """Finds and logs the server's files that every user of the machine may read or write. Such
+    permissions can make the server refuse its next start."""
 
     def __init__(self, log: Log, config: Config) -> None:
         self._log = log
         self._config = config
         self._known: dict[str, exposures.Exposure] = {}
-        """The exposures by their correcting command, so the files of a directory count once."""
+        """The permission problems found by the last check, by the command that corrects each."""
         self._next = 0.0
 
     def counts(self) -> dict[str, int]:
-        """Return the nonzero numbers of exposures by kind, "read" or "write". Thread-safe."""
+        """Count the files that every user may "read" or "write", omitting zeros. Thread-safe."""
         kinds = ["write" if exposure.starts else "read" for exposure in self._known.values()]
         return {kind: kinds.count(kind) for kind in kinds}
 
     def check(self, now: float) -> None:
-        """Log new exposures, at most every EXPOSED_EVERY_S. `now` is monotonic."""
+        """Log files that have become accessible to every user, at most every EXPOSED_EVERY_S."""
         if now < self._next:
             return
         self._next = now + EXPOSED_EVERY_S

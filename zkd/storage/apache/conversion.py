@@ -1,15 +1,10 @@
 """Converts between tree files and Apache ZooKeeper's snapshots, in files or after a SNAP packet.
 
-Apache ZooKeeper keeps serving while it writes a snapshot, so the file is fuzzy: it has the tree at
-the zxid in its name, and some later changes. Two things in it may not fit its znodes: the list of
-ACLs, which was written before them, and the usage of quotas.
+Such a snapshot is fuzzy: it has the tree at the zxid in its name, and some later changes. Its list
+of ACLs and its quota usage may therefore disagree with its znodes. The stream after a SNAP packet
+has no header, checksum or length, so only parsing finds its end, which is SIGNATURE.
 
-The stream after a SNAP packet has the sessions, ACLs and znodes of a snapshot, then SIGNATURE. It
-has no header, checksum or length, so only parsing finds its end. All functions hold only a few
-znodes at a time.
-
-Sources: `DataTree.java`, `Learner.java` and `LearnerHandler.java` of Apache ZooKeeper;
-docs/development/storage-formats.md 3 and quorum-protocol.md 3.
+Sources: `DataTree.java`, `Learner.java` and `LearnerHandler.java` of Apache ZooKeeper.
 """
 
 from __future__ import annotations
@@ -45,8 +40,8 @@ from zkd.tree import quota
 from zkd.tree.settings import TreeSettings
 
 UNKNOWN_ACL: Final = acls.encode([(0, "digest", "unknown:unknown")])
-"""The placeholder for an ACL that was first used while the snapshot was written, until a
-transaction sets that ACL again. It grants nothing."""
+"""The ACL, granting nothing, of a znode whose real ACL is missing from a fuzzy snapshot's list.
+Replaying the log sets the real ACL again."""
 GROUP_NODES: Final = 500
 GROUP_BYTES: Final = 1 << 20
 
@@ -69,13 +64,12 @@ def write_tree_file(
     more_sessions: Iterable[tuple[int, int]] = (),
     watched: Callable[[Iterable[NodeRow]], Iterable[NodeRow]] = iter,
 ) -> Path:
-    """Convert a snapshot, or the empty tree if `snapshot` is None, to a tree file in `folder`.
+    """Convert an Apache ZooKeeper snapshot (None: the empty tree) to a tree file in `folder`.
 
-    If `log_follows`, the caller applies the server's log, so the tree is at the zxid where the
-    snapshot was begun, and ACLs and quotas are repaired as the module's docstring describes.
-    Otherwise the znodes are copied as they are, at the zxid where the snapshot was completed.
-    `more_sessions` are (session, timeout in ms). `watched` wraps the znodes, for a progress bar.
-    Returns the path of the file. Raises OperatorError and apsw errors.
+    `log_follows` means that the caller will replay the log: the tree gets the zxid at which the
+    snapshot began, missing ACLs get a placeholder, and quota usage is recounted. Otherwise the tree
+    gets the zxid at which the snapshot ended. `more_sessions` are (session, timeout in ms).
+    `watched` wraps the znodes, for a progress bar. Raises OperatorError and apsw errors.
     """
     with GenerationWriter(folder, 0, os.urandom(16), settings) as writer:
         if snapshot is None:
@@ -108,10 +102,8 @@ def _last_zxid(reader: SnapshotReader, path: Path) -> int:
 
 
 def write_nodes(writer: GenerationWriter, nodes: Iterable[NodeRow]) -> int:
-    """Write the znodes, with the usage of each quota counted from them; returns their number.
-
-    Raises OperatorError if a path occurs twice.
-    """
+    """Write the znodes to a new tree file, recounting the usage of each quota, and return their
+    number. Raises OperatorError if a path occurs twice."""
     usages: list[tuple[str, str, bytes, bytes | None]] = []
 
     def others() -> Iterator[NodeRow]:
@@ -145,8 +137,8 @@ def _groups(nodes: Iterator[NodeRow]) -> Iterator[list[NodeRow]]:
 
 
 def write_stream(file: Writable, reader: TreeReader) -> int:
-    """Write the tree that `reader` holds, and return the number of nodes. The receiver computes new
-    checksums, so a damaged row ends the stream with RowDamaged."""
+    """Write the tree as the stream that follows a SNAP packet, and return the number of znodes. A
+    damaged row raises RowDamaged, because the receiver would give it a valid checksum."""
     sink = SummingWriter(file)
     count = write_tree(
         sink, reader.nodes(), sessions=reader.sessions(), acl_lists=reader.acl_lists()
@@ -158,7 +150,7 @@ def write_stream(file: Writable, reader: TreeReader) -> int:
 
 @dataclass(frozen=True)
 class StreamEnd:
-    """The result of reading a stream."""
+    """The result of reading the snapshot that follows a leader's SNAP packet."""
 
     nodes: int
     size: int
@@ -170,11 +162,9 @@ class StreamEnd:
 def read_stream(
     file: Readable, writer: GenerationWriter, *, limit: int = DEFAULT_LIMIT
 ) -> StreamEnd:
-    """Read a SNAP stream into a new generation, which the caller then finishes at the SNAP's zxid.
-
-    Raises FormatError if the stream is truncated, is malformed, or has a string or buffer longer
-    than `limit`, and OperatorError for a duplicate path. The caller must then abandon the writer.
-    """
+    """Read the snapshot that follows a SNAP packet into `writer`, which the caller then finishes,
+    or abandons on an error. Raises FormatError for a malformed stream or a field longer than
+    `limit` bytes, and OperatorError for a duplicate path."""
     advice = f"this server accepts {limit} bytes; set jute.maxbuffer as on the other servers"
     source = SummingReader(file, "the snapshot from the leader", limit, advice)
     try:

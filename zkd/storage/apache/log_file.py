@@ -1,10 +1,7 @@
-"""Reads and writes Apache ZooKeeper's transaction logs, the files `version-2/log.ZXID`.
+"""Reads and writes Apache ZooKeeper's transaction logs, `version-2/log.ZXID` (`FileTxnLog.java`).
 
-A file has a header, then records of checksum, length, transaction and END_OF_RECORD, then zeros as
-padding. Apache ZooKeeper writes no snapshot when it stops, so its latest transactions are only in
-these files. They are beside the snapshots, unless dataLogDir is another directory.
-
-Source: `FileTxnLog.java` of Apache ZooKeeper.
+A file has a header, then records of checksum, length, transaction and END_OF_RECORD, then zeros.
+Apache ZooKeeper writes no snapshot when it stops, so its latest transactions are only here.
 """
 
 from __future__ import annotations
@@ -51,7 +48,7 @@ class LogDamaged(OperatorError):
 
 
 class Flaw(Enum):
-    """The damage of a record."""
+    """The ways in which a record of an Apache ZooKeeper log can be damaged."""
 
     TORN = auto()
     """The record lacks its end, as after a crash during the write."""
@@ -153,7 +150,7 @@ def write_txn_log(file: Writable, bodies: Iterable[bytes]) -> None:
 
 
 def newest_snapshot(folder: Path) -> Path | None:
-    """Return the last snapshot that the server of this dataDir has written."""
+    """Return the snapshot with the highest zxid in an Apache ZooKeeper dataDir, if any."""
     snapshots = [path for path in (folder / FOLDER).glob("snapshot.*") if zxid_of(path.name) >= 0]
     return max(snapshots, key=lambda path: zxid_of(path.name), default=None)
 
@@ -173,11 +170,8 @@ def refuse_folders(data_dir: Path, log_dir: Path) -> None:
 
 
 def rows_above(snapshot: Path, zxid: int) -> Iterator[tuple[int, bytes]]:
-    """Yield (zxid, body) of the transactions above `zxid` from the log files beside a snapshot.
-
-    Yields nothing if the snapshot is not in a `version-2` directory. Raises OperatorError if it is,
-    but the log is elsewhere or has a gap.
-    """
+    """Yield (zxid, body) above `zxid` from the log files beside a snapshot; nothing if it is
+    outside a `version-2` directory. Raises OperatorError if the log is elsewhere or has a gap."""
     if snapshot.parent.name != FOLDER:
         return
     if not log_files(snapshot.parent, zxid):
@@ -194,10 +188,8 @@ def rows_above(snapshot: Path, zxid: int) -> Iterator[tuple[int, bytes]]:
 def logged_above(
     folder: Path, zxid: int, warn: Callable[[str], None] = lambda text: None
 ) -> Iterator[tuple[int, bytes]]:
-    """Yield (zxid, body) of the transactions above `zxid` in the log files of a directory.
-
-    `warn` is called if the last file ends with a part of a record. Raises LogDamaged.
-    """
+    """Yield (zxid, body) of the transactions above `zxid` in the log files of a directory. Calls
+    `warn` if the last file ends with an incomplete record. Raises LogDamaged."""
     last = zxid
     logs = log_files(folder, zxid)
     for path in logs:

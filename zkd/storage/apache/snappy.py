@@ -21,7 +21,7 @@ BLOCK_MAX = 512 << 20
 LENGTH_BYTES_MAX = 5
 READ_BYTES = 1 << 20
 BLOCK_BYTES = 32 << 10
-"""How many bytes are compressed at a time, as snappy-java does."""
+"""The number of uncompressed bytes in each block that is written, as in snappy-java."""
 VERSION = 1
 
 
@@ -34,7 +34,7 @@ class SnappyCutOff(SnappyError, EOFError):
 
 
 def decode_block(block: bytes) -> bytes:
-    """Decode one raw block."""
+    """Decompress one raw snappy block. Raises SnappyError."""
     try:
         return _decode(block)
     except IndexError as e:
@@ -86,7 +86,7 @@ def _decode(block: bytes) -> bytes:
 
 
 def _copy(out: bytearray, offset: int, size: int) -> None:
-    """Append `size` bytes from `offset` before the end, which may overlap what is appended."""
+    """Append to `out` a copy of `size` bytes from `offset` before its end; the two may overlap."""
     if not 0 < offset <= len(out):
         raise SnappyError(f"a copy refers {offset} bytes back, but only {len(out)} are available")
     start = len(out) - offset

@@ -71,16 +71,13 @@ class EndsTooEarly(FormatError):
 
 
 class SummingReader:
-    """A buffered reader that keeps the Adler-32 of all consumed bytes.
-
-    The file's `read` may return fewer bytes than requested, and must return b"" at the end.
-    """
+    """A buffered reader of Jute fields that keeps the Adler-32 of all consumed bytes."""
 
     def __init__(
         self, file: Readable, name: str, field_max: int = FIELD_MAX, advice: str = ""
     ) -> None:
-        """`field_max` is the longest string or buffer that is accepted. `advice` is added to the
-        error for a longer one."""
+        """Read `file`, called `name` in errors. A string or buffer longer than `field_max` bytes is
+        an error, to whose message `advice` is added."""
         self._advice = advice
         self._file = file
         self.name = name
@@ -195,10 +192,8 @@ def read_acls(source: SummingReader) -> dict[int, bytes | None]:
 def read_nodes(
     source: SummingReader, lists: Mapping[int, bytes | None], unknown_acl: bytes | None = None
 ) -> Iterator[NodeRow]:
-    """Yield a snapshot's znodes, parents first, with numChildren 0 in every stat.
-
-    A znode whose ACL is not in `lists` gets `unknown_acl`. If that is None, FormatError is raised.
-    """
+    """Yield a snapshot's znodes, parents first, with numChildren 0. A znode whose ACL ID is not in
+    `lists` gets `unknown_acl`, or raises FormatError if `unknown_acl` is None."""
     while True:
         path = source.text()
         if path == "/":
@@ -224,17 +219,13 @@ class ZxidDigest:
 
 
 class SnapshotReader:
-    """Reads a snapshot. `sessions` is available at once; `digest` and `last_zxid` after `nodes` has
-    been exhausted.
-
-    Raises FormatError with the offset. The checksum follows the znodes, so the caller must not
-    trust them before `nodes` has ended.
-    """
+    """Reads an Apache ZooKeeper snapshot; raises FormatError. The checksum follows the znodes, so
+    they can be trusted, and `digest` and `last_zxid` are set, only after `nodes` is exhausted."""
 
     def __init__(
         self, file: BinaryIO, name: str = "snapshot", *, unknown_acl: bytes | None = None
     ) -> None:
-        """Read the header, the sessions and the ACLs. `unknown_acl` is as in `read_nodes`."""
+        """Read the header, the sessions and the ACLs. `unknown_acl` replaces any unlisted ACL."""
         self._unknown_acl = unknown_acl
         self._source = source = SummingReader(file, name)
         magic, _, _ = _HEADER.unpack(source.take(_HEADER.size))
@@ -246,11 +237,10 @@ class SnapshotReader:
         self.digest: ZxidDigest | None = None
         """The tree's digest; None if the file has none or `nodes` has not ended."""
         self.last_zxid: int | None = None
-        """The zxid at which the snapshot was completed; None if the file lacks it or `nodes` has
-        not ended."""
+        """The zxid at which the snapshot ended; None if absent or until `nodes` is exhausted."""
 
     def nodes(self) -> Iterator[NodeRow]:
-        """Yield the znodes as `read_nodes` does, then read the rest of the file. Call only once."""
+        """Yield the znodes, parents first, then verify the checksums. Call this only once."""
         source = self._source
         yield from read_nodes(source, self._acls, self._unknown_acl)
         self._seal()
@@ -336,7 +326,7 @@ def write_tree(
     sessions: Mapping[int, int],
     acl_lists: Iterable[bytes | None],
 ) -> int:
-    """Write sessions, ACLs and znodes (see `write_snapshot`). Returns the number of znodes."""
+    """Write the sessions, ACLs and znodes of a snapshot, and return the number of znodes."""
     sink.put(_INT.pack(len(sessions)))
     for session, timeout in sessions.items():
         sink.put(_SESSION.pack(session, timeout))

@@ -1,11 +1,11 @@
-"""Consistency checks between a server's log, mark and tree, for startup and `zkd check`.
+"""Checks that the log, the tree file and the mark file (a record of what was durable) agree.
 
-    purged_to <= T <= end of the log         the log's rows above T are those the tree lacks
-    end >= what the mark claims              else something durable is missing
-    T >= the mark's tree_synced              else the tree's file was damaged, or copied earlier
+    last purged zxid <= tree file's zxid <= end of the log
+    end of the log >= the mark file's zxid           else durable transactions are missing
+    tree file's zxid >= the mark file's tree_synced  else the tree file is damaged or an old copy
 
-The functions are pure. While the server runs, the caller must read the values in the order mark,
-meta, T, end, so that concurrent writes cannot make them look inconsistent.
+While the server runs, the caller must read the mark file, the log's `meta`, the tree file's zxid
+and the log's end in this order, so that concurrent writes cannot make them look inconsistent.
 """
 
 from __future__ import annotations
@@ -57,8 +57,8 @@ def tree_fault(meta: LogMeta, tree_zxid: int, generation: int, claims: MarkClaim
 def was_copied_before_tree(
     meta: LogMeta, end: int, tree_zxid: int, claims: MarkClaims | None
 ) -> bool:
-    """Whether the log and the mark agree, but the tree is ahead of both, as in a copy of a running
-    server's files. A log that has lost its end would be behind its mark."""
+    """Whether the tree file is ahead of a log that has everything recorded as durable (`claims`).
+    That indicates a copy of a running server's files, not a log that has lost its end."""
     agree = claims is not None and claims.cut == meta.cut and not missing(meta, end, 0, claims)[0]
     return agree and tree_zxid > end
 

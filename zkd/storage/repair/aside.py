@@ -1,10 +1,8 @@
 """Moves a server's files aside and back atomically, even across a crash.
 
 A restore moves the files that it replaces into a subdirectory `replaced-DATE-TIME` of each
-directory that has some. These subdirectories have the same name and form a *set*. An undo moves the
-current files into `undone-DATE-TIME`, and moves the replaced files back. The list of moves is first
-written to JOURNAL, which is removed when all are done. A start or restore that finds the journal
-rolls the moves back.
+directory that has some; an undo uses `undone-DATE-TIME`. Subdirectories of one name form a *set*.
+The moves are listed in JOURNAL until all are done. A start or restore that finds it rolls back.
 """
 
 from __future__ import annotations
@@ -22,14 +20,14 @@ from zkd.base.system.files import replace_bytes, sync_file, sync_folder
 from zkd.storage.files import SNAPSHOTS_NAME
 
 JOURNAL: Final = "restore-moves.json"
-"""In dataDir: the list of the moves in progress."""
+"""The file in dataDir that lists the renames in progress, for a rollback after a crash."""
 REPLACED, UNDONE, FOUND = "replaced", "undone", "found"
-"""The kinds of set: files that a restore has replaced, files that an undo has replaced, and foreign
-files that had taken the names of open ones."""
+"""The name prefixes of subdirectories for files that a restore has replaced, files that an undo has
+replaced, and foreign files that were found under the names of open ones."""
 RESCUED: Final = "rescued"
-"""The kind of set with a member's tree before a leader's snapshot replaced it (saving.py)."""
+"""The name prefix of a subdirectory with a copy of a tree that a leader's snapshot replaced."""
 ABOUT: Final = "about.json"
-"""In each directory of a set: the `common_zxid` that was passed to `move`."""
+"""A file, beside files moved aside, with the last zxid that they share with their replacements."""
 _NAME: Final = re.compile(rf"({REPLACED}|{UNDONE}|{FOUND}|{RESCUED})-(\d{{8}}-\d{{6}})(?:-(\d+))?")
 
 
@@ -47,7 +45,7 @@ class Folders:
         return tuple({folder.resolve(): folder for folder in folders}.values())
 
     def sets(self, *kinds: str) -> list[str]:
-        """Return the names of all sets of these kinds, the newest first."""
+        """Return the names of the KIND-DATE-TIME subdirectories of these kinds, newest first."""
         names = {
             (match[2], int(match[3] or 1)): path.name
             for path in self._asides()
@@ -56,7 +54,7 @@ class Folders:
         return [names[key] for key in sorted(names, reverse=True)]
 
     def new_set(self, kind: str) -> str:
-        """Return a name for a new set that is later than all others, whatever the clock says."""
+        """Return a new KIND-DATE-TIME directory name that sorts last, whatever the clock says."""
         matches = [_NAME.fullmatch(path.name) for path in self._asides()]
         last = max(((match[2], int(match[3] or 1)) for match in matches if match), default=("", 0))
         stamp = time.strftime("%Y%m%d-%H%M%S")
@@ -72,7 +70,7 @@ class Folders:
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """One rename. `aside` means that the target is in a new set, so its name cannot be taken."""
+    """One rename of a file. `aside` means that the target is in a new subdirectory."""
 
     source: Path
     target: Path
@@ -88,7 +86,7 @@ def moves_aside(files: Iterable[Path], name: str) -> list[Move]:
 
 
 def put_aside(folders: Folders, files: Iterable[Path], kind: str = REPLACED) -> tuple[Path, ...]:
-    """Move files into a new set, and return the set's directories."""
+    """Move files into new KIND-DATE-TIME subdirectories beside them, and return those."""
     moves = moves_aside(files, folders.new_set(kind))
     if moves:
         move(folders, moves)
@@ -101,11 +99,8 @@ def folders_of(moves: Iterable[Move]) -> tuple[Path, ...]:
 
 
 def move(folders: Folders, moves: Sequence[Move], common_zxid: int | None = None) -> None:
-    """Do all moves durably, the moves aside first. If one fails, all are rolled back; after a
-    crash, `roll_back` does that.
-
-    `common_zxid` is the last zxid at which the outgoing and the incoming history agree.
-    """
+    """Perform all renames durably or none, the moves aside first; after a crash, call `roll_back`.
+    `common_zxid`, the last zxid that the old and the new files share, is saved with the old."""
     journal = folders.data / JOURNAL
     try:
         text = json.dumps([_written(folders, step) for step in moves])
@@ -126,7 +121,7 @@ def move(folders: Folders, moves: Sequence[Move], common_zxid: int | None = None
 
 
 def common_zxid(folder: Path) -> int | None:
-    """Return the `common_zxid` with which `move` created this directory, or None if unknown."""
+    """Return the last zxid that the files moved to `folder` share with their replacements."""
     try:
         return int(json.loads((folder / ABOUT).read_text())["common_zxid"], 16)
     except (OSError, ValueError, KeyError, TypeError):
@@ -157,7 +152,7 @@ def roll_back(folders: Folders) -> bool:
 
 
 def remove_empty(folder: Path) -> None:
-    """Remove a set's directory if it contains nothing but ABOUT."""
+    """Remove a directory for files moved aside, if it contains nothing but about.json."""
     if folder.is_dir() and {path.name for path in folder.iterdir()} <= {ABOUT}:
         (folder / ABOUT).unlink(missing_ok=True)
         folder.rmdir()

@@ -1,11 +1,8 @@
 """The full verification of `zkd check`, which also works while the server is running.
 
-The log, the mark and the tree are compared as at startup (agreement.py). Each row of the log is
-verified against the chain of checksums. The tree is checked for SQLite's own structure, each
-znode's parent, child count and data length, the indexes of owners, the totals, all checksums
-(sums.py), and the digest, which covers the paths, data and stats outside /zookeeper/.
-
-Each file is read in short transactions or in one snapshot. Memory does not grow with the tree.
+The files are compared with each other as at startup (agreement.py). The log's rows are verified
+against their checksums; the tree, for SQLite's structure, stats, indexes, totals, checksums and
+digest. Memory does not grow with the tree.
 """
 
 from __future__ import annotations
@@ -57,7 +54,7 @@ REPLAYED: Final = (
     "start the server: if the tree has no other damage, replaying the log brings it up to date"
 )
 STEPS_BETWEEN_REPORTS: Final = 1_000_000
-"""Steps of SQLite between two reports of progress while it checks the structure of a tree."""
+"""The number of SQLite VM instructions between progress reports during an integrity check."""
 _OWNED: Final = "typeof(owner) = 'integer' AND typeof(path) = 'text'"
 _TYPES: Final = {
     "node": "typeof(parent) = 'text' AND typeof(name) = 'text'",
@@ -66,14 +63,14 @@ _TYPES: Final = {
     "special": _OWNED,
     OMITTED: "typeof(path) = 'text' AND typeof(size) = 'integer' AND size BETWEEN 0 AND 0x7FFFFFFF",
 }
-"""The condition that each row of a tree's table meets."""
+"""For each table of a tree file, the SQL condition on column types that every row must meet."""
 _NODE_VALUES: Final = (
     f"typeof(stat) = 'blob' AND length(stat) = {stat.STAT_BYTES}"
     " AND typeof(data) IN ('blob', 'null') AND typeof(acl) IN ('blob', 'null')"
 )
 
 Progress = Callable[[str, int, int], None]
-"""Called with the name of the current stage, the items done, and the total."""
+"""A progress callback, which takes the name of the stage, the items done, and the total."""
 
 
 def _quiet(what: str, done: int, total: int) -> None:
@@ -118,8 +115,8 @@ def check(
 
 
 def last_durable(data_dir: Path, claims: MarkClaims | None, vfs: str = "") -> int:
-    """For a log that names no tree, return the highest zxid in the mark or in any tree; 0 if the
-    first start has not finished. Raises apsw.Error for a damaged tree."""
+    """Return the highest zxid in `claims` (the record of what was durable) or in any tree file; 0
+    if the first start never finished. Raises apsw.Error for a damaged tree file."""
     durable = claims.zxid if claims is not None else 0
     for path in data_dir.glob(TREES):
         if _has_tables(path, vfs):
@@ -129,8 +126,8 @@ def last_durable(data_dir: Path, claims: MarkClaims | None, vfs: str = "") -> in
 
 
 def _has_tables(path: Path, vfs: str) -> bool:
-    """Whether the first transaction of a tree was committed. Before that transaction a tree of
-    one page changes to WAL mode with a rollback journal, which a reader cannot roll back."""
+    """Whether a tree file's tables were ever committed."""
+    # A new file changes to WAL mode with a rollback journal, which a reader cannot roll back.
     if Path(f"{path}-journal").exists() and path.stat().st_size <= database.PAGE_BYTES:
         return False
     with closing(database.open_reader(path, 0, vfs)) as db:
@@ -161,8 +158,8 @@ def _tree_zxid(path: Path, meta: LogMeta) -> int | None:
 def _check_agreement(
     log: LogReader, meta: LogMeta, path: Path, tree_zxid: int, claims: MarkClaims | None
 ) -> list[FileFinding]:
-    """Return the inconsistency for which a start would refuse the files, if any. The arguments must
-    have been read in the order that agreement.py requires."""
+    """Return the mismatch between the log, the tree file and `claims` (the record of what was
+    durable) that would prevent a start, if any. Read them in the order that agreement.py gives."""
     fault = tree_fault(meta, tree_zxid, meta.generation, claims)
     if fault:
         return [
@@ -175,7 +172,7 @@ def _check_agreement(
 def _check_live_log(
     log: LogReader, meta: LogMeta, tree_zxid: int | None, progress: Progress
 ) -> list[FileFinding]:
-    """Check the log's structure and rows. Starts again if the server's purge overtakes it."""
+    """Check the log's structure and rows, starting over if the server purges unchecked rows."""
     findings = [FileFinding(str(log.path), text, MEND_LOG) for text in _structure(log.db)]
     meta = log.meta()  # that took a while
     while True:
@@ -216,8 +213,7 @@ def _structure(db: apsw.Connection) -> list[str]:
 
 
 def check_tree_readable(data_dir: Path, log_dir: Path) -> list[FileFinding]:
-    """Check only SQLite's structure of the tree that the log names. Returns no findings if the log
-    itself is unreadable."""
+    """Run SQLite's integrity check on the server's tree file; skipped if the log is unreadable."""
     try:
         with closing(LogReader(find_log(log_dir))) as log:
             meta = log.meta()
@@ -305,7 +301,7 @@ def _is_node(data: object, raw: object, acl: object) -> bool:
 
 
 class _TreeCheck:
-    """Checks the contents of one tree. `run` returns the findings as texts."""
+    """Checks the znodes of a tree file against its stats, indexes, totals and checksums."""
 
     def __init__(self, reader: TreeReader, progress: Progress) -> None:
         self.reader = reader
@@ -357,12 +353,11 @@ class _TreeCheck:
             self.report("digest", f"stored {reader.digest:x}, computed {digest & MASK:x}")
 
     def _owner(self, path: str, owner: int) -> None:
-        """Check that a table of owners lists the znode. For a negative owner other than a
-        container's, the writer's settings select the table (stored_settings.py)."""
+        """Check that the index of ephemeral, container or TTL znodes lists this znode."""
         if owner == 0:
             return
         tables = ["ephemeral"] if owner > 0 else ["special"]
-        if owner < 0 and owner != ephemeral.CONTAINER_OWNER:
+        if owner < 0 and owner != ephemeral.CONTAINER_OWNER:  # the settings select the table
             tables.append("ephemeral")
         finds = (f"SELECT 1 FROM {table} WHERE owner = ? AND path = ?" for table in tables)
         if all(self.reader.db.execute(find, (owner, path)).fetchone() is None for find in finds):
@@ -395,7 +390,7 @@ class _TreeCheck:
             )
 
     def _owners(self) -> None:
-        """Check that every entry in the indexes of owners belongs to a znode with that owner."""
+        """Check that each indexed ephemeral, container or TTL znode exists with that owner."""
         rows: Any = self.reader.db.execute(
             "SELECT owner, path FROM ephemeral UNION ALL SELECT owner, path FROM special"
         )

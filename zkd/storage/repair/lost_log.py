@@ -1,9 +1,8 @@
 """Recovery of a member that has lost its log, from its own tree and then from the leader.
 
-The lost log may have held transactions that this member acknowledged. The new log is therefore
-marked as incomplete (`LogMeta.incomplete_at`), and the member does not vote until a snapshot of the
-leader has replaced it. The tree stays in place and the new log gets the tree's ID: if the old log
-returns before that snapshot, nothing is lost.
+The lost log may have held acknowledged transactions, so the new log is flagged as incomplete, and
+the member does not vote until it has a leader's snapshot. The tree file stays, and the new log gets
+its ID: if the old log returns before that snapshot, nothing is lost.
 """
 
 from __future__ import annotations
@@ -31,8 +30,8 @@ def is_replaceable(settings: StorageSettings) -> bool:
 
 
 def replace_lost_log(data_dir: Path, log_dir: Path, settings: StorageSettings) -> str:
-    """Give the tree a new log, if its own is missing, empty, unreadable or out of date. Returns a
-    note for the operator; an empty one if nothing was done. The caller has the locks."""
+    """Create a new log for the tree file if its log is missing, empty, unreadable or outdated.
+    Returns a note for the operator, or "" if nothing was done. The directories must be locked."""
     trees = {int(match[1]): p for p in data_dir.glob(TREES) if (match := TREE_FILE.match(p.name))}
     if not (is_replaceable(settings) and trees):
         return ""

@@ -1,9 +1,5 @@
-"""Detects open files that have been removed or moved.
-
-A scheduled job may remove files, or a person may move their directory. Open files stay intact, but
-no process can open them by name, and removed ones vanish when the last process closes them. A check
-costs one stat for each file.
-"""
+"""Detects open files that have been removed or moved. Such a file stays intact, but no process can
+open it by its name, and a removed one vanishes when the last process closes it."""
 
 from __future__ import annotations
 
@@ -18,10 +14,9 @@ from zkd.storage.files import LIVE_FILES
 
 OPEN_FILES: Final = Path("/proc/self/fd")
 YOUNG_S: Final = 3600.0
-"""The age at which `touch_live_files` touches a file. Cleanup jobs wait for days."""
+"""The age at which a data file gets a new timestamp, so that jobs removing old files spare it."""
 
 Identity = tuple[int, int]
-"""A file's device and inode."""
 
 
 def identity(path: Path) -> Identity | None:
@@ -34,7 +29,7 @@ def identity(path: Path) -> Identity | None:
 
 
 class Presence:
-    """Remembers which file each path led to. Create it right after the files were opened."""
+    """Detects the removal or renaming of files that were just opened, by their inodes."""
 
     def __init__(self, paths: Iterable[Path]) -> None:
         self._known = {path: inode for path in paths if (inode := identity(path)) is not None}
@@ -57,7 +52,7 @@ class Presence:
         return any(link == real for _, link in _links())
 
     def moved_to(self, path: Path) -> str:
-        """Return the current name of a lost file, or "" if it was removed."""
+        """Return the current name of the file opened as `path`, or "" if it was removed."""
         for descriptor, link in _links():
             if identity(descriptor) == self._known.get(path) and not link.endswith(" (deleted)"):
                 return link

@@ -1,10 +1,7 @@
 """Startup recovery, which opens a server's log and tree or explains why it cannot.
 
-agreement.py has the rules that the files must satisfy.
-
-The log is the root, because it names the tree's generation. A first start creates the log with
-generation 0, then the tree, and then names the tree in the log. A crash in between leaves nothing
-that could be mistaken for data.
+The log names the tree's generation. A first start creates the log with generation 0, then the tree,
+and then names the tree in the log, so a crash leaves nothing that could be mistaken for data.
 """
 
 from __future__ import annotations
@@ -60,36 +57,33 @@ from zkd.storage.txnlog.replay import EffectsOf, replayed_txn
 from zkd.tree.effects import Effect
 
 Progress = Callable[[int, int], None]
-"""Called with (transactions replayed, transactions to replay), at most every PROGRESS_ROWS."""
+"""A progress callback, which takes the number of items done and the total."""
 
 REPLAY_ROWS = 10_000
-"""The number of rows that are replayed between two flushes, which bounds the memory. A fuzzy tree
-is not flushed (`TreeWriter.fuzzy`)."""
+"""The number of transactions replayed between two writes of the tree file, to bound memory."""
 PROGRESS_ROWS = 256
 FORGET_ROWS = 1000
 GIVEN_UP_ROWS = 1000
-"""The maximum number of discarded rows that `GivenUp` lists."""
+"""The maximum number of discarded transactions that `zkd check --accept-log-end` lists."""
 
 
 @dataclass(frozen=True)
 class GivenUp:
-    """The data that was discarded because the operator accepted the log's end."""
+    """What was discarded when a damaged or incomplete log was accepted as it is."""
 
     reason: str
     end: int
     """The zxid at which the log now ends."""
     promised: int
-    """The last zxid that was in the log or reported as durable. No transaction is lost unless it is
-    above `end`."""
+    """The last zxid that was logged or reported as durable; nothing is lost unless above `end`."""
     rows: tuple[tuple[int, bytes], ...]
-    """The first GIVEN_UP_ROWS readable (zxid, body) above `end`."""
+    """The first discarded transactions that are still readable, as (zxid, body)."""
     forgotten: int = 0
-    """The zxid up to which old rows were purged because one was damaged, or 0. The tree contains
-    their effects."""
+    """The zxid up to which the log was purged to drop a damaged row that the tree has, or 0."""
     snapshots: tuple[Path, ...] = ()
     """The new locations of the snapshots that contain transactions above `end`."""
     renewed: bool = False
-    """Whether the data has a renewed identity, and its sessions have ended (renewal.py)."""
+    """Whether the data got a new ensemble ID and a higher epoch, and its sessions were ended."""
 
 
 @dataclass
@@ -106,9 +100,9 @@ class Opened:
     """Warnings about the files, for the server's log."""
     given_up: GivenUp | None = None
     migration: Migration | None = None
-    """The result of the tree's migration; None if the tree already had the current format."""
+    """The result of converting the tree file to the current format; None if not needed."""
     ends_sessions: bool = False
-    """Whether `replay` must end all sessions afterward (renewal.py)."""
+    """Whether all sessions must be ended after the log is replayed, as a restore has ordered."""
 
 
 @contextmanager
@@ -132,9 +126,8 @@ def open_files(
     migrating: Progress | None = None,
     progress: Progress | None = None,
 ) -> Opened:
-    """Open or create the files of a server. The caller must hold the locks of both directories.
-    `migrating` receives the progress of copying a tree of an older storage format. `progress` is
-    called while a doubtful tree is checked."""
+    """Open or create a server's files; the directories must be locked. `migrating` gets the
+    progress of a format conversion. `progress` is called during a full check of the tree file."""
     rename_old_files(log_dir)
     try:
         return _open_files(data_dir, log_dir, settings, migrating, progress)
@@ -235,8 +228,8 @@ def refuse_without_log(data_dir: Path, log_dir: Path, settings: StorageSettings)
 
 
 def _refuse_lost_log(log: LogWriter, mark: Mark, data_dir: Path, vfs: str) -> None:
-    """Raise LogBehind if the log names no tree although some transaction was durable. Such a log
-    has lost the WAL that held all of it. Otherwise a first start was interrupted."""
+    """For a log that names no tree file, raise LogBehind if any transaction was ever durable: the
+    log has then lost its WAL. Otherwise a first start was merely interrupted."""
     durable = last_durable(data_dir, mark.claims, vfs)
     if durable:
         raise LogBehind(
@@ -291,8 +284,8 @@ def _open_tree(log: LogWriter, data_dir: Path, settings: StorageSettings) -> Tre
 
 
 def _check_tree(opened: Opened, settings: StorageSettings, progress: Progress | None) -> None:
-    """Raise TreeDamaged unless the log can continue from the tree. A tree that is older than the
-    mark says was copied earlier or has lost the end of its WAL, and must pass a full check."""
+    """Raise TreeDamaged unless the log can continue from the tree file. A tree file behind its last
+    recorded sync is an old copy or has lost part of its WAL, and must pass a full check."""
     log, tree, claims = opened.log, opened.tree, opened.mark.claims
     fault = tree_fault(log.meta, tree.zxid, tree.generation, claims)
     if not fault or (settings.trust_empty and tree.zxid == log.meta.purged_to == 0):
@@ -368,7 +361,7 @@ def _is_copy(opened: Opened, settings: StorageSettings) -> bool:
 
 
 def _verify(opened: Opened) -> tuple[str, int]:
-    """Verify the rows above T. Returns the first error and the log's end, or ("", 0)."""
+    """Verify the log above the tree file's zxid. Returns (error, log's last zxid), or ("", 0)."""
     try:
         for _ in opened.log.verify(opened.tree.zxid):
             pass
@@ -378,7 +371,7 @@ def _verify(opened: Opened) -> tuple[str, int]:
 
 
 def _accept(opened: Opened, settings: StorageSettings, reason: str, promised: int) -> None:
-    """End the log at its last intact row, or at the tree, and record the loss in `opened`."""
+    """Cut the log at its last intact row or the tree file's zxid; record the loss in `opened`."""
     log, tree, claims = opened.log, opened.tree, opened.mark.claims
     if not reason:
         forgotten = _forget_damaged(log, tree.zxid)
@@ -399,8 +392,7 @@ def _accept(opened: Opened, settings: StorageSettings, reason: str, promised: in
 
 
 def _forget_damaged(log: LogWriter, tree_zxid: int) -> int:
-    """Purge the log up to the last damaged row that the tree already contains. Returns that row's
-    zxid, or 0 if there is no such row."""
+    """Purge the log up to its last damaged row at or below `tree_zxid`; return that zxid, or 0."""
     forgotten = 0
     while True:
         try:
@@ -435,7 +427,7 @@ def replay(
     progress: Progress | None,
     upto: int = MAX_ZXID,
 ) -> int:
-    """Fold the log's rows in (T, upto] into the tree, and return their number."""
+    """Apply the logged transactions that the tree lacks, up to `upto`, and return their number."""
     log, tree = opened.log, opened.tree
     total = log.count(tree.zxid) - log.count(upto)
     done = 0
@@ -451,8 +443,7 @@ def replay(
 
 
 def renew_digest(tree: TreeWriter, settings: StorageSettings) -> None:
-    """Compute the digest if digests are enabled but the tree has none, because they were once
-    disabled. This reads the whole tree."""
+    """If digests are enabled but the tree has none, compute it by reading the whole tree."""
     if tree.digest or not settings.tree.digest_enabled:
         return
     with _reading(tree, settings) as reader:

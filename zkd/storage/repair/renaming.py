@@ -1,14 +1,9 @@
-"""Renaming of files from earlier versions to their current names.
+"""Renames an earlier version's log.db and log.mark to transactions.db and transactions.mark.
 
-    log.db     (with its -wal and -shm)  ->  transactions.db
-    log.mark                             ->  transactions.mark
-
-A WAL holds transactions that are nowhere else, and SQLite finds it by the name of its database. So
-the files beside the database get their new names first, as second names of the same files. Then one
-rename moves the database, and the old names beside it go. Whenever the power fails, the database
-has its WAL and its mark under the name that it has then.
-
-The caller must hold the directory's lock, so that no process has the files open.
+SQLite finds a WAL, which may hold the only copy of transactions, by the name of its database. So
+the files beside the database first get their new names as links; then the database is renamed, and
+the old names are removed. After a power failure at any point, the database finds its other files.
+The caller must hold the directory's lock.
 """
 
 from __future__ import annotations

@@ -1,10 +1,8 @@
 """Saves the contents of open databases to new files.
 
-If the files of a running server are removed or moved, `OpenFiles` writes them back. The process
-still has the main file, the WAL and the shared memory, and SQLite's backup reads them through the
-open connection, so the copy has every commit. A copy is synced before it gets its name. The old
-connections can then be closed safely: SQLite neither removes nor checkpoints anything for a
-database whose main file has lost its name.
+If a running server's files are removed or moved, `OpenFiles` writes them back. SQLite's backup
+reads through the open connection, so the copy has every commit. The old connections can then be
+closed safely: SQLite neither removes nor checkpoints anything for a file that has lost its name.
 
 Before a leader's snapshot replaces committed data, `rescue` copies the member's tree to a snapshot
 in `dataDir/rescued-DATE-TIME`, which stays until an operator removes it.
@@ -35,7 +33,7 @@ from zkd.storage.txnlog.log import LogWriter
 from zkd.storage.txnlog.mark import Mark, MarkClaims
 
 PAGES: Final = 2048
-"""The number of pages that are copied between two calls of `alive`."""
+"""The number of database pages that are copied between two signs of life to the supervisor."""
 
 
 class OpenFiles:
@@ -49,32 +47,32 @@ class OpenFiles:
         self._log, self._mark, self._locks = log, mark, locks
         self._volumes = {folder: folder.stat().st_dev for folder in (data_dir, log_dir)}
         self._small: dict[Path, bytes] = {}
-        """The contents of SMALL_FILES, which are not kept open."""
+        """The contents of myid and the other small files, to rewrite them if removed."""
         self._saved: set[Path] = set()
-        """The database files that `save` has already written."""
+        """The removed or moved database files that have already been rewritten."""
         self.watch(tree)
 
     def watch(self, tree: TreeWriter) -> None:
-        """Record the present inodes of all files. `tree` replaces the previous generation."""
+        """Record the inodes of the open files, with `tree` as the current tree file."""
         self._tree = tree
         self._databases = [*database_files(self._log.path), *database_files(tree.path)]
         locks = [lock.path for lock in self._locks]
         self._presence = Presence([*self._databases, self._mark.path, *locks])
 
     def lost(self) -> dict[Path, str]:
-        """Map the path of each lost file to its present name, or to "" if it was removed."""
+        """Map each file that was removed or moved to its new name, or to "" if it was removed."""
         return {path: self._presence.moved_to(path) for path in self._presence.lost()}
 
     def remember_small_files(self) -> None:
-        """Read SMALL_FILES. The peer creates the session key before it opens an incarnation."""
+        """Keep the contents of myid and the other small files, to rewrite them if removed."""
         for path in (self._folders.data / name for name in SMALL_FILES):
             if path not in self._small or path.suffix == ".json":  # the JSON files change
                 with suppress(OSError):  # not created yet, or not readable by this user
                     self._small[path] = path.read_bytes()
 
     def check(self, claims: MarkClaims) -> list[Path]:
-        """Recreate a lost lock file or mark, and return their paths. Raises FilesLost if a file of
-        a database is lost."""
+        """Recreate a removed lock file or mark file (with `claims`, the record of what is durable),
+        and return their paths. Raises FilesLost if a database file was removed or moved."""
         lost = self._presence.lost()
         if not lost:
             self.remember_small_files()
@@ -90,11 +88,8 @@ class OpenFiles:
         return lost
 
     def save(self, claims: MarkClaims, alive: Callable[[], None]) -> list[Path]:
-        """Write the lost files to their original paths, durably. No thread may use the databases.
-
-        Other files that have taken those paths are moved aside; returns their new directories.
-        Calls `alive` regularly. Raises OperatorError, after which the caller may try again.
-        """
+        """Rewrite the removed or moved files durably, while no thread uses the databases. Returns
+        the directories to which files in the way were moved. May be retried after OperatorError."""
         lost = set(self._presence.lost()) - self._saved
         moved: list[Path] = []
         for folder, device in self._volumes.items():
@@ -130,8 +125,7 @@ def require_same_volume(folder: Path, device: int) -> None:
 
 
 def save(db: apsw.Connection, path: Path, alive: Callable[[], None]) -> None:
-    """Copy the open database `db` to a new file at `path`, durably. Raises OperatorError if that
-    fails, in which case nothing has changed."""
+    """Copy the open database to `path` durably, or raise OperatorError and change nothing."""
     fresh = path.with_name(path.name + SAVED)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -175,8 +169,7 @@ def require_room(tree: Path) -> None:
 
 
 def rescue(tree: apsw.Connection, zxid: int, data_dir: Path, alive: Callable[[], None]) -> Path:
-    """Copy the open tree, which is at `zxid`, to a new rescued-* directory durably. Returns the
-    copy's path. Raises OperatorError."""
+    """Copy the open tree file, at `zxid`, to a new rescued-* directory; return the copy's path."""
     folder = data_dir / Folders(data_dir, data_dir).new_set(RESCUED)
     path = folder / f"snapshot.{zxid:x}.zkd"
     try:
@@ -193,5 +186,5 @@ def rescue(tree: apsw.Connection, zxid: int, data_dir: Path, alive: Callable[[],
 
 
 def count_rescued(data_dir: Path) -> int:
-    """Return the number of rescued trees that no operator has removed yet."""
+    """Return how many trees, saved before a leader's snapshot replaced them, are in dataDir."""
     return sum(1 for _ in data_dir.glob(f"{RESCUED}-*/snapshot.*.zkd"))

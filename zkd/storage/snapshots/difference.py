@@ -1,17 +1,15 @@
-"""The writes that turn a live tree into the tree of a snapshot.
+"""The writes that turn a live tree into the *wanted* tree, such as a snapshot's.
 
-Both trees are walked together once, in key order. Only the paths to be deleted are kept, in a file.
-Parts (zkd/tree/rewrite.py) come parents first where nodes are created, children first where they
-are deleted.
+Both trees are walked together once, in key order; only the paths to delete are kept, in a file. The
+writes (*parts*, zkd/tree/rewrite.py) create parents first, and delete children first.
 
-    a snapshot's ephemerals are left out: their sessions are over
-    live ephemerals stay with all znodes above them: they may be locks that clients hold
-    a node of another kind (container, TTL, ephemeral) is deleted with all below it, and created
-    again with versions and counters that are above the live ones
-    data and ACL are written in an order that exposes no data to new readers (acl_change.py)
-    /zookeeper/config is each server's own, and so is the usage of a quota
-    a node whose wanted value a history omits stays as it is, unless it still has that value; if it
-    is missing, so is all below it
+- The snapshot's ephemerals are left out. Live ones stay, with their ancestors: they may be locks.
+- A znode of another kind (container, TTL, ephemeral) is deleted with its descendants, and created
+  again with versions and counters above the live ones.
+- Data and ACL are written in an order that exposes no data to new readers (acl_change.py).
+- /zookeeper/config and the usage of quotas are left alone.
+- A znode whose wanted value the history archive omits stays as it is, unless it still has that
+  value. If it is missing, its descendants stay missing too.
 """
 
 from __future__ import annotations
@@ -44,13 +42,13 @@ _PARENT: Final = 0
 _DATA: Final = 2
 _STAT: Final = 3
 _ACL: Final = 4
-"""The indexes into a Row. Its first two fields are its key."""
+"""The index of the ACL in a row of (parent, name, data, stat, ACL)."""
 _NODE_DATA: Final = 0
 _NODE_STAT: Final = 1
-"""The indexes into a Node."""
+"""The index of the stat in a znode's tuple of (data, stat, ACL)."""
 
 Leaves = Callable[[Row | None, Row | None], bool]
-"""Returns whether to skip a znode, given its live and its wanted row. Either may be None."""
+"""A filter that takes a znode's live and target rows (None if absent); True skips the znode."""
 END: Final[Row] = ("\U0010ffff", "", None, b"", None)
 """A row whose key is above all others. It marks the end of a tree during the walk."""
 
@@ -79,8 +77,8 @@ def is_same_write(stat: bytes, other: bytes) -> bool:
 
 
 def _with_acl(parts: list[bytes], live_row: Row, wanted_row: Row, aversion: int) -> list[bytes]:
-    """Add the wanted ACL to the parts that write the wanted data, in an order that exposes neither
-    the live data nor the wanted data."""
+    """Add a setACL to `parts`, the writes of a znode's new data, in an order that shows neither the
+    old nor the new data to readers whom its own ACL excludes."""
     path = _path(live_row)
     set_acl = rewrite.set_acl(path, wanted_row[_ACL], aversion)
     old, new = acls.parse(live_row[_ACL]), acls.parse(wanted_row[_ACL])
@@ -100,8 +98,8 @@ def _highest(counter: int, other: int) -> int:
 
 
 class Difference:
-    """The writes that turn the tree `live` into the tree `wanted`. The public attributes are
-    complete only after `parts` has been exhausted."""
+    """Computes the writes that turn the tree `live` into the tree `wanted`. The public attributes
+    are complete only after the iterator `parts()` has been exhausted."""
 
     _gone: apsw.Cursor
 
@@ -117,10 +115,9 @@ class Difference:
         delete_ephemerals: bool = False,
         keeps_types: bool = False,
     ) -> None:
-        """`scratch` is the path for a new temporary file. Only the subtree `below` is compared, and
-        its missing ancestors are created. `delete_ephemerals` deletes live ephemerals that are in
-        the way. With `keeps_types`, a live znode of another kind is changed instead of replaced,
-        unless it is an ephemeral."""
+        """Compare the subtree `below`, using `scratch` as a temporary file. `delete_ephemerals`
+        deletes live ephemerals that block a deletion. With `keeps_types`, a non-ephemeral znode of
+        another type (container, TTL) is changed instead of replaced."""
         self._keeps_types = keeps_types
         self._delete_ephemerals = delete_ephemerals
         self._live = live
@@ -132,23 +129,22 @@ class Difference:
         self.differing = 0
         """The number of znodes that differ."""
         self.replaced: set[str] = set()
-        """The paths of znodes whose kind differs, which are deleted and created again."""
+        """The paths of znodes that are deleted and recreated because their type differs."""
         self.ephemerals: dict[str, int] = {}
-        """The live ephemerals that are in the way, and their sessions."""
+        """The session, by path, of each live ephemeral that blocks a deletion or replacement."""
         self.omitted: list[str] = []
-        """The nodes that are not restored, because their wanted values are not known."""
+        """The paths that are not restored, because the history archive omits their data."""
         self._absent: set[str] = set()
-        """The nodes in `omitted` that the live tree lacks."""
+        """The paths that stay missing from the live tree, because the archive omits their data."""
         self._spared: set[str] = set()
         """The ancestors of the live ephemerals that stay, which cannot be deleted."""
         self._parent = "?"
         self._parents_counter: int | None = None
-        """The wanted counter of `_parent`, the last parent looked up; None if that znode is missing
-        or ephemeral in the snapshot."""
+        """The target tree's raw cversion of `_parent`; None if it is missing or ephemeral there."""
         self._filled = "?"
         """The parent of the znode that was created last."""
         self._next_counters: Iterator[int] = iter(())
-        """The values of the counter of `_filled` for its next created children."""
+        """The raw cversions to give the parent `_filled` as its next children are created."""
 
     def parts(self) -> Iterator[bytes]:
         """Yield the encoded writes in the order in which they must be applied."""
@@ -168,7 +164,7 @@ class Difference:
                     yield from self._recreate(path)
 
     def _above(self) -> Iterator[bytes]:
-        """Create the missing znodes on the way to the subtree."""
+        """Yield the writes that create the missing ancestors of the compared subtree."""
         below = self._below
         for path in (below[:at] for at in range(1, len(below)) if below[at] == "/"):
             if self._live.node(path) is None and (node := self._wanted.node(path)) is not None:
@@ -212,8 +208,8 @@ class Difference:
             yield from parts
 
     def _without_value(self, live_row: Row | None, wanted_row: Row) -> list[bytes]:
-        """Return the writes for a znode whose wanted value is omitted. Unless the live znode still
-        has that value, it is left unchanged, including its ACL."""
+        """Return the writes for a znode whose target data the history archive omits. The live znode
+        is left unchanged, including its ACL, unless it still has that data."""
         if live_row is not None and is_same_write(live_row[_STAT], wanted_row[_STAT]):
             return self._in_both(live_row, (*wanted_row[:2], live_row[_DATA], *wanted_row[3:]))
         self.omitted.append(path := _path(wanted_row))
@@ -267,7 +263,7 @@ class Difference:
                 self._drop(path)
 
     def _note_ephemerals(self, path: str) -> None:
-        """Note the ephemerals that keep a live node from being replaced."""
+        """Record the live ephemerals at or below `path`, which block its replacement."""
         for row in subtree(self._live, path):
             if self._is_ephemeral(row):
                 self._note_obstacle(row)
@@ -280,7 +276,7 @@ class Difference:
             parent = split(parent)[0]
 
     def _recreate(self, top: str) -> Iterator[bytes]:
-        """Yield the writes that create the wanted subtree at `top`, a replaced znode."""
+        """Yield the writes that recreate the target subtree at `top`, after its deletion."""
         for row in subtree(self._wanted, top):
             if not self._is_ephemeral(row):
                 self.differing += 1
@@ -290,9 +286,8 @@ class Difference:
                 )
 
     def _replaced(self, live_row: Row, wanted_row: Row) -> list[bytes]:
-        """Return the writes that create the successor of a deleted live znode. Its versions are
-        above any that a client has read. If a new child prevents the deletion, the writes after the
-        create apply to the live znode."""
+        """Return the writes that recreate a deleted znode, with versions above any that a client
+        has read. If a new child has prevented the deletion, they update the live znode instead."""
         version, counter, aversion, _, _ = _numbers(live_row[_STAT])
         wanted_version, wanted_counter, wanted_aversion, _, _ = _numbers(wanted_row[_STAT])
         if self._kind(wanted_row)[0] != CONTAINER or _numbers(wanted_row[_STAT]).children:
@@ -328,15 +323,15 @@ class Difference:
         )
 
     def _is_filled_container(self, stat: bytes) -> bool:
-        """Whether a stat belongs to a container with children. A container with a nonzero counter
-        and no children would be removed, so it gets its counter only with its first child."""
+        """Whether a stat belongs to a container with children. Such a container gets its cversion
+        only with its first child, because an empty container with a nonzero cversion is removed."""
         *_, owner, children = _numbers(stat)
         return bool(children) and kind(owner, self._settings) == CONTAINER
 
     def _counters_for(self, parent: str) -> Iterator[int]:
-        """Return the parent's counter for each create below it. A parent that is created gets
-        exactly its wanted counter. The counter of a live parent grows with each create: the leader
-        ensures that, but a leader of release 1.0.0 takes the counter as it is sent."""
+        """Return the raw cversion that `parent` gets with each create below it. A new parent gets
+        the target tree's value. A live parent's must grow with each create, which a leader of
+        release 1.0.0 does not ensure."""
         live, wanted = self._live.node(parent or ROOT), self._wanted.node(parent or ROOT)
         counter = self._counter_of(parent) or 0
         if live is not None:

@@ -1,9 +1,5 @@
-"""Recognition of a snapshot file's type by its first bytes.
-
-zkd reads three kinds: an SQLite file of its own, an Apache ZooKeeper snapshot, and either of them
-compressed with gzip or snappy. For everything else `recognize` says what it resembles, so that the
-error can name the mistake (a saved error page, a log file, an upload in text mode).
-"""
+"""Recognizes a snapshot's type by its first bytes: zkd's SQLite file or Apache ZooKeeper's format,
+plain or compressed. For any other file, the error says what the file resembles."""
 
 from __future__ import annotations
 
@@ -23,7 +19,7 @@ from zkd.storage.apache.snappy import SnappyError, decode_block
 from zkd.storage.apache.snapshot_file import FILE_VERSION, GZIP_MAGIC, SNAPSHOT_MAGIC
 
 HEAD_BYTES: Final = 64 << 10
-"""The number of bytes that `recognize` needs, enough for a whole block of snappy-java."""
+"""The number of leading bytes needed to recognize a file's type: a whole snappy-java block."""
 SQLITE_MAGIC: Final = b"SQLite format 3\0"
 UTF8_MARK: Final = b"\xef\xbb\xbf"
 SHOWN_MAX: Final = 60
@@ -31,10 +27,9 @@ SHOWN_MAX: Final = 60
 
 _VERSION: Final = Struct(">i").unpack_from
 _PAGES: Final = Struct(">16xH6xII60xI").unpack_from
-"""Reads an SQLite header: page size, change counter, page count, and the change counter for which
-that count is valid."""
+"""Unpacks an SQLite header: page size, change counter, page count, version-valid-for number."""
 _GZIP_WINDOW: Final = 31
-"""zlib's number for a stream with a gzip header."""
+"""The `wbits` value that makes zlib expect a gzip header."""
 _ARCHIVES: Final = (
     (0, b"PK\x03\x04", "a zip archive"),
     (0, b"\x28\xb5\x2f\xfd", "a zstd-compressed file"),
@@ -54,8 +49,7 @@ class NoSnapshot(OperatorError):
 
 @dataclass(frozen=True, slots=True)
 class SnapshotKind:
-    """The format of a snapshot: Apache ZooKeeper's if `apache`, otherwise SQLite. `packed` means
-    compressed with gzip or snappy."""
+    """The format of a snapshot: Apache ZooKeeper's or SQLite, and whether compressed (`packed`)."""
 
     apache: bool
     packed: bool

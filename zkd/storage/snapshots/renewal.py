@@ -1,12 +1,9 @@
-"""The renewal that keeps fencing tokens valid when a stopped server discards newer data.
+"""Keeps fencing tokens valid when a restore makes a stopped server discard newer data.
 
-The data gets a renewed identity, whose `floor` puts new transactions above every known zxid. Their
-sessions are marked as ended: the server that first orders transactions closes them before it does
-anything else. The marks change neither znodes nor the digest, so members that are restored from one
-source have equal trees, and a snapshot of the restored zxid remains valid.
-
-Sessions that only the log has can be marked only after the replay. So the file END_SESSIONS_NAME
-orders their end before the data can serve, and recovery.py carries the order out.
+The data gets a *renewed* identity: a new ensemble ID, and a minimum epoch above every known zxid.
+Its sessions are marked as ended, and the first server that orders transactions closes them. That
+changes neither znodes nor the digest, so members restored from one source have equal trees.
+Sessions that only the log has are marked after the replay, as the file END_SESSIONS_NAME orders.
 """
 
 from __future__ import annotations
@@ -39,20 +36,19 @@ from zkd.storage.txnlog.mark import read_mark
 from zkd.tree.ephemeral import ENDED_SESSION_MS
 
 NEW_IDENTITY: Final = f"restore-{IDENTITY_NAME}"
-"""In dataDir: the identity that becomes valid together with the restored files."""
+"""The file in dataDir that becomes identity.json when the restored files are moved into place."""
 ZXID_MAX: Final = (EPOCH_MAX - 2 * EPOCH_JUMP << 32) - 1
-"""The highest zxid above which a server can continue."""
+"""The highest zxid that still leaves enough unused epochs for a server to continue above it."""
 _DAMAGE: Final = (apsw.Error, OperatorError, OSError, UnicodeDecodeError)
 
 
 @dataclass(frozen=True, slots=True)
 class Renewal:
-    """What a restore knows in addition to the server's own files.
+    """The inputs, besides the server's own files, for the new ensemble identity of restored data.
 
-    `source` is the identity of the restored data, unless the snapshot has it. `highest_zxid` is the
-    highest zxid that a history, a backup or the operator knows. `given_up` are the identities of
-    later data in that history or backup. `archived` are its other identities, of which only the
-    source's successors and predecessors are given up.
+    `source` is the restored data's identity, if not in the snapshot. `highest_zxid` is the highest
+    that an archive or the operator knows. `given_up` are the archive's identities of later data;
+    `archived` are its others, which count as discarded only if related to `source`.
     """
 
     source: EnsembleIdentity = field(default_factory=EnsembleIdentity)
@@ -66,8 +62,8 @@ class Renewal:
         return in_snapshot if self.source == EnsembleIdentity() else self.source
 
     def of_restore(self, source: EnsembleIdentity, folders: Folders, zxid: int) -> EnsembleIdentity:
-        """Return the new identity for data that end at `zxid` and replace the data in `folders`. A
-        fork that takes data of its original stays a fork. Raises OperatorError."""
+        """Return the new ensemble identity for restored data that ends at `zxid` and replaces the
+        data in `folders`. A detached copy of an ensemble stays detached. Raises OperatorError."""
         source = self.source_of(source)
         highest = max(zxid, self.highest_zxid, highest_zxid(folders))
         lineage = lineage_of(source)
@@ -88,9 +84,8 @@ class Renewal:
     def of_import(
         self, folders: Folders, zxid: int, *, standalone: bool
     ) -> EnsembleIdentity | None:
-        """Return the new identity for data from Apache ZooKeeper. It is normally None, because a
-        member has to join its running ensemble. Only a standalone server that was ahead of `zxid`
-        gets one."""
+        """Return a new ensemble identity for data imported from Apache ZooKeeper, if a standalone
+        server was ahead of `zxid`. Otherwise None, so that a member can join its ensemble."""
         if standalone and max(self.highest_zxid, highest_zxid(folders)) > zxid:
             return self.of_restore(EnsembleIdentity(), folders, zxid)
         return None
@@ -102,7 +97,7 @@ def lineage_of(ensemble: EnsembleIdentity) -> set[str]:
 
 
 def related(first: EnsembleIdentity, second: EnsembleIdentity) -> bool | None:
-    """Whether restores and recoveries connect two identities; None if that cannot be determined."""
+    """Whether two identities belong to one ensemble, across restores; None if unknown."""
     lineages = lineage_of(first), lineage_of(second)
     if not lineages[0].isdisjoint(lineages[1]):
         return True
@@ -134,8 +129,8 @@ def _zxids_in(folder: Path) -> Iterator[int]:
 
 
 def identity_moves(data_dir: Path, new: EnsembleIdentity | None) -> tuple[list[Path], list[Move]]:
-    """Write the identity `new` to NEW_IDENTITY. Returns the old identity file to move aside, if
-    any, and the move that installs the new one. If `new` is None, the data gets no identity."""
+    """Write `new` to a draft of identity.json. Returns the old file to move aside, if any, and the
+    rename that installs the draft. If `new` is None, the data is left without an identity."""
     present, fresh = data_dir / IDENTITY_NAME, data_dir / NEW_IDENTITY
     aside = [present] if present.exists() else []
     if new is None:
@@ -146,14 +141,14 @@ def identity_moves(data_dir: Path, new: EnsembleIdentity | None) -> tuple[list[P
 
 
 def order_end_of_sessions(path: Path) -> None:
-    """Create the file END_SESSIONS_NAME, or a draft of it, durably. Raises OSError."""
+    """Durably create the empty file that makes the next start end all sessions. Raises OSError."""
     path.touch()
     sync_file(path)
     sync_folder(path.parent)
 
 
 def end_sessions_as_ordered(tree: TreeWriter) -> None:
-    """Flush an open tree, mark all its sessions as ended, and remove END_SESSIONS_NAME."""
+    """Flush an open tree, mark its sessions as ended, and remove the file that requested this."""
     tree.flush()
     end_sessions_of(tree)
     (tree.path.parent / END_SESSIONS_NAME).unlink()
@@ -161,8 +156,7 @@ def end_sessions_as_ordered(tree: TreeWriter) -> None:
 
 
 def end_sessions(data_dir: Path, log_dir: Path, settings: StorageSettings) -> None:
-    """Mark the sessions in the tree of a stopped server as ended. The caller has locked the
-    directories. Raises apsw errors, OSError and OperatorError."""
+    """Mark a stopped server's sessions as ended. The directories must be locked."""
     with closing(open_tree(data_dir, log_dir, cache_bytes=0)) as reader:
         path = reader.path
     end_sessions_in(path, settings)

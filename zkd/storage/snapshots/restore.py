@@ -1,15 +1,11 @@
 """Creates the files of a stopped server from a snapshot, for `zkd restore`.
 
-`KEEP_LOG` rebuilds the tree from the snapshot and the server's own log, so no logged transaction is
-lost. The digests in the log show that the two belong together.
+`KEEP_LOG` rebuilds the tree from the snapshot and the server's own log, whose digests show that the
+two belong together. `REPLACE` starts a new log, gives the data a new ensemble ID and ends the
+sessions. If the snapshot has a log of its own, the new log begins with its later transactions.
 
-`REPLACE` starts over with the snapshot and a log with a new ID, renews the identity and ends the
-sessions (renewal.py). If the snapshot is in a directory of Apache ZooKeeper or is a tree-N.db, the
-later transactions in its own log become the beginning of the new log.
-
-Everything is written and checked beside the existing files. Then one transaction, or one atomic set
-of moves (aside.py), makes it valid. The old files are never deleted: they move to a directory
-`replaced-...`, from which undo.py can bring them back.
+Everything is written and checked beside the existing files, then made valid atomically. The old
+files move to a directory `replaced-...`, from which undo.py can bring them back.
 """
 
 from __future__ import annotations
@@ -87,7 +83,7 @@ from zkd.tree.state import TreeState
 
 NEW_LOG = f"restore-{LOG_NAME}"
 DIGEST_ROWS = 1000
-"""The maximum number of log rows that are searched for a digest."""
+"""The maximum number of transactions searched for a digest that ties a snapshot to a log."""
 FINDINGS_SHOWN = 5
 ROWS_A_COMMIT = 1000
 
@@ -116,9 +112,9 @@ class Restored:
     refusal: OperatorError | None
     """Why the server would still refuse to start, such as an incomplete log; None if it starts."""
     ensemble: EnsembleIdentity | None = None
-    """The renewed identity; None if no later data was given up."""
+    """The new ensemble identity of the restored data; None if no later data was discarded."""
     source: EnsembleIdentity = field(default_factory=EnsembleIdentity)
-    """The identity that is recorded in the snapshot."""
+    """The ensemble identity that is recorded in the snapshot."""
 
 
 def restore(
@@ -134,11 +130,9 @@ def restore(
     renewal: Renewal | None = None,
     other_ensemble: bool = False,
 ) -> Restored:
-    """Create a server's files from a snapshot. If OperatorError is raised, nothing was changed.
-
+    """Create a server's files from a snapshot, or raise OperatorError and change nothing.
     `before_replacing` is called after the snapshot is checked, while the old files are still in
-    place. `other_ensemble` allows a snapshot of another ensemble.
-    """
+    place. `other_ensemble` allows a snapshot of another ensemble."""
     renewal = renewal or Renewal()
     if snapshot.is_dir():
         if find_log(snapshot).exists():
@@ -198,8 +192,7 @@ def restore(
 
 
 def require_restorable(job: RestoreJob, name: str, existing: ExistingData) -> None:
-    """Run the checks that precede the writes of `restore`, and write nothing. Errors call the
-    snapshot `name`. Raises OperatorError."""
+    """Raise OperatorError if a restore of the snapshot `name` would be refused. Writes nothing."""
     _refuse(job.data_dir, job.log_dir, existing)
     _check(job.reader.path, None, job.settings, job.progress, f"{name} is damaged")
     if existing is ExistingData.KEEP_LOG:
@@ -208,7 +201,7 @@ def require_restorable(job: RestoreJob, name: str, existing: ExistingData) -> No
 
 
 def is_in_apache_folder(snapshot: Path) -> bool:
-    """Whether a snapshot has Apache ZooKeeper's log beside it, so that it is imported."""
+    """Whether this is an Apache ZooKeeper snapshot in its `version-2` directory."""
     in_folder = snapshot.parent.name == log_file.FOLDER and zxid_of(snapshot.name) >= 0
     return in_folder and is_snapshot(snapshot)
 
@@ -240,12 +233,9 @@ def scratch_folder(data_dir: Path) -> Iterator[Path]:
 def recover_once(
     data_dir: Path, log_dir: Path, settings: StorageSettings, effects_of: EffectsOf
 ) -> tuple[int, int | None, OperatorError | None]:
-    """Open and close the files as a server would, which replays the log into the tree.
-
-    Returns (zxid, number of znodes, None), or (0, None, the error) if a server would refuse to
-    start. The number is None if the tree is still behind the log, on a full disk or on a member.
-    Files that root has written are given to the server's user.
-    """
+    """Open and close the files as a server would, replaying the log, and fix their owner. Returns
+    (zxid, number of znodes, None), or (0, None, error) if a server would refuse to start. The
+    number is None if the tree is still behind the log, on a full disk or on a member."""
     try:
         engine = Engine(data_dir, log_dir, settings, effects_of=effects_of)
         zxid = engine.durable
@@ -259,10 +249,8 @@ def recover_once(
 
 
 def _rows_above(snapshot: Path, reader: TreeReader, log_dir: Path) -> Iterator[tuple[int, bytes]]:
-    """If the snapshot is a tree-N.db, yield the later rows of its log, up to the first damaged one.
-
-    That log may be beside the tree, in `log_dir`, or in the set to which a restore has moved it.
-    """
+    """If the snapshot is a tree-N.db, yield its log's later (zxid, body), up to any damage. The log
+    may be beside the tree file, in `log_dir`, or where a restore has moved it."""
     if not TREE_FILE.match(snapshot.name):
         return
     for folder in dict.fromkeys((snapshot.parent, log_dir, log_dir / snapshot.parent.name)):
@@ -313,7 +301,7 @@ def writing(data_dir: Path) -> Iterator[None]:
 
 
 def _refuse(data_dir: Path, log_dir: Path, existing: ExistingData) -> None:
-    """Raise OperatorError for data of Apache ZooKeeper, and with REFUSE for data of zkd."""
+    """Raise OperatorError if the directories hold Apache ZooKeeper data, or unwanted zkd data."""
     for folder in (data_dir, log_dir):
         old = folder / "version-2"
         if old.is_dir() and any(old.iterdir()):
@@ -373,7 +361,7 @@ class RestoreJob:
         self.epochs = (0, 0)
         """The accepted and the current epoch of a new log."""
         self.ensemble: EnsembleIdentity | None = None
-        """The identity that `with_new_log` has given to the data, if any."""
+        """The new ensemble identity of the restored data, if it has been given one."""
 
     def _write_tree(self, number: int, tree_id: bytes) -> Path:
         with GenerationWriter(self.data_dir, number, tree_id, self.settings.tree) as writer:
@@ -392,13 +380,11 @@ class RestoreJob:
         epochs: tuple[int, int] = (0, 0),
         verify: Callable[[Path, Path], None] = lambda tree, log: None,
     ) -> int:
-        """Replace all data by the snapshot and a new log of `rows`, and return their number. The
-        next start replays them, as after a crash.
+        """Replace all data by the snapshot and a new log of `rows`, and return their number.
 
-        `fuzzy` means that the snapshot may already contain changes of the rows. `identity_at` takes
-        the last zxid of the new log and returns the identity of the data. `epochs` are the minimum
-        accepted and current epoch. `verify` takes the paths of the new tree and log, and raises an
-        exception to reject them.
+        `fuzzy` means that the snapshot may already contain changes of the rows. `identity_at` maps
+        the new log's last zxid to the data's ensemble identity. `epochs` are the minimum accepted
+        and current epoch. `verify` takes the paths of the new tree and log; it raises to reject.
         """
         old = [int(match[1]) for p in self.data_dir.iterdir() if (match := TREE_FILE.match(p.name))]
         number = max(old, default=0) + 1
@@ -430,16 +416,14 @@ class RestoreJob:
         return count
 
     def _given_up(self) -> list[Path]:
-        """Return the server's snapshots that `with_new_log` moves aside: the later ones, or all if
-        the ensemble changes."""
+        """Return the snapshots to move aside: later ones, or all if the ensemble changes."""
         if self.unrelated is None:
             return later_snapshots(self.data_dir, self.reader.zxid)
         return [p for p in later_snapshots(self.data_dir, -1) if not p.samefile(self.unrelated)]
 
     def _readable(self, rows: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
-        """Yield the rows of another server's log, and raise OperatorError at a row that no start
-        could apply. That does not depend on the tree, so each batch is applied to the snapshot
-        alone, and memory does not grow with the log."""
+        """Yield the (zxid, body) of another server's log; raise OperatorError at a malformed one.
+        Each batch is tried on the snapshot alone, so that memory does not grow with the log."""
         for number, (zxid, body) in enumerate(rows):
             if number % ROWS_A_COMMIT == 0:
                 apply = self.effects_of(self.reader)
@@ -457,8 +441,7 @@ class RestoreJob:
         self.moved = folders_of(moves)
 
     def _mark_fuzzy(self, path: Path, end: int) -> None:
-        """Record that the tree may contain changes up to the zxid `end`, because Apache ZooKeeper
-        keeps serving while it writes a snapshot."""
+        """Record that a tree from a fuzzy snapshot may already contain changes up to zxid `end`."""
         with closing(TreeWriter(path, self.settings)) as tree:
             tree.set_fuzzy(end)
 
@@ -488,8 +471,7 @@ class RestoreJob:
     # -- the server's own log ------------------------------------------------------------------
 
     def with_own_log(self) -> int:
-        """Rebuild the tree from the snapshot and the server's own log (KEEP_LOG). Returns the
-        number of replayed transactions."""
+        """Rebuild the tree from the snapshot and this server's log; return the number replayed."""
         with explained(path := self._log_to_keep(), MEND_LOG):
             log = LogWriter(path, cache_bytes=self.settings.log_cache_bytes)
         with closing(log):
@@ -506,8 +488,8 @@ class RestoreJob:
         return path
 
     def fitting_log(self) -> int:
-        """Check that the server's log continues the snapshot, without writing. Return the zxid up
-        to which it is replayed. Raises OperatorError."""
+        """Return the zxid up to which the server's log will be replayed onto the snapshot. Raises
+        OperatorError if the log does not continue the snapshot. Writes nothing."""
         with explained(path := self._log_to_keep(), MEND_LOG), closing(LogReader(path)) as log:
             upto = self._committed(log)
             if not self._compare(log) and upto == self.reader.zxid:
@@ -515,9 +497,8 @@ class RestoreJob:
         return upto
 
     def _committed(self, log: LogReader) -> int:
-        """Return the zxid up to which the log is replayed. A member stops at the zxid of its old
-        tree, by the mark or else by the tree itself, because its leader decides about later
-        rows."""
+        """Return the zxid up to which the log is replayed. An ensemble member stops at its old tree
+        file's zxid, because its leader decides whether later transactions are committed."""
         flushed, member = 0, is_member(self.reader.db)
         old = tree_path(self.data_dir, log.meta().generation)
         with (
@@ -557,8 +538,8 @@ class RestoreJob:
         raise _unidentified(log)
 
     def _trial_replay(self, log: LogReader) -> None:
-        """Apply rows that may be uncommitted to the snapshot, only in memory. Raises OperatorError
-        if they have digests and none matches the tree."""
+        """Replay the next logged transactions onto the snapshot, in memory only. Raises
+        OperatorError if they have digests and none matches the tree."""
         state = TreeState(self.reader, cache_bytes=REPLAY_CACHE_BYTES, settings=self.settings.tree)
         with suppress(LogCorrupt, apsw.CorruptError):
             for _, body in islice(log.read(self.reader.zxid), DIGEST_ROWS):
@@ -598,8 +579,8 @@ class RestoreJob:
 
 
 def later_snapshots(data_dir: Path, zxid: int) -> list[Path]:
-    """Return the server's snapshots above `zxid`, with their by-hand marks. A server that continues
-    from `zxid` must not find them, because they contain discarded transactions."""
+    """Return the server's snapshots above `zxid`, and the files that mark them as manual. They
+    contain discarded transactions, so a server that continues from `zxid` must not find them."""
     snapshots = (data_dir / SNAPSHOTS_NAME).glob("snapshot.*")
     later = sorted(path for path in snapshots if path.is_file() and zxid_of(path.name) > zxid)
     return later + [mark for path in later if (mark := by_hand_mark(path)).exists()]

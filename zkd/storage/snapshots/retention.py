@@ -1,12 +1,9 @@
 """Snapshot retention: a pure function that selects the snapshots to keep.
 
-It keeps the newest snapshots, the last one of each recent hour, day and week that has any, and for
-some time the manual ones. If they exceed the allowed space, the snapshots whose neighbors are
-closest in time, relative to their age, are removed first. The newest always stay.
-
-Snapshots are ordered by zxid, because a wall clock can go back. A snapshot whose file is older than
-the file of an earlier state counts as taken at the same time, and only differences between times
-are used. So a clock that jumps shifts all old snapshots together, and expires none of them.
+It keeps the newest snapshots, the last of each recent hour, day and week, and for some time the
+manual ones. Over the space limit, those closest to others, relative to their age, go first.
+Snapshots are ordered by zxid, and only differences between their times are used, so a clock that
+jumps expires none of them.
 """
 
 from __future__ import annotations
@@ -23,8 +20,7 @@ WEEK_S: Final = 7 * DAY_S
 MONDAY_S: Final = 3 * DAY_S
 """The time from the preceding Monday to the Unix epoch, a Thursday."""
 GAP_MAX_S: Final = 2 * DAY_S
-"""The most that the gap between two snapshots adds to the age of a manual one. A longer gap may
-come from a clock that was set forward."""
+"""The cap on each gap between snapshots when a manual one's age is summed; clocks can jump."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,8 +36,8 @@ class KeptSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class RetentionRule:
-    """How many snapshots of each class are kept. `by_hand_s` is how long manual snapshots are kept,
-    and `room` is the limit in bytes for all."""
+    """How many newest, hourly, daily and weekly snapshots are kept. `by_hand_s` is how long manual
+    snapshots are kept, and `room` is the limit in bytes for all."""
 
     newest: int
     hourly: int
@@ -112,8 +108,7 @@ def _thinned(
     used = sum(sizes[number] for number in left)
 
     def distance(at: int) -> float:
-        """Return the time between a snapshot's neighbors, relative to its age. It is infinite for
-        the oldest snapshot, which no other can replace."""
+        """Return the gap in time that removing a snapshot would leave, relative to its age."""
         if at + 1 == len(left):
             return float("inf")
         return (times[left[at - 1]] - times[left[at + 1]]) / (times[0] - times[left[at]] + 1)

@@ -1,4 +1,4 @@
-"""Separating a stopped server's data from their ensemble: as a fork, or as its successor."""
+"""Detaches a stopped server's data from its ensemble, as an independent copy or a successor."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from zkd.storage.txnlog.replay import replayer
 
 
 def fork(data_dir: Path, log_dir: Path) -> EnsembleIdentity:
-    """Give a stopped server's data a forked identity, and remove its remembered members. Returns
-    the previous identity. Raises OperatorError."""
+    """Give a stopped server's data a new ensemble ID as an independent copy, and remove its list of
+    members. Returns the previous identity. Raises OperatorError."""
     path = find_log(log_dir)
     if not path.exists():
         mend = "first copy the dataDir and dataLogDir of the original server there"
@@ -51,9 +51,8 @@ def fork(data_dir: Path, log_dir: Path) -> EnsembleIdentity:
 def recovered(
     data_dir: Path, log_dir: Path, settings: StorageSettings, renewal: Renewal
 ) -> Iterator[None]:
-    """Make a member's data the beginning of a new ensemble: its whole log is committed, its
-    sessions end, and its identity is renewed. The directories stay locked within the block. Raises
-    OperatorError."""
+    """Make a member's data the start of a new ensemble: commit its whole log, end its sessions, and
+    give it a new ensemble ID. The directories stay locked in the block. Raises OperatorError."""
     alone = replace(settings, commit_on_append=True)
     zxid, _, refusal = recover_once(data_dir, log_dir, alone, replayer(alone))
     if refusal is not None:

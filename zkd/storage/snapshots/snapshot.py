@@ -1,8 +1,4 @@
-"""Reading and restoring snapshots: copies of the tree at one zxid.
-
-`snapshot.<zxid in hex>.zkd` is a tree file like tree-N.db (compressed: `.zkd.gz`).
-zkd/ops/snapshots/taking.py writes snapshots.
-"""
+"""Reads snapshots, `snapshot.ZXID.zkd[.gz]`: tree files that hold the tree at one zxid."""
 
 from __future__ import annotations
 
@@ -76,9 +72,8 @@ def list_snapshots(folder: Path) -> list[SnapshotInfo]:
 
 @contextmanager
 def opened(path: Path, scratch: Path, settings: TreeSettings | None = None) -> Iterator[TreeReader]:
-    """Open a snapshot as a tree. A snapshot that is compressed or in Apache ZooKeeper's format is
-    converted to a temporary file in the directory `scratch`. Raises NoSnapshot for an invalid
-    file."""
+    """Open a snapshot as a tree, through a temporary file in the directory `scratch` if it is
+    compressed or in Apache ZooKeeper's format. Raises NoSnapshot for an invalid file."""
     kind = recognition.recognize_file(path)
     if kind.apache:
         with _converted(path, scratch, settings) as reader:
@@ -98,8 +93,7 @@ def opened(path: Path, scratch: Path, settings: TreeSettings | None = None) -> I
 
 
 def ensemble_of(path: Path, reader: TreeReader) -> EnsembleIdentity:
-    """Return the identity of the snapshot `path`, which `reader` reads. For a tree-N.db it comes
-    from identity.json in the same directory. Raises OperatorError."""
+    """Return the ensemble identity of a snapshot; for a tree-N.db, from identity.json beside it."""
     if TREE_FILE.match(path.name):
         return identity.read_or_empty(path.parent)
     return identity.of_snapshot(read_meta(reader.db), str(path))

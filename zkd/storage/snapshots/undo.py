@@ -1,9 +1,8 @@
-"""Undoing a restore on a stopped server by moving back the files that it put aside.
+"""Undoes a restore on a stopped server by moving back the files that it put aside.
 
-The log comes back with its WAL, so the earlier state is complete up to the last acknowledged
-transaction. The current files are moved aside in the same way (aside.py), and can come back too. If
-the present data has served, the undo is a restore like any other: it renews the identity and ends
-the sessions (renewal.py).
+The log comes back with its WAL, so no acknowledged transaction is missing. The current files are
+moved aside, and can come back too. If they have served clients, the data gets a new ensemble ID and
+its sessions end, as in any restore.
 """
 
 from __future__ import annotations
@@ -50,8 +49,8 @@ from zkd.storage.txnlog.replay import EffectsOf
 
 @dataclass(frozen=True)
 class Undone:
-    """The result of an undo. The files in `folder` are back, and the files that they replaced are
-    in the directories `moved`."""
+    """The result of undoing a restore. The files in `folder` are back, and the files that they
+    replaced are in the directories `moved`."""
 
     folder: Path
     zxid: int
@@ -61,7 +60,7 @@ class Undone:
     refusal: OperatorError | None
     """Why the server would refuse to start with these files; None if it starts."""
     ensemble: EnsembleIdentity | None = None
-    """The renewed identity; None if the files have kept their own identity."""
+    """The new ensemble identity; None if the files have kept their own."""
 
 
 def undo(
@@ -101,7 +100,7 @@ def undo(
 
 
 def _may_have_served(folders: Folders, name: str) -> bool:
-    """Whether a client may have seen other data than the data in `name` since it was put aside."""
+    """Whether a client may have seen other data since the files were moved to directory `name`."""
     if identity.read_or_empty(folders.data).id or name != folders.sets(REPLACED, UNDONE)[0]:
         return True
     if not find_log(folders.log).exists():
@@ -114,8 +113,8 @@ def _may_have_served(folders: Folders, name: str) -> bool:
 
 
 def _wanted(folders: Folders, folder: Path | None) -> str:
-    """Return the name of the set whose files come back. Sets from a restore that kept the log are
-    skipped, because it discarded nothing."""
+    """Return the name of the directory whose files come back: `folder`, or the last restore's. A
+    restore that kept the log is skipped, because it discarded nothing."""
     replaced, undone = (
         [name for name in folders.sets(kind) if find_log(folders.log / name).exists()]
         for kind in (REPLACED, UNDONE)
@@ -154,8 +153,7 @@ def _exchange(
     *,
     ends_sessions: bool,
 ) -> tuple[Path, ...]:
-    """Move the current files aside, and the files of the set `name` into their place. Returns the
-    directories of the new set."""
+    """Swap the current files for those in the subdirectories `name`; return where they went."""
     sources = [folder / name for folder in folders.all if (folder / name).is_dir()]
     _keep_promise(folders.log, find_log(folders.log / name), settings)
     back = [
@@ -202,7 +200,7 @@ def _keep_promise(log_dir: Path, path: Path, settings: StorageSettings) -> None:
 
 
 def _with_reserve(log_dir: Path, action: Callable[[], tuple[Path, ...]]) -> tuple[Path, ...]:
-    """Run `action`. If the disk is full, release the reserve and run it once more."""
+    """Run `action`; on a full disk, delete the file of reserved space and run it once more."""
     try:
         return action()
     except (OSError, apsw.Error) as error:

@@ -1,9 +1,8 @@
-"""The net effect of many transactions, which the next flush of the tree writes.
+"""The net effect of many transactions, which the next flush writes to the tree file.
 
-`nodes` has one entry for each path, in the form of an effect, with the path's last state. The kind
-tells which columns are known: CREATED all, CHANGED stat and data, ACL stat and ACL, STAT only the
-stat. DELETED means that the znode is gone. `fold` runs for every write, so it does one dict lookup
-for each effect and leaves the splitting of paths to the flush.
+`Changes.nodes` has each path's last state as an effect, whose kind tells which columns are known:
+CREATED all, CHANGED stat and data, ACL stat and ACL, STAT only the stat. `fold` runs for every
+write, so it does one dict lookup for each effect and leaves the splitting of paths to the flush.
 """
 
 from __future__ import annotations
@@ -21,9 +20,9 @@ from zkd.tree import stat
 from zkd.tree.effects import ACL, CHANGED, CLOSED, CREATED, DELETED, QUOTA, SESSION, STAT, Effect
 
 ENTRY_BYTES: Final = 400
-"""The estimated memory of one entry without its path and data: tuple, stat and dict slot."""
+"""The estimated bytes of memory for one changed znode, without its path and data."""
 SESSION_BYTES: Final = 100
-"""The estimated memory of one change of a session."""
+"""The estimated bytes of memory for one changed session."""
 _VALUE: Final = 3
 """The index of the first field after an effect's stat: the data, if the effect has any."""
 _ACL: Final = -1
@@ -59,12 +58,12 @@ class Changes:
         self.zxid = 0
         self.txns = 0
         self.bytes = 0
-        """The estimated memory of all changes."""
+        """The estimated bytes of memory that all changes take."""
         self._digest_body = b""
         self._closed_digest = 0
 
     def fold(self, txns: Iterable[tuple[Any, ...]]) -> None:
-        """Add transactions in zxid order. Only their ZXID, BODY and EFFECTS are read."""
+        """Merge the effects of transactions, given in zxid order, into the net changes."""
         txn = None
         for txn in txns:
             body: bytes = txn[BODY]
@@ -164,12 +163,8 @@ class Changes:
         self.bytes += size
 
     def digest(self) -> int | None:
-        """Return the tree's digest after these transactions, or 0 if it is unknown.
-
-        The last transaction carries the digest, except that a closeSession without a list of paths
-        has it in its effect. Returns None if all transactions are errors, which leave the digest
-        unchanged.
-        """
+        """Return the tree's digest after these transactions: 0 if unknown, and None if all are
+        error transactions, which leave the digest unchanged."""
         body = self._digest_body
         if not body:
             return None
@@ -177,6 +172,7 @@ class Changes:
             digest = jute.decode(body, len(body)).digest
         except Malformed:
             return 0
+        # A closeSession without a list of paths has the digest only in its effect.
         if digest is None and read_i32_be(body, _TYPE_AT) == Op.CLOSE_SESSION:
             return self._closed_digest
         return digest or 0

@@ -1,11 +1,8 @@
-"""The highest creation counters of the tree, with their paths.
+"""Tracks the znodes with the highest sequence counters, to warn before one overflows.
 
-A sequential name takes its number from the parent's raw cversion, the number of created children,
-which wraps after 2147483647. Watching the highest counter gives an early warning. At least the KEEP
-highest are tracked. When all tracked znodes have been deleted, or a tree comes from elsewhere, the
-tree is scanned again in slices.
-
-    every counter that is not in `_top` is <= `floor`
+A sequential name takes its number from the parent's raw cversion, which wraps after 2147483647.
+Every counter that is not tracked is at most `floor`. When all tracked znodes have been deleted, or
+a tree comes from elsewhere, the tree is scanned again in slices.
 """
 
 from __future__ import annotations
@@ -19,9 +16,9 @@ from zkd.storage.treefile.schema import join
 
 KEEP = 16
 ROOM = 64
-"""The number of tracked counters above which only the KEEP highest are kept."""
+"""The number of tracked sequence counters above which all but the KEEP highest are dropped."""
 LOWEST = b"\0\0\0\1"
-"""The initial floor: counters up to 1 are never tracked."""
+"""The sequence counter (1, big-endian) up to which a znode is never tracked."""
 SCAN_ROWS = 100
 SCAN = (
     "SELECT parent, name, substr(stat, 37, 4) FROM node WHERE (parent, name) > (?, ?)"
@@ -30,14 +27,14 @@ SCAN = (
 
 
 class TopCounters:
-    """The highest creation counters. The tree's writer reports every stat that it writes."""
+    """Tracks the highest sequence counters (raw cversions) in the tree, with their paths."""
 
     __slots__ = ("_place", "_top", "floor")
 
     def __init__(self, stored: object) -> None:
-        """`stored` is the result of `store`. Any other value starts a scan of the tree."""
+        """Load the counters from `stored`, the text that `store` returned, or else start a scan."""
         self.floor = LOWEST
-        """Only a counter (4 bytes, big-endian) above this value needs to be passed to `note`."""
+        """The sequence counter (4 bytes, big-endian) that a znode must exceed to be tracked."""
         self._top: dict[str, bytes] = {}
         self._place: tuple[str, str] | None = ("", "")
         if isinstance(stored, str):
@@ -53,14 +50,14 @@ class TopCounters:
             self._top = {}
 
     def store(self) -> str | None:
-        """Return the text for the tree's `meta` table, or None while a scan is in progress."""
+        """Return the tracked counters as text for the `meta` table; None during a scan."""
         if self._place is not None:
             return None
         top = [(path, int.from_bytes(count, "big")) for path, count in self._top.items()]
         return json.dumps((int.from_bytes(self.floor, "big"), top))
 
     def note(self, path: str, counter: bytes) -> None:
-        """Track the counter of a znode, which must be above `floor`."""
+        """Track a znode's sequence counter, which must be above the threshold `floor`."""
         top = self._top
         top[path] = counter
         if len(top) > ROOM:
@@ -75,8 +72,7 @@ class TopCounters:
             self._place = ("", "")
 
     def highest(self) -> tuple[str, int]:
-        """Return the path and the unsigned value of the highest counter, or ("", 0) if none is
-        known. A value above 2147483647 has wrapped."""
+        """Return the path and unsigned value of the highest sequence counter, or ("", 0)."""
         top = dict(self._top)  # a flush changes it in another thread
         if not top:
             return "", 0
@@ -89,7 +85,7 @@ class TopCounters:
         return self._place is not None
 
     def scan(self, db: apsw.Connection) -> None:
-        """Scan the next slice of the tree. Counters that change meanwhile arrive by `note`."""
+        """Read the sequence counters of the next few znodes in the tree file."""
         assert self._place is not None
         rows: list[Any] = db.execute(SCAN, (*self._place, SCAN_ROWS)).fetchall()
         if self._place == ("", ""):

@@ -1,8 +1,7 @@
 """Writes a whole tree into a new file, for SNAP, restore and import.
 
-The file is unused until the log names it, so it is written without a journal and synced once at the
-end. A crash leaves a file that the next start removes. Writing needs neither the engine nor the
-lock, and may run in its own process. `Engine.switch_generation` installs the result.
+The file is unused until the log names it, so it is written without a journal or lock, and synced
+once at the end. After a crash, the next start removes it. `Engine.switch_generation` installs it.
 """
 
 from __future__ import annotations
@@ -46,14 +45,12 @@ def remove_tree(path: Path) -> None:
 
 
 class GenerationWriter:
-    """Writes one new tree-N.db. The caller must call `finish` or `abandon`. As a context manager,
-    the writer abandons the file after an exception."""
+    """Writes one new tree-N.db. Call `finish` or `abandon`; `with` abandons after an exception."""
 
     def __init__(
         self, folder: Path, generation: int, tree_id: bytes, settings: TreeSettings
     ) -> None:
-        """For a running server, `generation` is one more than the engine's, and `tree_id` is the ID
-        of its log."""
+        """Create tree-`generation`.db in `folder`. `tree_id` is the ID of the log it belongs to."""
         self.path = tree_path(folder, generation)
         self.settings = settings
         self.digest = 0
@@ -77,8 +74,7 @@ class GenerationWriter:
             self.abandon()
 
     def nodes(self, nodes: Iterable[NodeRow]) -> int:
-        """Write znodes in any order, and return their number. Raises OperatorError for
-        duplicates."""
+        """Write znodes in any order, and return their number. A duplicate raises OperatorError."""
         rest = iter(nodes)
         count = 0
         while batch := list(islice(rest, BATCH)):

@@ -1,12 +1,9 @@
-"""Migration of a tree from an earlier storage format, at server startup.
+"""Converts a tree file from an earlier storage format, at server startup.
 
-    every row is copied into the next tree-N.db  ->  it is synced, read back and compared
-    ->  one transaction of the log names it  ->  the old file is removed
-
-Nothing changes before that transaction: a crash leaves a file that the next start removes, and
-earlier versions still open the directory. Checksums are copied as they are, so a damaged row stays
-known as damaged. If the disk is too full or a page is unreadable, the server continues with the old
-tree.
+Every row is copied into the next tree-N.db, which is synced, read back and compared. One
+transaction of the log then names the new file; until then, a crash changes nothing. Checksums are
+copied as they are, so a damaged row stays detectable. If the disk is too full or a page is
+unreadable, the server continues with the old file.
 """
 
 from __future__ import annotations
@@ -38,13 +35,12 @@ from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.log import LogWriter
 
 Progress = Callable[[int, int], None]
-"""Called with (steps done, all steps). Each znode takes two steps: writing and reading back."""
+"""A progress callback, given (steps done, total). Each znode is two steps: write and read back."""
 
 SLICE: Final = 1000
 CACHE_BYTES: Final = 32 << 20
 NODE_BYTES: Final = 400
-"""The estimated space for a znode in addition to twice its path and data: the other columns, and
-unused space in pages."""
+"""The estimated bytes that a znode takes in a tree file, beyond twice its path and data."""
 
 TABLES: Final = {
     "node": "parent, name, data, stat, acl, data_sum, stat_sum, acl_sum",
@@ -52,7 +48,7 @@ TABLES: Final = {
     "special": "path, owner",
     "session": "id, timeout, sum",
 }
-"""The columns of each table, the key first."""
+"""The columns that are copied from each table of the old tree file, the key first."""
 COPY: Final = (
     f"INSERT INTO main.node({TABLES['node']}) SELECT {TABLES['node']} FROM old.node"
     " WHERE (parent, name) {} (?, ?) ORDER BY parent, name LIMIT ?"
@@ -62,7 +58,7 @@ COPIED: Final = "SELECT parent, name FROM main.node WHERE rowid = last_insert_ro
 
 @dataclass(frozen=True)
 class Migration:
-    """The result of an attempt to migrate a tree."""
+    """The result of an attempt to convert a tree file to the current storage format."""
 
     old_format: int
     nodes: int
@@ -74,12 +70,8 @@ class Migration:
 def migrated(
     log: LogWriter, tree: TreeWriter, settings: StorageSettings, progress: Progress | None
 ) -> tuple[TreeWriter, Migration | None]:
-    """Migrate `tree` if it has an earlier format. It must be the tree that the log names, with
-    nothing folded yet.
-
-    Returns the tree to use, which is `tree` itself unless the copy succeeded, and the result, which
-    is None if no migration was needed.
-    """
+    """Convert the log's tree file to the current format, before any transaction is applied. Returns
+    the writer to use (`tree` unless converted) and the result (None if not needed)."""
     old_format: Any = schema.read_meta(tree.db)["format"]
     if old_format == formats.TREE:
         return tree, None
@@ -106,7 +98,7 @@ def migrated(
 
 
 def _need(tree: TreeWriter) -> int:
-    """Return the maximum size of the new file in bytes, disregarding large ACLs."""
+    """Return an upper bound on the converted tree file's bytes, disregarding large ACLs."""
     pages: int = tree.db.pragma("page_count")
     size: int = tree.db.pragma("page_size")
     return min(pages * size * 5 // 4, 2 * tree.data_bytes + NODE_BYTES * tree.node_count)
@@ -138,7 +130,7 @@ def _refusal(error: Exception, tree: TreeWriter) -> OperatorError:
 
 
 class _Copy:
-    """Writes and compares the new file."""
+    """Copies a tree file into the current storage format, and verifies the copy."""
 
     def __init__(self, tree: TreeWriter, path: Path, vfs: str, progress: Progress | None) -> None:
         self.tree = tree

@@ -1,8 +1,7 @@
-"""Writes the changed znodes of one flush with as few statements as possible.
+"""Writes the changed znodes of one flush to the tree file with as few statements as possible.
 
-`count` and `size` track `node_count` and `data_bytes` of the tree's meta (schema.py). Finding the
-size of a row's old data costs a lookup. A znode that was created since the last flush is inserted
-without that lookup, unless its path still has the row of a deleted znode.
+Keeping the tree's total size current costs a lookup of each row's old data. A znode created since
+the last flush is inserted without that lookup, unless its path has the row of a deleted znode.
 """
 
 from __future__ import annotations
@@ -23,8 +22,8 @@ OLD: Final = (
     " SELECT total(count), total(size - ifnull(length(data), 0))"
     " FROM k CROSS JOIN node ON parent = p AND name = n"
 )
-"""Takes (parent, name, count, size) for several znodes. Over those that have a row, returns the sum
-of `count`, and the sum of `size` minus the length of the stored data."""
+"""The query for how overwriting rows changes the tree's totals. Takes (parent, name, count, size)
+tuples; over existing rows, sums `count`, and `size` minus the length of the stored data."""
 ROWS_AT_ONCE: Final = 32
 """The maximum number of znodes in one INSERT, which takes a quarter less time than single ones."""
 MORE_VALUES: Final = "," + PUT_NODE[PUT_NODE.rindex("(") :]
@@ -44,7 +43,7 @@ Values = list[tuple[Any, ...]]
 
 
 class NodeRows:
-    """Writes net changes of nodes within the flush's transaction."""
+    """Writes changed znodes to the tree file, tracking the tree's znode count and total size."""
 
     def __init__(self, db: apsw.Connection, counters: TopCounters) -> None:
         self.db = db
@@ -53,7 +52,7 @@ class NodeRows:
         self.size = 0
 
     def write(self, chunk: list[Effect], since: int) -> None:
-        """Write a few entries of `Changes.nodes`. `since` is the zxid of the tree on disk."""
+        """Write the latest effects of a few distinct znodes. `since` is the tree file's zxid."""
         if len(chunk) > 1 and _values_bytes(chunk) > VALUES_BYTES:
             self.write(chunk[: len(chunk) // 2], since)
             self.write(chunk[len(chunk) // 2 :], since)
@@ -101,8 +100,7 @@ class NodeRows:
             self._delete(parent, names)
 
     def _delete(self, parent: str, names: list[str]) -> None:
-        """Remove the rows of some children. A child that was also created since the last flush has
-        no row."""
+        """Delete the rows of these children of `parent`; a short-lived child may have no row."""
         among, values = f"({','.join('?' * len(names))})", [parent, *names]
         row: Any = self.db.execute(COUNT_CHILDREN + among, values).fetchone()
         count: int
@@ -113,7 +111,7 @@ class NodeRows:
             self.size -= count * (len(parent) + 1) + int(size)
 
     def _insert(self, fresh: list[Effect]) -> list[Effect]:
-        """Insert new znodes, and return the skipped entries, whose path already has a row."""
+        """Insert new znodes, and return the effects that were skipped because a row exists."""
         left: list[Effect] = []
         for at in range(0, len(fresh), ROWS_AT_ONCE):
             batch = fresh[at : at + ROWS_AT_ONCE]
@@ -144,7 +142,7 @@ class NodeRows:
         return left
 
     def _replace(self, entries: list[Effect]) -> None:
-        """Write the entries that overwrite data, after looking up the size of the old data."""
+        """Write effects that overwrite data, adjusting the totals by the size of the old data."""
         puts: Values = []
         data_sets: Values = []
         if_there: list[str | int] = []
@@ -175,7 +173,7 @@ class NodeRows:
 
 
 def _values_bytes(chunk: list[Effect]) -> int:
-    """Return the total length of the paths, stats, data and ACLs in these entries."""
+    """Return the total length of the paths, stats, data and ACLs in these effects."""
     size = 0
     for entry in chunk:
         for value in entry:
@@ -185,7 +183,7 @@ def _values_bytes(chunk: list[Effect]) -> int:
 
 
 def _size(created: list[Effect]) -> int:
-    """Return what CREATED entries add to `data_bytes`: the lengths of their paths and data."""
+    """Return the total length of the paths and data in these CREATED effects."""
     size = 0
     path: str
     data: bytes | None
@@ -196,7 +194,7 @@ def _size(created: list[Effect]) -> int:
 
 
 def _row(entry: Effect) -> tuple[Any, ...]:
-    """Return the values of PUT_NODE for a CREATED effect. This inlines `node_row`, for speed."""
+    """Return the column values of a CREATED effect's row. This inlines `node_row`, for speed."""
     path: str
     _, path, raw, data, acl = entry
     parent, _, name = path.rpartition("/")

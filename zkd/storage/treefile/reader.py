@@ -1,11 +1,8 @@
-"""Reads tree-N.db at one zxid T, while its writer continues.
+"""Reads tree-N.db at one zxid, while its writer continues.
 
-A `TreeReader` always holds a read transaction, so all its results belong to the same T, `zxid`,
-until `refresh`. That transaction keeps the WAL from being reused, so the reader's owner must
-refresh at every new version that storage announces, even if T is the same (writer.py).
-
-A row that does not match its checksum (sums.py) is never returned: the reader raises RowDamaged.
-Results that may be large come row by row, or in slices with a key to continue from.
+A `TreeReader` always holds a read transaction, which keeps the WAL from being reused. Its owner
+must therefore `refresh` at every version that storage announces, even at the same zxid. A row that
+does not match its checksum is never returned: the reader raises RowDamaged.
 """
 
 from __future__ import annotations
@@ -31,7 +28,7 @@ Row = tuple[str, str, bytes | None, bytes, bytes | None]
 
 _READ_ONLY = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
 NO_OWNER = -(1 << 63)
-"""An ID that no session has."""
+"""A value below all session IDs, standing for the highest owner if no ephemeral exists."""
 QUOTA_ROOT = "/zookeeper/quota"
 LIMITS_NAME = "zookeeper_limits"
 
@@ -52,11 +49,11 @@ ROWS_WITHOUT_DATA = "SELECT parent, name, NULL, stat, acl, NULL, stat_sum, acl_s
 ABOVE = "(parent, name) > (?, ?) ORDER BY parent, name LIMIT ?"
 
 SLICE: Final = 256
-"""The number of rows that `subtree` reads at once."""
+"""The number of rows that one query reads while a subtree is walked."""
 
 
 class TreeReader:
-    """A consistent view of the tree on disk at one zxid. It implements `Base` of zkd/tree."""
+    """A consistent view of the tree file at one zxid, until `refresh`."""
 
     zxid: int
     digest: int
@@ -73,9 +70,9 @@ class TreeReader:
         on_damage: Callable[[RowDamaged], None] | None = None,
         may_lack_values: bool = False,
     ) -> None:
-        """Open one generation. Raises TreeDamaged if `tree_id` is given and is not the file's ID.
-        `on_damage` is called with every RowDamaged before it is raised. `may_lack_values` is as in
-        `TreeMeta.read`."""
+        """Open a tree file; raises TreeDamaged unless it has the ID `tree_id`, if given.
+        `on_damage` sees each RowDamaged before it is raised. `may_lack_values` accepts a tree from
+        a history archive that omits znode data."""
         self.path = path
         self._may_lack_values = may_lack_values
         self._on_damage = on_damage
@@ -93,8 +90,7 @@ class TreeReader:
 
     def _read_meta(self) -> None:
         self._last_owner: int | None = None
-        """The highest session ID that owns ephemerals, or None before the first lookup. Session IDs
-        grow, so a short session that began after this snapshot needs no query."""
+        """The highest session ID that owns ephemerals, once read; higher IDs need no query."""
         meta = TreeMeta.read(self.db, self.path, may_lack_values=self._may_lack_values)
         self.id = meta.id
         self.generation = meta.generation
@@ -208,11 +204,8 @@ class TreeReader:
     def count_below(
         self, path: str, after: tuple[str, str] | None = None, limit: int = 10_000
     ) -> tuple[int, tuple[str, str] | None]:
-        """Count at most `limit` descendants of `path` whose keys are above `after`.
-
-        Returns the count and the key to continue from, which is None at the end. Pass None to
-        begin. The children form one range of keys, and all deeper znodes form another.
-        """
+        """Count at most `limit` descendants of `path`, continuing from the (parent, name) `after`.
+        Returns the count and the next `after`, which is None at the beginning and at the end."""
         top = "" if path == "/" else path
         if after is None:
             after = (top, "")
@@ -224,9 +217,8 @@ class TreeReader:
         return self._count(after, top + "0", limit)
 
     def usage(self, path: str) -> tuple[int, int]:
-        """Return the number of znodes and the bytes of data in the subtree at `path`, including its
-        root; (0, 0) if it does not exist. This reads the whole subtree, so use it only when a quota
-        is created."""
+        """Return (znodes, bytes of data) of the subtree at `path`, including its root; (0, 0) if it
+        does not exist. This reads the whole subtree, so use it only when a quota is created."""
         own = self.node(path)
         if own is None:
             return 0, 0
@@ -255,13 +247,12 @@ class TreeReader:
         return int(row[0]), None
 
     def scan(self, after: tuple[str, str] = ("", "\0"), limit: int = 1000) -> list[Row]:
-        """Return at most `limit` rows above the key `after`, ordered by parent and name, which is
-        not depth first. The root is never included."""
+        """Return at most `limit` znodes above `after` in (parent, name) order; never the root."""
         return list(self.rows(ABOVE, (*after, limit)))
 
     def scan_unchecked(self, after: tuple[str, str], limit: int) -> list[tuple[Any, ...]]:
-        """Return rows like `scan`, but unverified, each with an additional field that tells whether
-        it is intact. Damaged values may have any type."""
+        """Return at most `limit` znodes above `after` in (parent, name) order, each with a final
+        field that tells whether it matches its checksums. Damaged values may have any type."""
         rows: list[Any] = self._execute(ROWS + ABOVE, (*after, limit)).fetchall()
         return [(*row[:5], intact(join(row[0], row[1]), row[2:])) for row in rows]
 
@@ -279,8 +270,8 @@ class TreeReader:
         return [path for (path,) in rows]
 
     def ephemerals_for_client(self, owner: int) -> list[str]:
-        """Return the same as `ephemerals`, but raise damage as RowDamaged, which refuses one
-        request. Do not use this to close a session, which must not be refused."""
+        """Return the sorted paths of a session's ephemerals. Damage raises RowDamaged, which
+        refuses one request, so do not use this to close a session, which must not be refused."""
         try:
             return self.ephemerals(owner)
         except (apsw.CorruptError, UnicodeDecodeError) as e:
@@ -356,7 +347,7 @@ def open_tree(
     vfs: str = "",
     on_damage: Callable[[RowDamaged], None] | None = None,
 ) -> TreeReader:
-    """Open a reader of the generation that the log currently names."""
+    """Open a reader of the server's current tree file, whose generation the log records."""
     from zkd.storage.txnlog.log import LogReader
 
     with closing(LogReader(find_log(log_dir), vfs=vfs)) as log:
@@ -383,7 +374,7 @@ class RowSource(Protocol):
         """Return the data, raw stat and ACL of a znode, or None if it does not exist."""
 
     def scan(self, after: tuple[str, str], limit: int) -> list[Row]:
-        """Return about `limit` rows above the key `after`. Only the end gives an empty list."""
+        """Return about `limit` znodes above `after` in (parent, name) order; [] only at the end."""
 
 
 def subtree(tree: RowSource, path: str) -> Iterator[Row]:

@@ -1,14 +1,10 @@
-"""The rows of the tables in formats.py, and the contents of a fresh tree.
+"""The rows of a tree file's tables, and the contents of a fresh tree.
 
-In `node` a path is split at its last slash: `/a/b` is ('/a', 'b'), `/a` is ('', 'a') and the root
-is ('', ''). So the children of P are the rows with parent = P ('' for the root), and everything
-below P is a range of parents: P itself, and from P + '/' to before P + '0'.
+In `node`, a path is split at its last slash: `/a/b` is ('/a', 'b'), and the root is ('', ''). The
+descendants of P thus have the parent P, or a parent from P + '/' to before P + '0'.
 
-`node_count` counts the root twice and `data_bytes` is the sum over all nodes of the length of path
-and data, because the metrics of Apache ZooKeeper do so (`DataTree.approximateDataSize`, and its
-second name "/" for the root): a fresh tree has 5 nodes and 44 bytes.
-
-sums.py describes the checksum columns, and the key `sum` in `meta`.
+As in Apache ZooKeeper's metrics, `node_count` counts the root twice, and `data_bytes` sums the
+lengths of all paths and data: a fresh tree has 5 nodes and 44 bytes.
 """
 
 from __future__ import annotations
@@ -30,7 +26,7 @@ PUT_NODE = (
 PUT_SESSION = "INSERT INTO session VALUES(?, ?, ?)"
 PUT_META = "INSERT INTO meta(key, value) VALUES(?, ?) ON CONFLICT DO UPDATE SET value = ?2"
 OMITTED = "omitted"
-"""The additional table of a history's tree that lacks values (history.omit)."""
+"""The name of an extra table in an archived tree, listing znodes whose data was left out."""
 
 EMPTY_DIGEST = 0x51C6D660
 EMPTY_NODES = 5
@@ -50,7 +46,7 @@ FRESH_NODES: tuple[tuple[str, bytes, bytes, bytes | None], ...] = (
     ("/zookeeper/config", b"", _stat(0, -1), _READ_ONLY_ACL),
     ("/zookeeper/quota", b"", _stat(0), None),
 )
-"""(path, data, raw stat, acl) of a new tree: docs/development/storage-formats.md 8."""
+"""The znodes of a new tree, as (path, data, raw stat, ACL)."""
 
 
 def split(path: str) -> tuple[str, str]:
@@ -60,7 +56,6 @@ def split(path: str) -> tuple[str, str]:
 
 
 def join(parent: str, name: str) -> str:
-    """Return the path of the row with this key."""
     return f"{parent}/{name}"
 
 
@@ -112,13 +107,12 @@ class TreeMeta:
     node_count: int
     data_bytes: int
     fuzzy_upto: int
-    """Znodes may contain changes of later transactions up to this zxid, because the tree comes from
-    a snapshot that was taken during writes. Digests are meaningless below this zxid."""
+    """The zxid up to which a tree from a fuzzy snapshot may already contain later changes."""
 
     @classmethod
     def read(cls, db: apsw.Connection, path: Path, *, may_lack_values: bool = False) -> TreeMeta:
-        """Read the values of an open tree. Raises TreeDamaged if they are damaged, if the format is
-        unknown, or if the tree has the table OMITTED and `may_lack_values` is false."""
+        """Read a tree file's `meta` table. Raises TreeDamaged for damage, an unknown format, or,
+        unless `may_lack_values`, a tree from a history archive that omits znode data."""
         values: dict[str, Any] = dict(read_meta(db))
         form = formats.TREES.get(values.get("format", 0))
         if form is None or not isinstance(values.get("id"), bytes):
@@ -156,12 +150,12 @@ def put_tree_meta(db: apsw.Connection, values: dict[str, int | bytes | str]) -> 
 def node_row(
     path: str, data: bytes | None, stat: bytes, acl: bytes | None
 ) -> tuple[str, str, bytes | None, bytes, bytes | None, int | None, int, int | None]:
-    """Return the values for `PUT_NODE`, including the checksums."""
+    """Return the column values of a znode's row, including the checksums."""
     return (*split(path), data, stat, acl, *sums.row(path, data, stat, acl))
 
 
 def session_row(session: int, timeout: int) -> tuple[int, int, int]:
-    """Return the values for `PUT_SESSION`, including the checksum."""
+    """Return the column values of a session's row, including the checksum."""
     return session, timeout, sums.session_sum(session, timeout)
 
 
@@ -186,7 +180,7 @@ def create_tree(db: apsw.Connection, tree_id: bytes, generation: int) -> None:
 
 
 def fill_fresh(db: apsw.Connection) -> None:
-    """Insert FRESH_NODES into a tree that has no znodes."""
+    """Insert the root and the /zookeeper znodes into an empty tree file."""
     with db:
         db.executemany(PUT_NODE, [node_row(*node) for node in FRESH_NODES])
         put_tree_meta(

@@ -1,11 +1,11 @@
 """Server settings that are stored in the tree's meta table, for commands given only dataDir.
 
     log_dir       dataLogDir, if that is another directory
-    data_dir      with log_dir: the dataDir to which that log belongs; a copy has no claim to it
+    data_dir      with log_dir: the dataDir to which that log belongs, so that a copy is detected
     member        1 for a server of an ensemble: the end of its log may not be committed yet
-    emulate_353   see `settle_owners`
+    emulate_353   1 if the tables of owners were written with emulate353TTLNodes
 
-An earlier version ignores these rows, and files that it wrote lack them.
+Earlier versions ignore these rows, and their files lack them.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _EMULATED: Final = "emulate_353"
 
 
 def store(db: apsw.Connection, data_dir: Path, log_dir: Path, settings: StorageSettings) -> None:
-    """Write the settings that differ from the stored ones. `db` must be the tree's only writer."""
+    """Update the server's settings in the tree file's `meta`. `db` must be its only writer."""
     settle_owners(db, settings.tree)
     folder = log_dir.resolve()
     is_apart = folder != data_dir.resolve()
@@ -80,8 +80,8 @@ def has_foreign_log(db: apsw.Connection, data_dir: Path, log_dir: Path) -> bool:
 
 
 def _is_copy(data_dir: Path, original: object, log_dir: Path) -> bool:
-    """Whether the log in `log_dir` belongs to another directory that still has a tree. A tree of an
-    earlier release does not name its directory; then only a running server's locks show it."""
+    """Whether `data_dir` is a copy: the log in `log_dir` belongs to `original`, which still has a
+    tree. If `original` was not recorded, only a running server's locks can show that."""
     if original and isinstance(original, str):
         return any(Path(original).glob(TREES)) and not data_dir.samefile(original)
     try:
@@ -91,12 +91,9 @@ def _is_copy(data_dir: Path, original: object, log_dir: Path) -> bool:
 
 
 def settle_owners(db: apsw.Connection, settings: TreeSettings) -> None:
-    """Move znodes with negative owners to the table that the settings select, in one transaction.
-
-    `ephemeral` has the znodes of sessions, `special` the containers and TTL znodes. The meaning of
-    a negative owner depends on `emulate353TTLNodes`, and in files of earlier versions on
-    `extendedTypesEnabled`. The row `emulate_353` says by which value the tables were written. A
-    server that has another value, or finds no such row, moves the znodes."""
+    """Move znodes between the tables `ephemeral` and `special` (containers and TTL znodes) if
+    `emulate353TTLNodes`, which decides what a negative ephemeralOwner means, has changed or was not
+    recorded. In files of earlier versions, `extendedTypesEnabled` also affected the choice."""
     emulated = int(settings.emulate_353 and settings.extended_types_enabled)
     if read_meta(db).get(_EMULATED) == emulated:
         return

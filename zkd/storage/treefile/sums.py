@@ -1,15 +1,8 @@
-"""The checksums of tree-N.db, which are verified on every read.
+"""The checksums of tree-N.db, which are verified on every read; SQLite's pages have none.
 
-    data_sum = sum_of(data)    stat_sum = sum_of(path, stat)    acl_sum = sum_of(acl)
-
-Each column has its own checksum, because most changes write only the stat, or data and stat. A
-checksum over the row would have to read the rest first. The stat's checksum covers the path, so a
-row is never mistaken for another. NULL (no data, or the open ACL) has no checksum.
-
-Adler-32 costs a third of CRC-32 (60 ns for 100 bytes) for every flushed row, and detects every
-change of fewer than eight neighboring bits. SQLite's pages have no checksum at all.
-
-`meta` has one checksum over the values that readers rely on, and each session row has one.
+Data, stat and ACL each have their own checksum, so that a change of one need not read the others.
+The stat's checksum covers the path, so a row is never mistaken for another. Adler-32 costs a third
+of CRC-32, and detects every change of fewer than eight adjacent bits.
 """
 
 from __future__ import annotations
@@ -62,5 +55,5 @@ def session_sum(session: object, timeout: object) -> int:
 
 
 def meta_sum(values: Mapping[str, object]) -> int:
-    """Return the checksum of the SEALED values of a tree's `meta`."""
+    """Return the checksum of a tree file's `meta` table, over the values that readers rely on."""
     return crc32(repr([values[key] for key in SEALED if key in values]).encode())

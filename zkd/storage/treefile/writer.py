@@ -1,20 +1,16 @@
 """The only writer of tree-N.db, which buffers committed transactions and flushes their net effect.
 
-    synced (durable) <= zxid (T, visible to readers) <= taken (folded)
+    synced (durable) <= zxid (visible to readers) <= taken (buffered)
 
-A flush is one SQLite transaction whose last statement writes T, so readers always see the tree at
-one zxid. Transactions that arrive meanwhile are folded for the next flush. Flush, sync and
-checkpoint run in a thread, so that the log's appends do not wait for them; nothing else uses the
-connection during that time. SQLite works without the GIL, which the thread needs only to prepare
-the rows of the next CHUNK.
+A flush is one SQLite transaction, so readers always see the tree at one zxid. Flush, sync and
+checkpoint run in a thread, which then has the connection to itself, so that the log's appends do
+not wait. Transactions that arrive meanwhile are buffered for the next flush.
 
 A WAL can restart from its beginning only when all of it is in the main file and no reader uses it.
 So after a flush `version` grows, and readers refresh. A checkpoint follows a moment later,
 `version` grows again, and readers refresh to the main file. The next flush then reuses the WAL.
 
-In an ensemble each member has its slot of a cycle (stagger.py). It flushes when its slot begins,
-which is never later than a standalone server would, and checkpoints half a cycle later. A flush
-that is due by count or size does not wait.
+The members of an ensemble take turns at flushes and checkpoints (stagger.py).
 """
 
 from __future__ import annotations
@@ -57,19 +53,19 @@ FRAME_BYTES = database.FRAME_HEADER_BYTES + database.PAGE_BYTES
 CHUNK = 32
 """The number of rows that a flush writes between two checks whether it was halted."""
 TRASH = 1000
-"""The number of flushed entries that are freed between two checks of the deadline."""
+"""The number of written changes that are freed from memory between two checks of the deadline."""
 RUN = 512
-"""The number of paths that are sorted at once."""
+"""The number of changed paths that are sorted at once before they are written in order."""
 SAMPLED = 32
-"""`in_order` samples one of this many paths to find the borders of its pieces."""
+"""One in this many changed paths is sampled to choose where sorted lists are split."""
 READERS_S = 0.2
-"""How long readers get to refresh before a checkpoint."""
+"""The delay before a checkpoint, in which the tree file's readers can move to its newest state."""
 RETRY_S = 1.0
 """The pause before a flush is retried after a full disk."""
 CYCLE_S = 2.0
-"""The length of the cycle in which each member of an ensemble has one slot."""
+"""The period in which each member of an ensemble has one turn to write its tree file."""
 OVERDUE_WALS = 3
-"""The multiple of `tree_wal_bytes` at which a checkpoint no longer waits for the member's slot."""
+"""The multiple of `tree_wal_bytes` at which a member checkpoints without waiting for its turn."""
 
 PUT_OWNER = "INSERT OR REPLACE INTO ephemeral VALUES(?, ?)"
 DELETE_OWNER = "DELETE FROM ephemeral WHERE owner = ? AND path = ?"
@@ -85,7 +81,7 @@ DELETE_SESSION = "DELETE FROM session WHERE id = ?"
 
 
 class TreeWriter:
-    """Writes one generation of the tree. Times are `time.monotonic()`."""
+    """Buffers committed changes and flushes them to one tree file. Times are monotonic."""
 
     def __init__(self, path: Path, settings: StorageSettings) -> None:
         self.path = path
@@ -114,38 +110,37 @@ class TreeWriter:
         self.based: Any = values.get("based", 0)
         """The lowest zxid of a main file to which the WAL may be applied."""
         self.synced = self.zxid
-        """The last zxid that is durable in the tree. The log may be purged up to it."""
+        """The last zxid that is durable in the tree file. The log may be purged up to it."""
         self.version = 0
-        """A number that grows whenever readers should refresh."""
+        """A number that grows whenever readers should refresh their view of the tree file."""
         self.taken = self.zxid
-        """The last zxid that was folded."""
+        """The last zxid whose changes this writer has received, whether written yet or not."""
         self.full = False
-        """Whether the last job of the thread failed on a full disk. A failed flush is retried."""
+        """Whether the last flush or checkpoint failed on a full disk. A flush is retried."""
         self.refusals = 0
-        """The number of jobs that failed on a full disk."""
+        """The number of flushes and checkpoints that have failed on a full disk."""
         self.flushes = self.checkpoints = 0
         self.flush_s = 0.0
         self._new = Changes()
         self._since = 0.0
         self._since_unix = 0.0
-        """The arrival of the oldest unflushed transaction by the wall clock; `_since` is the
-        monotonic time. The wall clock is read only once, so that a jump delays no flush."""
+        """The Unix time of the oldest unwritten change, read once so that no jump delays it."""
         self._planned_by: StorageSettings | None = None
         self._after_s = 0.0
-        """The cached result of `_flush_after_s`, for the settings `_planned_by`."""
+        """The age at which buffered changes are written, as computed from `_planned_by`."""
         self._flushing: Changes | None = None
         self._began = 0.0
         self.counters = TopCounters(values.get("counters"))
         self._rows = NodeRows(self.db, self.counters)
         self._trash: dict[str, Effect] = {}
-        """Flushed entries, which are freed in slices because freeing many at once is slow."""
+        """Written changes, which are freed in slices because freeing all at once is slow."""
         self._counts = (self.node_count, self.data_bytes, self.digest)
         self._job: Future[Any] | None = None
         self._after: Callable[[Any], None] = _nothing
         self._retry_at = 0.0
         self._checkpoint_at = 0.0
         self._hurried = False
-        """Whether a caller is waiting for the thread, which then syncs without pauses."""
+        """Whether a caller is waiting for the background thread, which then skips its pauses."""
         self._halted = False
         """Whether a running flush must stop without committing."""
         self._worker = ThreadPoolExecutor(1, thread_name_prefix="tree")
@@ -157,7 +152,7 @@ class TreeWriter:
     # -- folding -- -----------------------------------------------------------------------------
 
     def accumulate(self, txns: Iterable[tuple[Any, ...]]) -> None:
-        """Fold committed, durable transactions for the next flush, each once and in zxid order."""
+        """Buffer committed, durable transactions for the next flush, each once, in zxid order."""
         new = self._new
         if not new.txns:
             self._since = time.monotonic()
@@ -168,23 +163,22 @@ class TreeWriter:
             self.taken = new.zxid
 
     def set_digest(self, digest: int) -> None:
-        """Replace the stored digest of the tree at T. Nothing may have been folded yet."""
+        """Replace the digest stored in the tree file. No changes may be buffered yet."""
         with self.db:
             put_tree_meta(self.db, {"digest": signed(digest)})
         self.digest = digest
 
     def set_fuzzy(self, upto: int) -> None:
-        """Record that znodes may contain changes up to the zxid `upto`. Call before any folding."""
+        """Record that the tree is from a fuzzy snapshot, with some changes up to zxid `upto`."""
         with self.db:
             put_tree_meta(self.db, {"fuzzy_upto": upto})
         self._fuzzy_upto = upto
 
     def set_configuration(self, text: bytes, version: int, time_ms: int) -> None:
-        """Write the data of /zookeeper/config if it differs. Nothing may have been folded yet.
+        """Write the data of /zookeeper/config if it differs. No changes may be buffered yet.
 
-        Each member sets this znode for itself, outside any transaction, and no digest covers it.
-        The stat is as in Apache ZooKeeper: its version is -1, and its mzxid is the configuration's
-        version.
+        Each member sets this znode outside any transaction, and no digest covers it. As in Apache
+        ZooKeeper, the stat's version is -1, and its mzxid is the configuration's `version`.
         """
         row: Any = self.db.execute(CONFIG_ROW, split(CONFIG_PATH)).fetchone()
         if row is None or row[0] == text or not intact(CONFIG_PATH, row):
@@ -200,23 +194,23 @@ class TreeWriter:
 
     @property
     def pinned_bytes(self) -> int:
-        """The estimated memory of the unflushed changes."""
+        """The estimated memory of the changes that are not yet written to the tree file."""
         return self._new.bytes + (self._flushing.bytes if self._flushing is not None else 0)
 
     @property
     def pinned_txns(self) -> int:
-        """The number of transactions that are folded but not flushed."""
+        """The number of buffered transactions that are not yet written to the tree file."""
         return self._new.txns + (self._flushing.txns if self._flushing is not None else 0)
 
     @property
     def fuzzy(self) -> bool:
-        """Whether the folded transactions end below `fuzzy_upto` of the tree's snapshot. No flush
-        is due until then, because the znodes belong to no single zxid and match no digest."""
+        """Whether the tree is from a fuzzy snapshot and still belongs to no single zxid. No flush
+        is due until enough transactions have been replayed."""
         return self.taken < self._fuzzy_upto
 
     @property
     def busy(self) -> bool:
-        """Whether the thread is running a flush, a sync or a checkpoint."""
+        """Whether the background thread is running a flush, a sync or a checkpoint."""
         return self._job is not None
 
     def _due(self, now: float) -> bool:
@@ -233,8 +227,8 @@ class TreeWriter:
         )
 
     def _flush_after_s(self) -> float:
-        """Return the age at which the oldest transaction is flushed: the flush interval, or for a
-        member the last start of its slot within that interval."""
+        """Return the age of the oldest buffered change at which the tree file is written: the flush
+        interval, or less, so that an ensemble member writes at the start of its turn."""
         interval_s, ranked = self.settings.flush_interval_s, self.settings.rank
         if ranked is None:
             return interval_s
@@ -243,8 +237,7 @@ class TreeWriter:
         return interval_s - since_slot(rank, members, slot_s, self._since_unix + interval_s)
 
     def _may_checkpoint(self, now: float) -> bool:
-        """Whether a checkpoint that is due begins now: in the member's slot, or when it is overdue
-        by size or time, or the disk is full."""
+        """Whether a checkpoint may begin: in this member's turn, if overdue, or on a full disk."""
         ranked = self.settings.rank
         if ranked is None or self.full or now >= self._checkpoint_at + 2 * CYCLE_S:
             return True
@@ -256,9 +249,8 @@ class TreeWriter:
     # -- work ----------------------------------------------------------------------------------
 
     def work(self, deadline: float) -> bool:
-        """Collect the thread's result, start a flush or checkpoint that is due, and do background
-        work until `deadline`. Returns True if more work is ready for the caller. Raises errors of
-        SQLite and the system, except a full disk."""
+        """Start a flush or checkpoint that is due, and do housekeeping until `deadline`. Returns
+        True if more is ready. Raises the background thread's errors, except a full disk."""
         self._collect()
         while self._trash:
             for _ in range(min(TRASH, len(self._trash))):
@@ -283,8 +275,7 @@ class TreeWriter:
         return False
 
     def _scan_counters(self, deadline: float) -> bool:
-        """Scan for the highest counters until `deadline`. Returns True if the scan is
-        unfinished."""
+        """Scan for the highest sequence counters until `deadline`; return True if unfinished."""
         while self.counters.scanning:
             self.counters.scan(self.db)
             if time.monotonic() >= deadline:
@@ -296,8 +287,7 @@ class TreeWriter:
         self._run(self._flush, self._flushed)
 
     def flush(self) -> None:
-        """Flush and sync all folded transactions, and wait for the end. Raises all errors,
-        including a full disk."""
+        """Write and sync all buffered changes, and wait. Raises all errors, even a full disk."""
         self._hurried = True
         try:
             self._wait()
@@ -313,7 +303,7 @@ class TreeWriter:
             self._hurried = False
 
     def retry(self) -> None:
-        """Cancel the pause after a full disk, because there is room again."""
+        """Let a flush that failed on a full disk be retried without the usual pause."""
         self._retry_at = 0.0
 
     def _wait(self) -> None:
@@ -326,7 +316,7 @@ class TreeWriter:
         self._job = self._worker.submit(job)
 
     def _collect(self) -> None:
-        """If the thread has finished its job, run the job's callback or handle its error."""
+        """If the background thread has finished its job, run its callback or handle its error."""
         job = self._job
         if job is None or not job.done():
             return
@@ -437,7 +427,7 @@ class TreeWriter:
         return zxid
 
     def _patience(self) -> float:
-        """Return the `Patience` of a sync, which falls to 0 as the next flush's changes grow."""
+        """Return a sync's pause as a share of its write time; 0 or less once changes pile up."""
         return 0.0 if self._hurried else 1.0 - self._new.bytes / (2 * self.settings.flush_bytes)
 
     def _synced(self, zxid: int) -> None:
@@ -470,13 +460,13 @@ class TreeWriter:
             self._checkpoint_at = time.monotonic() + 1.0
 
     def halt(self) -> None:
-        """Stop the thread and roll back a running flush. The log still has those transactions."""
+        """Stop the background thread and roll back its flush; the log has those transactions."""
         self._hurried = self._halted = True
         self._worker.shutdown()
         self._discard_job()
 
     def close(self) -> None:
-        """Halt the thread and close the file, without a flush."""
+        """Stop the background thread and close the file, without writing buffered changes."""
         self.halt()
         if self._checkpointer is not None:
             self._checkpointer.close()
@@ -489,11 +479,8 @@ class TreeWriter:
 
 
 def in_order(runs: list[list[str]]) -> Iterator[list[str]]:
-    """Merge sorted runs of paths, and yield the result in pieces of about RUN paths.
-
-    Each piece is the sorted part of all runs between two borders. `heapq.merge` takes ten times as
-    long.
-    """
+    """Merge sorted lists of paths, and yield the result in pieces of about RUN paths. Sorting each
+    piece between sampled borders is ten times as fast as `heapq.merge`."""
     if len(runs) < 2:
         yield from runs
         return

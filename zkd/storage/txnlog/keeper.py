@@ -1,21 +1,16 @@
 """Maintenance of the log: checkpointing its WAL and purging old rows.
 
 A WAL restarts from its beginning when all of it is in the main file. A thread copies it there
-during the appends, in steps of STEP_BYTES, and syncs each step in paced pieces. So an append's
-fsync never waits for more than a step, and seldom for more than a piece. When the WAL is full, its
-tail of at most TAIL_BYTES is copied between two appends, and the next append restarts the WAL. That
-delays writes by milliseconds, so the WAL of a busy log is extended to restart less often.
+during the appends, in *steps* that are synced in pieces, so an append's fsync seldom waits for more
+than a piece. When the WAL is full, its short tail is copied between two appends. That delays writes
+by milliseconds, so the WAL of a busy log is extended to restart less often.
 
 Large values can arrive faster than the thread copies them, and the history may always be reading.
 So when the WAL has twice its normal size, appends wait until all of it is copied, and up to
 READERS_MS for its readers. A longer read lets the WAL grow.
 
-A member of an ensemble begins each step in its own slot (stagger.py), unless the WAL has grown by
-half its size since the step was due.
-
-The purge keeps `log_retain` rows, and fewer if they exceed `log_retain_bytes`. It also keeps the
-rows that the history has not copied or a learner is yet to be sent, but only while the log is below
-`hold_bytes`.
+The purge keeps `log_retain` rows, and fewer if they exceed `log_retain_bytes`. While the log is
+below `hold_bytes`, it also keeps the rows that the history archive or a learner still needs.
 """
 
 from __future__ import annotations
@@ -34,31 +29,30 @@ from zkd.storage.stagger import wait_for_slot
 from zkd.storage.txnlog.log import ALL_ZXIDS, PURGE_BYTES, LogWriter
 
 PURGE_ROWS = 256
-"""The number of rows that one purge removes. This rewrites 90 KB of pages for small rows, and the
-next append's fsync has to wait for them."""
+"""The usual number of log rows that one purge removes; the next append's fsync waits for them."""
 PURGE_SLACK = 64
-"""While no write is waiting, the purge starts when the log exceeds its limit by 1/PURGE_SLACK.
-Under load it starts at twice the limit."""
+"""An idle server starts purging when the log exceeds its row limit by 1/PURGE_SLACK of it; a busy
+server, at twice the limit."""
 HOLD_BYTES_MAX = 2 << 30
 HOLD_SHARE = 10
-"""The purge waits for the history while the log is below HOLD_BYTES_MAX, and below 1/HOLD_SHARE of
-the disk space that would be free without the log."""
+"""The purge waits for the history archive only while the log takes less than 1/HOLD_SHARE of the
+disk space available to it."""
 WEIGH_S = 0.25
-"""How often the size of the log is measured."""
+"""The interval between measurements of the log's size."""
 STEP_BYTES = 4 << 20
-"""The amount of uncopied WAL at which the thread starts a checkpoint."""
+"""The bytes of WAL not yet in the main file at which a background checkpoint starts."""
 TAIL_BYTES = 1 << 20
-"""The maximum amount of WAL that is checkpointed between two appends."""
+"""The maximum bytes of WAL that are checkpointed in the foreground, between two appends."""
 READERS_MS = 50
-"""How long appends wait for the readers of an overdue WAL."""
+"""The longest that appends wait for readers to let an oversized WAL be checkpointed."""
 WAL_START_BYTES = 4 << 20
 """The size to which the WAL is extended at startup."""
 WAL_STEP_BYTES = 1 << 20
 """How many bytes the WAL's file grows by at once."""
 RETRY_S = 1.0
-"""The pause between a full disk and the next checkpoint."""
+"""The pause before the next checkpoint after the disk was found full."""
 SLOT_S = 0.15
-"""The length of a member's slot for a checkpoint step: short, as a busy WAL fills in seconds."""
+"""The length of each member's turn to checkpoint its log; short, as a WAL fills in seconds."""
 
 
 class LogKeeper:
@@ -75,13 +69,13 @@ class LogKeeper:
         self.used_bytes = 0
         """The size of the log's content when it was last measured."""
         self.backlog_bytes = 0
-        """An estimate of the bytes in the log that the history has not copied."""
+        """An estimate of the bytes in the log that the history archive has not copied yet."""
         self.hold_bytes = HOLD_BYTES_MAX
-        """The size of the log above which the purge waits for neither history nor learners."""
+        """The log size above which the purge spares no rows for the history archive or learners."""
         self._weigh_at = 0.0
         self._opened_end = log.end
-        """The end of the log at startup. Earlier rows do not count as backlog, because the history
-        has not reported its position yet."""
+        """The log's last zxid at startup. Earlier rows do not count as the history archive's
+        backlog, because the archive has not reported its position yet."""
         self._allowed = settings.log_retain
         self._purging = False
         self._frame_bytes = database.FRAME_HEADER_BYTES + log.page_bytes
@@ -89,16 +83,16 @@ class LogKeeper:
             STEP_BYTES // log.page_bytes,
             TAIL_BYTES // log.page_bytes,
         )
-        """STEP_BYTES and TAIL_BYTES in frames."""
+        """The WAL frames that start a background checkpoint, and the most for a foreground one."""
         self._full_frames = self._next = settings.log_wal_bytes // self._frame_bytes
         """The normal length of a full WAL in frames, and the length at which it restarts next."""
         self._grace = max(self._full_frames, self._step_frames)
-        """The number of frames beyond its normal length at which the WAL is overdue."""
+        """How many frames the WAL may exceed its normal length by before appends wait for it."""
         self._overdue_at = self._full_frames + self._grace
         self._copied = 0
         """How many frames of the WAL are in the main file too."""
         self._step_at = self._step_frames
-        """The length of the WAL in frames at which the thread starts its next step."""
+        """The length of the WAL in frames at which the next background checkpoint starts."""
         self._wal_bytes = database.wal_path(log.path).stat().st_size
         self._retry_at = 0.0
         self._job: Future[int] | None = None
@@ -126,8 +120,7 @@ class LogKeeper:
         return self._job is not None
 
     def checkpoint(self) -> None:
-        """Extend the WAL, collect the thread's finished step, and start the next, as each is
-        due."""
+        """Extend the WAL, and finish or start a background checkpoint, as each is due."""
         frames = self.log.wal_frames
         room = self._wal_bytes - frames * self._frame_bytes
         if room < WAL_STEP_BYTES // 2 and self._wal_bytes < self.settings.log_wal_bytes:
@@ -167,8 +160,8 @@ class LogKeeper:
             self._job = self._worker.submit(self._copy_step)
 
     def _catch_up(self, frames: int) -> None:
-        """Copy the rest of an overdue WAL. If a reader prevents that, the WAL grows by its normal
-        size before appends wait again."""
+        """Checkpoint the rest of an oversized WAL while appends wait. If a reader prevents that,
+        the WAL may grow by its normal size before the next attempt."""
         with self.log.syncing("FULL"):
             complete = database.checkpoint_after_readers(self.log.db, READERS_MS)
         if complete:
@@ -177,7 +170,7 @@ class LogKeeper:
             self._overdue_at = frames + self._grace
 
     def _may_start_step(self, frames: int) -> bool:
-        """Whether a step that is due begins now: in the member's slot, or when it is overdue."""
+        """Whether a due checkpoint may begin: in this member's turn, or when it is overdue."""
         ranked = self.settings.rank
         if ranked is None or frames >= min(self._next, self._step_at) + self._slack():
             return True
@@ -185,17 +178,15 @@ class LogKeeper:
         return not wait_for_slot(rank, members, SLOT_S, time.time())
 
     def _slack(self) -> int:
-        """Return how many frames a member's WAL may grow by while a step waits for its slot; 0 if
-        the disk is full or the log is being closed."""
+        """Return the frames that the WAL may grow by while a member waits to checkpoint."""
         return 0 if self.settings.rank is None else min(self._next, self._full_frames) // 2
 
     def _patience(self) -> float:
-        """Return the `Patience` of a step, which falls to 0 as the WAL fills up."""
+        """Return a sync's pause as a share of its write time, falling to 0 as the WAL fills."""
         return 1.0 - self.log.wal_frames / max(1, self._next + self._slack())
 
     def _copy_step(self) -> int:
-        """In the thread, copy the WAL to the main file and sync it. Returns the number of frames
-        that are now copied."""
+        """Checkpoint and sync in the background; return the WAL frames now in the main file."""
         failpoints.hit("log.checkpoint")
         if self._connection is None:
             self._connection = database.open_writer(
@@ -210,8 +201,8 @@ class LogKeeper:
         return copied
 
     def weigh(self, needed_above: int) -> None:
-        """At intervals, measure the log and derive its limits. The history has not copied the rows
-        above `needed_above`."""
+        """Measure the log and update the purge's limits, at most every WEIGH_S. The history archive
+        has yet to copy the rows above the zxid `needed_above`."""
         now = time.monotonic()
         if now < self._weigh_at:
             return
@@ -230,10 +221,10 @@ class LogKeeper:
             self.hold_bytes = min(HOLD_BYTES_MAX, available // HOLD_SHARE)
 
     def purge(self, upto: int, *, quiet: bool) -> None:
-        """Remove one slice of old rows, none above `upto`. `quiet` means that no write is waiting.
+        """Remove a few old rows, none above zxid `upto`; `quiet` means that no write is waiting.
 
-        A backlog does not enlarge the slice, because writes would wait for it. But a slice may be
-        twice what was appended since the last call, or a busy log would grow without bound.
+        A backlog does not enlarge the amount, because writes would wait for it. But a call may
+        remove twice what was appended since the last call, so that a busy log stays bounded.
         """
         new_rows, new_bytes = self._new_rows, self._new_bytes
         self._new_rows = self._new_bytes = 0
@@ -252,8 +243,7 @@ class LogKeeper:
         self._purging = gone > 0
 
     def finish(self) -> None:
-        """Checkpoint the whole WAL before a close. Raises any error of the thread's last step
-        first, except a full disk."""
+        """Checkpoint the whole WAL before a close; raises a background checkpoint's error first."""
         self.close()
         if self._job is not None:
             with suppress(apsw.FullError):
@@ -262,7 +252,7 @@ class LogKeeper:
             database.empty_wal(self.log.db)
 
     def close(self) -> None:
-        """Make the thread finish without pauses, wait for it, and close its connection."""
+        """Stop the checkpoint thread, letting it finish without pauses; close its connection."""
         self._next = 0
         self._worker.shutdown()
         if self._connection is not None:

@@ -1,14 +1,9 @@
-"""The transaction log, one row for each transaction, with a CRC that is chained to the previous
-row.
-
-    row(z).crc = crc32(row(z).body, row(before z).crc)        chain_base: crc before the first row
-    purged_to <= every zxid in the log                        end = last row, or purged_to if none
+"""The transaction log: one row for each transaction, with a CRC chained to the previous row's.
 
 Rows are consecutive: z + 1 follows z, or any row of a later epoch. A batch is one SQLite
-transaction, so it is stored completely or not at all. A meta value changes in the same transaction
-as the rows that it belongs to.
-
-`cut` grows with every transaction that shortens the log (see mark.py).
+transaction, and a `meta` value changes together with the rows that it belongs to. In `meta`,
+`purged_to` and `chain_base` are the zxid and CRC before the first row, and `cut` counts the
+truncations and replacements of the log (see mark.py).
 """
 
 from __future__ import annotations
@@ -34,7 +29,7 @@ from zkd.storage.treefile.schema import PUT_META, put_meta, read_meta, require
 
 READ_SLICE = 256
 READ_SLICE_BYTES = 8 << 20
-"""One read returns at most READ_SLICE rows, and ends early at this many bytes."""
+"""The bytes of transactions at which one query of the log stops reading further rows."""
 ROWS_AT_ONCE: Final = 64
 INSERTS: Final = [
     "INSERT INTO txn VALUES" + ",".join(["(?,?,?)"] * rows) for rows in range(ROWS_AT_ONCE + 1)
@@ -50,21 +45,21 @@ JOINED = (
     "SELECT CAST(group_concat(body, '') AS BLOB), json_group_array(length(body)) FROM txn"
     " WHERE zxid > ? AND zxid <= ?"
 )
-"""Joins the bodies of a range of rows. SQLite does not guarantee their order, so the caller must
-verify the chain of checksums."""
+"""The query that concatenates the transactions of a zxid range, and lists their lengths. SQLite
+does not guarantee their order, so the caller must verify the chain of checksums."""
 JOINED_ROW_BYTES = 4096
 """The mean row size from which `LogReader.joined` concatenates rows in Python instead of SQLite."""
 JOINED_ROWS_FIRST = 64
 JOINED_BYTES = 96 << 10
 JOINED_BYTES_MAX = 4 << 20
-"""A JOINED query aims at JOINED_BYTES, and is limited to this size unless it reads one row."""
+"""The maximum bytes of transactions that one query concatenates, unless it reads a single row."""
 BACKWARDS = "SELECT zxid, body, crc FROM txn WHERE zxid < ? ORDER BY zxid DESC LIMIT ?"
 UNCHECKED = "SELECT zxid, body FROM txn WHERE zxid > ? ORDER BY zxid LIMIT ?"
 SIZES = "SELECT length(body) FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid {} LIMIT ?"
 SIZES_READ = 32
 OLDEST = "SELECT total(n) FROM (SELECT length(body) AS n FROM txn ORDER BY zxid LIMIT ?)"
 PURGE_BYTES = 1 << 20
-"""The maximum bytes that one purge removes. Each page of a large row has to be read to free it."""
+"""The maximum bytes that one purge removes; each page of a large row must be read to free it."""
 PURGE_SAMPLE = 4
 """The number of rows from which a purge first estimates the row size."""
 OK: Final = apsw.SQLITE_OK
@@ -90,8 +85,8 @@ class LogMeta:
     """How often this log has continued after losing durable transactions. After each loss, a zxid
     may denote a different transaction than before."""
     incomplete_at: int = -1
-    """The `cut` at which a member's log was found to lack acknowledged transactions. A snapshot
-    from the leader or `--accept-log-end` ends that state by increasing `cut`."""
+    """The value of `cut`, the count of truncations, when the log was found to lack acknowledged
+    transactions. The log is incomplete while the two are equal."""
 
     @classmethod
     def read(cls, db: apsw.Connection, path: Path) -> LogMeta:
@@ -119,19 +114,15 @@ def follows(zxid: int, before: int) -> bool:
 
 
 def count_between(after: int, last: int) -> int:
-    """Return the number of transactions in (after, last]. If that range spans several epochs, only
-    the last epoch is counted."""
+    """Return the number of transactions in (after, last], counting only those of the last epoch."""
     if after >> 32 == last >> 32:
         return max(0, last - after)
     return last & 0xFFFF_FFFF if after < last else 0
 
 
 def chained(rows: Sequence[tuple[Any, ...]], body_index: int, end: int, crc: int) -> list[Any]:
-    """Return the zxid, body and checksum of each new row, in one flat list.
-
-    Each of `rows` has its zxid first and its body at `body_index`. `end` and `crc` are the zxid and
-    the checksum of the row before them.
-    """
+    """Return zxid, body and chained CRC of each new log row, in one flat list. Each of `rows` has
+    its zxid first and its body at `body_index`; `end` and `crc` belong to the row before them."""
     values: list[Any] = []
     chain: Any = crc
     for row in rows:
@@ -147,7 +138,7 @@ def chained(rows: Sequence[tuple[Any, ...]], body_index: int, end: int, crc: int
 
 
 def insertion(values: list[Any]) -> list[tuple[str, Sequence[Any]]]:
-    """Return the INSERT statements, each with its values, for a list from `chained`."""
+    """Return (INSERT statement, values) pairs for a flat list of zxid, body, CRC, zxid, ..."""
     statements: list[tuple[str, Sequence[Any]]] = []
     most: int = database.VALUES_BYTES
     begin = size = 0
@@ -163,10 +154,8 @@ def insertion(values: list[Any]) -> list[tuple[str, Sequence[Any]]]:
 
 
 class LogWriter:
-    """The only writer of the log. It passes SQLite's errors on, and the engine classifies them.
-
-    `end` is the last zxid. `wal_frames` is the used length of the WAL, whose file keeps its size.
-    """
+    """The only writer of the transaction log. `end` is the last zxid, and `wal_frames` the used
+    length of the WAL. SQLite's errors are passed on."""
 
     def __init__(
         self, path: Path, *, cache_bytes: int, vfs: str = "", force_sync: bool = True
@@ -210,8 +199,7 @@ class LogWriter:
     # -- appending -----------------------------------------------------------------------------
 
     def append(self, rows: Sequence[tuple[Any, ...]], body_index: int = 1) -> None:
-        """Commit rows durably, all or none. Each has its zxid first and its body at
-        `body_index`."""
+        """Commit rows durably, all or none. Each has its zxid first, its body at `body_index`."""
         values = chained(rows, body_index, self.end, self._crc)
         failpoints.hit("log.before-insert")
         statements = insertion(values)
@@ -265,12 +253,12 @@ class LogWriter:
     # -- shortening ------- ---------------------------------------------------------------------
 
     def crc_at(self, zxid: int) -> int:
-        """Return the checksum of the last row up to `zxid`, or else `chain_base`."""
+        """Return the CRC of the last row up to `zxid`, or else of the last purged row."""
         row: Any = self._execute(CRC_UP_TO, (zxid,)).fetchone()
         return int(row[1]) if row else self.meta.chain_base
 
     def has(self, zxid: int) -> bool:
-        """Whether the log can be truncated to `zxid`, which must be a row or `purged_to`."""
+        """Whether the log can be truncated to `zxid`: it is a row, or the last purged row."""
         row = self._execute("SELECT 1 FROM txn WHERE zxid = ?", (zxid,)).fetchone()
         return row is not None or zxid == self.meta.purged_to
 
@@ -287,11 +275,9 @@ class LogWriter:
         self._find_end()
 
     def give_up(self, zxid: int, tree_zxid: int, cut: int) -> None:
-        """End the log at `zxid` although later transactions were durable (`--accept-log-end`).
-
-        The new cut is above `cut`, the mark's, so the mark no longer applies. If the tree is ahead
-        of the log, all rows are removed and the log continues at `tree_zxid`.
-        """
+        """End the log at `zxid`, or at `tree_zxid` if the tree is ahead, accepting a loss of data.
+        The log's count of truncations is raised above `cut`, the count in the mark file, so that
+        the last durable zxid recorded in that file no longer applies."""
         beyond = tree_zxid > self.end
         values = {"cut": max(self.meta.cut, cut) + 1, "losses": self.meta.losses + 1}
         if beyond:
@@ -309,7 +295,7 @@ class LogWriter:
         self.meta.incomplete_at = self.meta.cut
 
     def succeed(self, tree_id: bytes, generation: int, zxid: int, *, losses: int) -> None:
-        """Make this new log the incomplete replacement for the lost log of the tree at `zxid`."""
+        """Make this new log replace the lost log of a tree at `zxid`, flagged as incomplete."""
         with self.db:
             put_meta(self.db, {"id": tree_id, "losses": losses})
         self.replace(generation, zxid, (zxid >> 32, zxid >> 32))
@@ -322,8 +308,7 @@ class LogWriter:
         return [(zxid, body) for zxid, body in rows if isinstance(body, bytes)]
 
     def name_tree(self, generation: int) -> None:
-        """Switch to another generation of the tree durably, and keep the rows. The new tree's zxid
-        must be in this log."""
+        """Record durably which tree-N.db belongs to this log. The rows are kept."""
         self._update([(PUT_META, ("generation", generation))], "log.truncate")
         self.meta.generation = generation
 
@@ -334,9 +319,8 @@ class LogWriter:
         epochs: tuple[int, int] | None,
         rows: Sequence[tuple[int, bytes]] = (),
     ) -> None:
-        """Switch to another generation of the tree, which is at `zxid`, and replace all rows by
-        `rows`. The same durable transaction sets `epochs` (accepted, current), if they are
-        given."""
+        """In one durable transaction, switch to the tree file `generation`, which is at `zxid`,
+        replace all rows by `rows`, and set `epochs` (accepted, current) if given."""
         inserts = chained(rows, 1, zxid, 0)
         values: dict[str, int] = {
             "generation": generation,
@@ -353,11 +337,8 @@ class LogWriter:
         self.end, _, self._crc = inserts[-3:] or (zxid, b"", 0)
 
     def purge(self, upto: int, limit: int, most_bytes: int = PURGE_BYTES) -> int:
-        """Remove at most `limit` of the oldest rows and about `most_bytes`, none above `upto`.
-        Returns the number of removed rows.
-
-        A purge is not synced, so a power loss before the next append may undo it.
-        """
+        """Remove the oldest rows up to zxid `upto`, at most `limit` and about `most_bytes`, and
+        return their number. A power loss before the next append may undo this unsynced change."""
         limit = min(
             limit, 1 + int(most_bytes * PURGE_SAMPLE / (1 + self._oldest_bytes(PURGE_SAMPLE)))
         )
@@ -419,8 +400,7 @@ class LogWriter:
         return _checked(self.db, self.path, after, MAX_ZXID, self.crc_at(after))
 
     def sync_main(self, pages: Iterable[int], patience: Patience) -> None:
-        """Sync the main file after a checkpoint has written `pages`, at a pace that spares the
-        appends. Any thread may call this."""
+        """Sync the main file's checkpointed `pages`, with pauses to spare appends. Thread-safe."""
         if self._main < 0:
             self._main = os.open(self.path, os.O_RDONLY | os.O_CLOEXEC)
         pieces = sorted({(page - 1) * self.page_bytes // PIECE_BYTES for page in pages})
@@ -486,11 +466,8 @@ def _checked(
 
 
 class LogReader:
-    """Reads the log while its writer runs, with a short read transaction for each slice.
-
-    A reader that the purge overtakes gets LogCorrupt, whose `good` is the last zxid that it has
-    read.
-    """
+    """Reads the log while its writer runs, in short read transactions. Rows that are purged before
+    they are read raise LogCorrupt."""
 
     def __init__(self, path: Path, *, cache_bytes: int = 1 << 20, vfs: str = "") -> None:
         self.path = path
@@ -549,13 +526,9 @@ class LogReader:
         return None if row is None else bytes(row[0])
 
     def joined(self, after: int, upto: int, size: int) -> tuple[int, bytes, list[int]]:
-        """Read about `size` bytes of the first transactions in (after, upto], as one byte string.
-
-        Returns the zxid before the first transaction (above `after` if rows have been purged), the
-        concatenated bodies, and the length of each. Raises LogCorrupt if a row is damaged. SQLite
-        joins the rows and one checksum covers many, which is three times as fast as an object for
-        each row.
-        """
+        """Read about `size` bytes of transactions in (after, upto], concatenated for speed. Returns
+        the zxid before the first (above `after` if rows were purged), the bytes, and the length of
+        each transaction. Raises LogCorrupt if a row is damaged."""
         if self.row_bytes(after, upto) >= JOINED_ROW_BYTES:
             return self._joined_here(after, upto, size)
         pieces: list[bytes] = []
@@ -575,8 +548,7 @@ class LogReader:
         return begin, b"".join(pieces), lengths
 
     def _chain_at(self, zxid: int) -> tuple[int, int]:
-        """Return the zxid and checksum of the last row up to `zxid`, or else `purged_to` and
-        `chain_base`."""
+        """Return the zxid and CRC of the last row up to `zxid`, or else of the last purged row."""
         row: Any = self.db.execute(CRC_UP_TO, (zxid,)).fetchone()
         if row is None:
             meta = self.meta()
@@ -584,7 +556,8 @@ class LogReader:
         return row[0], row[1]
 
     def _joined_here(self, after: int, upto: int, size: int) -> tuple[int, bytes, list[int]]:
-        """Do the work of `joined` in Python, because SQLite would read large rows repeatedly."""
+        """Concatenate about `size` bytes of transactions in Python, which is faster for large rows.
+        Returns the zxid before the first, the bytes, and the length of each transaction."""
         bodies: list[bytes] = []
         with self.db:
             before, crc = self._chain_at(after)

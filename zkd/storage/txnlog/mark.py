@@ -1,10 +1,8 @@
-"""The mark: a small file beside the log that shows when the log has lost its end.
+"""The mark file, transactions.mark, which records what was durable, to detect a log's lost end.
 
-`transactions.mark` records what this server has reported as durable. It is written after every
-commit, but not synced: it survives kill -9, and after a power loss it may be older, but it never
-claims more than was durable. Two slots, each with a checksum, are written in turn, so a torn write
-leaves the other slot. `cut` counts the deliberate shortenings of the log (TRUNC, a new generation).
-A mark with an older cut says nothing about the end of the current log.
+It is written after every commit, but not synced: after a power loss it may be older, but it never
+claims more than was durable. Two checksummed slots are written in turn, so a torn write leaves one.
+A mark with an older `cut` (the count of the log's truncations) says nothing about the log's end.
 """
 
 from __future__ import annotations
@@ -27,8 +25,8 @@ _CRC: Final = struct.Struct(">I")
 
 @dataclass
 class MarkClaims:
-    """The contents of a mark. `zxid` is the durable end of the log, and `tree_synced` is the
-    durable zxid of tree-`generation`.db. The other fields repeat `LogMeta`."""
+    """What the server has recorded as durable, to detect data loss at startup. `zxid` is the log's
+    end, `tree_synced` is the tree file's zxid, and the rest repeats the log's `meta` table."""
 
     log_id: bytes = bytes(16)
     cut: int = 0
@@ -41,7 +39,8 @@ class MarkClaims:
 
 
 class Mark:
-    """The mark file, open for writing. `claims` is its content when opened; None if invalid."""
+    """Writes the file that records the log's last durable zxid. `claims` is the content that the
+    file had when it was opened, or None if that was invalid."""
 
     def __init__(self, folder: Path) -> None:
         self.path = folder / MARK_NAME
@@ -64,7 +63,7 @@ class Mark:
         self.sync()
 
     def write(self, claims: MarkClaims) -> None:
-        """Write the claims into the older slot, without an fsync."""
+        """Record what is durable in the older of the file's two copies, without an fsync."""
         self._seq = seq = self._seq + 1
         body = _MARK.pack(
             MAGIC,
@@ -85,7 +84,7 @@ class Mark:
                 raise  # an overwrite can fail on a full disk; an older mark is still true
 
     def sync(self) -> None:
-        """Make the mark durable. Call this after a deliberate shortening of the log."""
+        """Sync the file. Call this after the log was deliberately shortened."""
         os.fdatasync(self._fd)
 
     def close(self) -> None:
@@ -95,7 +94,7 @@ class Mark:
 
 
 def read_mark(path: Path) -> tuple[MarkClaims | None, int]:
-    """Return the claims in the newer valid slot and their sequence number, or (None, 0)."""
+    """Return the newest valid record of what was durable, and its sequence number, or (None, 0)."""
     try:
         content = path.read_bytes()
     except FileNotFoundError:

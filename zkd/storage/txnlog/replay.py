@@ -1,11 +1,8 @@
-"""The way of transactions from the log into the tree writer.
+"""Passes committed transactions from the log to the tree file's writer, in zxid order.
 
-To *fold* a transaction is to add its effects to the changes of the next flush. Only committed
-transactions are folded, in zxid order. A transaction from the peer brings its effects along. A row
-that a member finds in its log at startup, or receives with a snapshot, does not: such *pending
-rows* are read again when they are committed, and their effects are computed over the tree at T.
-
-    T <= tree.taken <= pending_upto        while any pending row is left
+To *fold* a transaction is to add its effects to the changes of the next flush. A transaction from
+the peer brings its effects along. A *pending row*, found in the log at startup or received with a
+snapshot, does not: it is read again when committed, and its effects are computed over the tree.
 """
 
 from __future__ import annotations
@@ -24,21 +21,21 @@ from zkd.tree.effects import Effect
 from zkd.tree.state import TreeState
 
 EffectsOf = Callable[[TreeReader], Callable[[bytes], list[Effect]]]
-"""Takes the tree at T, and returns a function that computes the effects of a transaction. That
-function must be called for each transaction above T, in order."""
+"""Takes a reader of the tree file, and returns a function that computes a transaction's effects.
+That function must be called for each transaction above the tree file's zxid, in order."""
 REPLAY_CACHE_BYTES = 16 << 20
 """The size of the cache of znodes while the log is replayed."""
 
 FOLD_TXNS: Final = 64
-"""The maximum number of transactions that are folded between two checks of the deadline."""
+"""The maximum number of transactions passed to the tree writer between checks of the deadline."""
 FOLD_EFFECTS: Final = 256
-"""The number of effects at which the deadline is checked earlier."""
+"""The number of effects that ends a group of transactions passed to the tree writer at once."""
 Txn = tuple[Any, ...]
-"""A transaction in the layout of zkd/base/bus/txns.py."""
+"""A transaction as the tuple that processes exchange: zxid, request, body and effects."""
 
 
 def replayer(settings: StorageSettings) -> EffectsOf:
-    """Return the `effects_of` for an `Engine`: zkd/tree's rules, applied to the tree on disk."""
+    """Return a factory of functions that compute logged transactions' effects over a tree file."""
 
     def over(reader: TreeReader) -> Callable[[bytes], list[Effect]]:
         return TreeState(reader, cache_bytes=REPLAY_CACHE_BYTES, settings=settings.tree).apply
@@ -47,15 +44,13 @@ def replayer(settings: StorageSettings) -> EffectsOf:
 
 
 def replayed_txn(zxid: int, body: bytes, effects: list[Effect]) -> Txn:
-    """Return the Txn for a row of the log, which belongs to no client's request."""
+    """Return the transaction tuple for a row of the log, which answers no client's request."""
     return zxid, 0, 0, 0, 0, body, effects, None
 
 
 class FoldQueue:
-    """The durable transactions that the tree writer does not have yet.
-
-    In zxid order: the pending rows up to `pending_upto`, committed batches, uncommitted batches.
-    """
+    """The durable transactions that have yet to be passed to the tree file's writer. Those up to
+    `pending_upto` are only in the log; later ones are in memory, with their effects."""
 
     def __init__(
         self, log: LogWriter, tree: TreeWriter, effects_of: EffectsOf, pending_upto: int
@@ -66,12 +61,12 @@ class FoldQueue:
         self._committed: deque[list[Txn]] = deque()
         self._uncommitted: deque[list[Txn]] = deque()
         self._reader: TreeReader | None = None
-        """The tree at T, while the effects of pending rows are computed over it."""
+        """The reader of the tree file, while effects of logged transactions are computed."""
         self._apply: Callable[[bytes], list[Effect]] | None = None
 
     @property
     def has_pending_rows(self) -> bool:
-        """Whether any pending row is left, committed or not."""
+        """Whether any transaction must still be read back from the log to compute its effects."""
         return self._tree.taken < self._pending_upto
 
     def add_committed(self, txns: list[Txn]) -> None:
@@ -81,7 +76,7 @@ class FoldQueue:
         self._uncommitted.append(txns)
 
     def commit(self, zxid: int) -> None:
-        """Release the uncommitted transactions up to `zxid` for folding."""
+        """Mark the queued transactions up to `zxid` as committed."""
         waiting = self._uncommitted
         while waiting and waiting[0][0][ZXID] <= zxid:
             ready, rest = _split(waiting.popleft(), zxid)
@@ -96,8 +91,8 @@ class FoldQueue:
         self._pending_upto = min(self._pending_upto, zxid)
 
     def fold(self, committed: int, deadline: float) -> bool:
-        """Fold committed transactions until the monotonic `deadline`, but at least one slice.
-        Returns True if the deadline ended the work."""
+        """Pass committed transactions to the tree writer until the monotonic `deadline`, but at
+        least one group. Returns True if some remain."""
         if self.has_pending_rows and self._fold_pending(committed, deadline):
             return True
         batches = self._committed
@@ -124,7 +119,7 @@ class FoldQueue:
         return more
 
     def _fold_rows(self, upto: int) -> bool:
-        """Fold one slice of the pending rows up to `upto`. Returns True if there may be more."""
+        """Pass a group of logged transactions to the tree writer; True if more may follow."""
         if self._apply is None:
             settings = self._tree.settings
             self._reader = TreeReader(
@@ -158,7 +153,7 @@ def _split(txns: list[Txn], zxid: int) -> tuple[list[Txn], list[Txn]]:
 
 
 def _slice_length(txns: list[Txn]) -> int:
-    """Return how many of the first transactions are folded at once."""
+    """Return how many of the first transactions are passed to the tree writer as one group."""
     total = count = 0
     for txn in txns[:FOLD_TXNS]:
         count += 1

@@ -1,8 +1,4 @@
-"""Reads a transaction log for inspection, with all intact transactions and all damage.
-
-Recovery and import stop at the first fault. Here a damaged transaction is reported and skipped, and
-reading continues after it. At most one slice of the log is in memory.
-"""
+"""Reads a transaction log for inspection, reporting and skipping damage instead of stopping."""
 
 from __future__ import annotations
 
@@ -65,8 +61,7 @@ def zxid_of(body: bytes) -> int:
 
 @dataclass(frozen=True, slots=True)
 class _Slice:
-    """Consecutive rows (zxid, body, crc). `before` and `crc` belong to the row before them, and
-    `more` is whether further rows may follow."""
+    """Log rows (zxid, body, crc) from one query. `before` and `crc` belong to the preceding row."""
 
     purged_to: int
     before: int
@@ -76,7 +71,7 @@ class _Slice:
 
 
 class ZkdLog:
-    """transactions.db. Each slice is one short read transaction, so the server may be running."""
+    """Reads transactions.db for inspection, in short transactions, so the server may be running."""
 
     def __init__(self, path: Path) -> None:
         """Open the log. Raises OperatorError and apsw errors."""
@@ -116,8 +111,8 @@ class ZkdLog:
     def _check_row(
         self, chain: tuple[int, set[int]], row: tuple[int, Any, int], on_fault: OnFault
     ) -> tuple[bool, tuple[int, set[int]]]:
-        """Return whether a row is intact, and the chain after it. A chain without checksums means
-        that the previous row is unknown."""
+        """Return whether a log row is intact, and the `chain` for the next row. `chain` is the
+        previous row's zxid and its possible checksums (none if unknown)."""
         (before, values), (zxid, body, stored) = chain, row
         fits = not values or follows(zxid, before)
         if not isinstance(body, bytes) or len(body) < HEADER_BYTES or zxid_of(body) != zxid:
@@ -133,7 +128,7 @@ class ZkdLog:
         return True, (zxid, {stored})
 
     def _slice(self, place: int, upto: int) -> _Slice:
-        """Read the rows after `place`. The slice ends early before an unreadable page."""
+        """Read the next rows after the zxid `place`, stopping before an unreadable page."""
         db = self._log.db
         db.execute("BEGIN")
         try:
@@ -166,8 +161,7 @@ class ZkdLog:
         return row or (meta.purged_to, meta.chain_base)
 
     def _readable_after(self, place: int, upto: int) -> int | None:
-        """Return the first readable zxid after damaged pages, or None. Searches in doubling steps,
-        then by bisection."""
+        """Return the first readable zxid after the damaged pages that follow `place`, or None."""
         low, step, readable = place, 1, None
         while (readable := self._first_after(place + step, upto)) is None:
             low = place + step
@@ -205,7 +199,7 @@ def missing(before: int, zxid: int) -> str:
 
 
 class ApacheLog:
-    """Apache ZooKeeper's log files, which the caller passes in zxid order."""
+    """Reads Apache ZooKeeper's log files, given in zxid order, for inspection."""
 
     def __init__(self, files: Sequence[Path]) -> None:
         self._files = files
