@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from ipaddress import ip_network
 from typing import Final
 
+from zkd.base.jute.protocol import PERM_LETTERS
 from zkd.config import roles
 from zkd.config.findings import Finding, Level
-from zkd.config.gate import LETTERS
 from zkd.tree import acl as acls
 from zkd.tree.default_acls import DefaultAcl
 from zkd.tree.paths import SYSTEM, is_below, is_valid
@@ -75,7 +75,7 @@ def _entry(text: str) -> acls.AclEntry:
     """Raises ValueError with a sentence that lacks its subject."""
     identity, _, letters = text.rpartition(":")
     scheme, colon, id_ = identity.partition(":")
-    if not colon or not letters or not set(letters) <= LETTERS.keys():
+    if not colon or not letters or not set(letters) <= PERM_LETTERS.keys():
         raise ValueError("is not SCHEME:ID:PERMISSIONS, with permissions out of cdrwa")
     if scheme in ("world", "auth"):
         if identity not in ("world:anyone", "auth:"):
@@ -87,7 +87,7 @@ def _entry(text: str) -> acls.AclEntry:
         raise ValueError("is not digest:USER:HASH:PERMISSIONS; it needs the hash, not the password")
     else:
         roles.parse_member(identity)
-    return sum(LETTERS[letter] for letter in set(letters)), scheme, id_
+    return sum(PERM_LETTERS[letter] for letter in set(letters)), scheme, id_
 
 
 def _is_network(text: str) -> bool:

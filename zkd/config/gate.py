@@ -15,7 +15,7 @@ from enum import Enum, auto
 from functools import cached_property, lru_cache
 from typing import TYPE_CHECKING, Final
 
-from zkd.base.jute.protocol import Perm
+from zkd.base.jute.protocol import PERM_LETTERS, Perm
 from zkd.config.logins import client_port_accepts, distrusting_key, login_required, proves
 from zkd.config.roles import Role
 from zkd.tree import acl as acls
@@ -31,9 +31,6 @@ Grants = Callable[[bytes | None, int, Identities, str], bool]
 
 UNKNOWN: Final = acls.encode([(0, "world", "anyone")])
 """Stands for an ACL that is not known. It grants nothing, so only the superuser passes."""
-LETTERS: Final = {
-    "c": Perm.CREATE, "d": Perm.DELETE, "r": Perm.READ, "w": Perm.WRITE, "a": Perm.ADMIN,
-}  # fmt: skip
 VERDICTS_MAX: Final = 4096
 """How many verdicts on ACLs one caller remembers."""
 LATE: Final = "An authentication plugin timed out. Try again."
@@ -102,7 +99,7 @@ class Denied(Exception):
 
 def letters(perms: int) -> str:
     """Permission bits as letters of `cdrwa`."""
-    return "".join(letter for letter, bit in LETTERS.items() if perms & bit)
+    return "".join(letter for letter, bit in PERM_LETTERS.items() if perms & bit)
 
 
 class Requester:
@@ -198,7 +195,7 @@ class Requester:
 
     def _each(self, acl: bytes | None, perms: int, path: str) -> bool:
         """Different entries of the ACL may grant the different permissions."""
-        bits = (bit for bit in LETTERS.values() if perms & bit)
+        bits = (bit for bit in PERM_LETTERS.values() if perms & bit)
         return all(self._grants(acl, bit, self.identities, path) for bit in bits)
 
     def may_read(self, *every: bytes | None, path: str) -> bool:

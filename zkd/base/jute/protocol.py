@@ -101,6 +101,11 @@ class Perm:
     ALL: Final = 31
 
 
+PERM_LETTERS: Final = {
+    "c": Perm.CREATE, "d": Perm.DELETE, "r": Perm.READ, "w": Perm.WRITE, "a": Perm.ADMIN,
+}  # fmt: skip
+
+
 class CreateMode:
     """Flags of a create request."""
 

@@ -119,7 +119,7 @@ class LimitSettings:
         "largeRequestMaxBytes",
         BYTES,
         100 * MIB,
-        "Maximum total size of outstanding large requests.",
+        "Maximum total size of outstanding large requests in each front-end.",
         minimum=1,
         reloadable=True,
         below=100 * MIB,

@@ -11,12 +11,11 @@ from collections.abc import Mapping, Sequence
 
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
+from zkd.base.jute.protocol import PERM_LETTERS
 from zkd.base.jute.records import ACL, Id, Stat
 from zkd.base.units import hexadecimal
 from zkd.ops.client.session import NotLoggedIn, ZkError
 from zkd.tree.paths import is_valid
-
-_PERMISSIONS = {"c": 4, "d": 8, "r": 1, "w": 2, "a": 16}
 
 _NAMED = 10
 _OF_64_BITS = ("czxid", "mzxid", "pzxid", "ephemeralOwner")
@@ -138,8 +137,8 @@ def parse_acl(text: str) -> tuple[list[ACL], list[str]]:
             continue
         perms = 0
         for letter in letters:
-            if letter in _PERMISSIONS:
-                perms |= _PERMISSIONS[letter]
+            if letter in PERM_LETTERS:
+                perms |= PERM_LETTERS[letter]
             else:
                 complaints.append(f"Unknown perm type: {letter}")
         acl.append(ACL(perms, Id(scheme, ident)))
@@ -148,7 +147,7 @@ def parse_acl(text: str) -> tuple[list[ACL], list[str]]:
 
 def permissions(perms: int) -> str:
     """The letters of the permissions, in the order cdrwa."""
-    return "".join(letter for letter, bit in _PERMISSIONS.items() if perms & bit)
+    return "".join(letter for letter, bit in PERM_LETTERS.items() if perms & bit)
 
 
 # -- output --------------------------------------------------------------------------------------

@@ -9,7 +9,8 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from zkd.config.gate import LETTERS, letters
+from zkd.base.jute.protocol import PERM_LETTERS
+from zkd.config.gate import letters
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
 from zkd.tree import acl as acls
@@ -89,11 +90,11 @@ def _fields(fields: object) -> tuple[int, str, str, str]:
     if len(valid) < len(texts):
         raise ValueError("`scheme`, `id`, `perms` and `password` must be strings of valid Unicode")
     perms, scheme, id_, password = valid
-    if not set(perms) <= LETTERS.keys():
+    if not set(perms) <= PERM_LETTERS.keys():
         raise ValueError("`perms` may have only the letters of cdrwa")
     if password and (scheme != DIGEST or not id_ or ":" in id_):
         raise ValueError("a password requires the scheme digest, and a user name as the ID")
-    return sum(LETTERS[letter] for letter in set(perms)), scheme, id_, password
+    return sum(PERM_LETTERS[letter] for letter in set(perms)), scheme, id_, password
 
 
 def _hash(given: str, perms: int, present: dict[str, set[int]]) -> str:

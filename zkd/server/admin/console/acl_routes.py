@@ -11,10 +11,10 @@ from functools import partial
 from typing import Final
 
 from zkd.base.jute.codec import int_at, long_at, string
-from zkd.base.jute.protocol import Err, Op, Perm
+from zkd.base.jute.protocol import PERM_LETTERS, Err, Op, Perm
 from zkd.base.jute.records import Stat
 from zkd.base.units import hexadecimal
-from zkd.config.gate import LETTERS, Denied, Need, meets
+from zkd.config.gate import Denied, Need, meets
 from zkd.ops.client import requests as rq
 from zkd.ops.client.explanation import (
     OPERATIONS,
@@ -287,7 +287,7 @@ def why(call: Call) -> Json:
 def _verdict(call: Call, acl: bytes | None, perms: int, path: str) -> tuple[Verdict, str]:
     """Whether an ACL grants one of `perms` on this port, and why a login did not count."""
     hint = ""
-    for bit in (bit for bit in LETTERS.values() if bit & perms):
+    for bit in (bit for bit in PERM_LETTERS.values() if bit & perms):
         try:
             call.caller.demand(acl, bit, path)
         except Denied as denied:

@@ -12,9 +12,9 @@ from itertools import chain, islice
 from typing import Final, NamedTuple
 
 from zkd.base.jute.codec import long_at
-from zkd.base.jute.protocol import Perm
+from zkd.base.jute.protocol import PERM_LETTERS, Perm
 from zkd.base.jute.records import Stat
-from zkd.config.gate import LETTERS, Requester, letters
+from zkd.config.gate import Requester, letters
 from zkd.server.admin.console import acl_edits, scans, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
@@ -213,7 +213,7 @@ def znode(call: Call) -> Json:
     kind = values.kind_of(node.stat, settings)
     asked = dict.fromkeys((Perm.CREATE, Perm.DELETE), path.rstrip("/") + "/")  # any child
     allowed = sum(
-        bit for bit in LETTERS.values() if call.caller.may(node.acl, bit, asked.get(bit, path))
+        bit for bit in PERM_LETTERS.values() if call.caller.may(node.acl, bit, asked.get(bit, path))
     )
     nearest, is_readable = nearest_quota(call, path)
     return {
