@@ -1,12 +1,10 @@
 """The two conditions for answering a client: the peer's grant, and one order for all clients.
 
-The peer lets a front-end serve until an instant of the monotonic clock, and renews this grant long
-before then. A front-end without a grant closes its connections: the server may have lost its
-quorum, or the peer may hang.
+The peer renews a grant long before its deadline. A front-end without a grant closes its
+connections, because the server may have lost its quorum, or the peer may hang.
 
-The board is shared memory with one zxid for each front-end: the last zxid that its replies have
-shown. A front-end applies transactions up to the highest of these zxids before it serves a request.
-So all clients of a server see one order, and no write waits for another front-end.
+Before it serves a request, a front-end applies transactions up to the highest zxid on the board. So
+all clients of a server see one order, and no write waits for another front-end.
 """
 
 from __future__ import annotations
@@ -26,21 +24,20 @@ class Grant:
         self.deadline = 0.0
         """The time until which this front-end may answer clients."""
         self.fresh = 0.0
-        """On an observer, the last time at which it had every transaction that was committed."""
+        """On an observer, the last time at which the server had every committed transaction."""
         self.replies_due = float("inf")
-        """The earliest time at which a reply may have to wait for a confirmation (renewals.py)."""
+        """The earliest time at which a reply may have to wait for the leader to renew a lease."""
         self.leases_due = float("inf")
-        """The earliest time at which the lease of a session may end (renewals.py)."""
+        """The earliest time at which a connection's lease on its session may end."""
         self.writes: int = REFUSE
         """How writes are treated: ACCEPT, HOLD_MULTIS, HOLD, REFUSE or READ_ONLY."""
 
     def lapsed(self) -> bool:
-        """Return whether the deadline has passed."""
         return time.monotonic() > self.deadline
 
     def needs_check(self, now: float) -> bool:
-        """Return whether the grant or a lease may have ended, so that no request may be served
-        before `FrontEndProcess.grant_lapsed` has been called."""
+        """Return whether the grant or a session's lease may have expired. If so, call
+        `FrontEndProcess.grant_lapsed` before serving a request."""
         return now > self.deadline or now > self.leases_due
 
 
@@ -49,7 +46,7 @@ class AppliedZxid:
 
     def __init__(self, board: Any, slot: int) -> None:
         self.zxid = 0
-        """Only the `Replica` changes this zxid."""
+        """The last applied zxid. Only the `Replica` changes it."""
         self._board = board
         self._slot = slot
 

@@ -1,8 +1,4 @@
-"""Coordination with the other front-ends of a server: one order of replies, and shared limits.
-
-A front-end serves a request only after it has applied every zxid on the board (grant.py): what one
-client has seen, every client of the server sees.
-"""
+"""Coordination with a server's other front-ends: one order of replies, and shared limits."""
 
 from __future__ import annotations
 
@@ -17,7 +13,7 @@ from zkd.server.frontend.grant import AppliedZxid
 
 
 class OtherFrontEnds:
-    """One front-end's view of the other front-ends of its server."""
+    """Waits for the zxids that other front-ends have shown, and sends them counts for limits."""
 
     def __init__(
         self,
@@ -27,23 +23,23 @@ class OtherFrontEnds:
         admission: Admission,
         take_messages: Callable[[], None],
     ) -> None:
-        """`take_messages` handles the messages that have arrived on the bus, if that is safe."""
+        """Start unconnected. `take_messages` handles waiting bus messages, if that is safe."""
         self._exist = frontends > 1
         self._bus = bus
         self._applied = applied
         self._admission = admission
         self._take_messages = take_messages
         self._waiting: list[tuple[int, Callable[[], None]]] = []
-        """Each function to call, with the zxid that must be applied first."""
+        """The callbacks of `wait_for`, each with the zxid that must be applied first."""
         self._outboxes: dict[str, Outbox] = {}
         self._must_send_counts = False
-        """Whether a front-end has started that does not know the counts of this one."""
+        """Whether a newly started front-end lacks this front-end's connection counts."""
 
     # -- applied zxids -------------------------------------------------------------------------
 
     def are_ahead(self) -> bool:
-        """Return whether another front-end has shown a zxid that is not applied here. To catch up,
-        this may handle messages of the bus, which may close any connection."""
+        """Return whether another front-end has shown a zxid that is not applied here. It first
+        tries to catch up by handling bus messages, which may close any connection."""
         applied = self._applied
         if not self._exist or applied.highest() <= applied.zxid:
             return False
@@ -59,7 +55,7 @@ class OtherFrontEnds:
         self.wait_for(self._applied.highest(), then)
 
     def wake(self) -> None:
-        """Call the waiting functions whose zxids are applied by now."""
+        """Call the callbacks of `wait_for` whose zxids are applied by now."""
         if not self._waiting:
             return
         applied = self._applied.zxid
@@ -82,7 +78,7 @@ class OtherFrontEnds:
         self._must_send_counts = True
 
     def send_counts(self) -> None:
-        """Send the others this front-end's connections per address, if these have changed."""
+        """Send the other front-ends the number of connections per address, if it has changed."""
         if not self._outboxes:
             return
         counts = self._admission.changed_counts()
@@ -94,6 +90,6 @@ class OtherFrontEnds:
                 outbox.send(CountsMessage(self._bus.name, counts))
 
     def send_tenants(self, reports: dict[str, Report]) -> None:
-        """Send the others each tenant's use of this front-end."""
+        """Send the other front-ends each tenant's request rate and watch count here."""
         for outbox in self._outboxes.values():
             outbox.send(TenantsMessage(self._bus.name, reports))

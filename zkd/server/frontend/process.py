@@ -1,4 +1,4 @@
-"""The front-end process: builds the parts, dispatches the messages of the bus, and ticks."""
+"""The front-end process: builds its parts, dispatches bus messages, and runs periodic work."""
 
 from __future__ import annotations
 
@@ -54,19 +54,18 @@ monotonic: Final = time.monotonic
 MESSAGES_AT_ONCE: Final = 64
 """The maximum number of bus messages that are handled before clients are served."""
 GRANT_WAIT_S: Final = 0.5
-"""The time to wait for a new grant after the last one has lapsed. No client is answered
-meanwhile."""
+"""The maximum wait for a new grant after the last has expired. No client is answered meanwhile."""
 COLLECT_EVERY_S: Final = 60.0
-"""The interval of garbage collections. Connections and their tasks may leave cycles behind."""
+"""The interval between garbage collections. Connections and tasks may leave reference cycles."""
 TIMER_S: Final = 0.001
-"""The lateness of a timer on an idle event loop, which does not count as a stall."""
+"""The seconds by which a timer is late even on an idle event loop. They count as no stall."""
 
 
 class FrontEndProcess:
     """Owns the parts of a front-end, and coordinates them when a role or a connection ends."""
 
     def __init__(self, child: Child, bus: Bus, loop: asyncio.AbstractEventLoop) -> None:
-        """Raise OperatorError if clients cannot be served with this configuration."""
+        """Build all parts. Raise OperatorError if `child.config` does not allow serving clients."""
         self.child = child
         self.config = child.config
         self.bus = bus
@@ -75,13 +74,13 @@ class FrontEndProcess:
         self._inbox = bus.inbox
         self._storage: Outbox | None = None
         self._term: messages.TermMessage | None = None
-        """The role of the next BEGIN."""
+        """The last TERM message, which describes the role that the next BEGIN starts."""
         self._is_handling = False
         """Whether the handler of a bus message is running."""
         self._has_begun = False
-        """Whether the first BEGIN has arrived."""
+        """Whether the peer's first BEGIN, which lets this front-end serve, has arrived."""
         self._generation = -1
-        """The generation of the tree at the last BEGIN."""
+        """The generation of the tree file when the peer last sent BEGIN; -1 before that."""
         self._applied_at_tick = 0
         self._collect_at = monotonic() + COLLECT_EVERY_S
         self._tick_s = max(0.05, min(0.25, self.config.tick_time / 8000))
@@ -101,7 +100,7 @@ class FrontEndProcess:
 
     # fmt: off
     def _build_state(self) -> None:
-        """Build the state that requests read and change, and the parts that report on it."""
+        """Build the replica, the index of connections, the grant, and metrics and auditing."""
         child, config = self.child, self.config
         plugins = child.plugins.load("frontend")
         self.auth = AuthRegistry(plugins, config.raw)
@@ -141,7 +140,7 @@ class FrontEndProcess:
         )
 
     def _build_limits(self) -> None:
-        """Build the limits that all front-ends of the server share."""
+        """Build the limits on connections, memory and tenants, which all front-ends share."""
         config, log = self.config, self.log
         self.admission = Admission(config, self.loop, self.clients, Reserve(log))
         self.memory = MemoryGuard(config, log, self.replica, self.admission, ControlGroup().memory)
@@ -181,7 +180,7 @@ class FrontEndProcess:
         )
 
     def _build_sessions(self) -> None:
-        """Build the parts that answer queries, words and handshakes, and that apply commits."""
+        """Build the parts that answer queries, four-letter words and handshakes, and `Commits`."""
         child, reporters = self.child, self.reporters
         self.questions = Questions(self.bus)
         console = ConsoleQueries(
@@ -206,7 +205,6 @@ class FrontEndProcess:
         )
 
     def _build_ports(self) -> None:
-        """Build the parts that accept connections."""
         self.context = ClientContext(
             self.log, self.metrics, self.reporters.counters, self.applied, self.grant,
             withholds=self.renewals.withholds, closed=self._on_closed,
@@ -231,7 +229,7 @@ class FrontEndProcess:
     # fmt: on
 
     def _configure(self) -> None:
-        """Pass the settings that may change while the server runs to the parts."""
+        """Pass the settings that a reload may change to the parts that use them."""
         config = self.config
         self.admission.configure(config)
         self.writes.configure(config)
@@ -284,7 +282,7 @@ class FrontEndProcess:
         }
 
     def take_messages(self, timeout_s: float = 0.0) -> None:
-        """Handle the messages that have arrived, waiting up to `timeout_s` for the first one. Then
+        """Handle the bus messages that have arrived, waiting up to `timeout_s` for the first. Then
         apply the committed transactions."""
         inbox, handlers = self._inbox, self.handlers
         frame, left = inbox.recv(timeout_s), MESSAGES_AT_ONCE
@@ -302,8 +300,8 @@ class FrontEndProcess:
             self.commits.apply_ready()
 
     def _take_messages_early(self) -> None:
-        """Take messages in the middle of a client's request. Do nothing inside a handler or a
-        transaction, which the next one would overtake, or while connections are kept."""
+        """Handle bus messages in the middle of a client's request. Do nothing while a message or
+        transaction is being handled, or while connections wait to be resumed in a new role."""
         if not (self._is_handling or self.from_peer.applying or self.resumption.kept):
             self.take_messages()
 
@@ -356,7 +354,7 @@ class FrontEndProcess:
         self._limit_grant_by_staleness()
 
     def _on_begun(self, applied_before: int) -> None:
-        """Begin to serve, after the replica has caught up from `applied_before` with a BEGIN."""
+        """Start serving after the replica has caught up from `applied_before` to a peer's BEGIN."""
         if self.replica.applied != applied_before:
             self.resumption.jumped(back=self.replica.applied < applied_before)
         # The snapshot of another server is a state of the tree only with the rows behind it.
@@ -382,26 +380,27 @@ class FrontEndProcess:
                 self.grant.serving = not self.grant.lapsed()
 
     def _limit_grant_by_staleness(self) -> None:
-        """End an observer's grant when its data become too old, even while it has a role."""
+        """Shorten an observer's grant to the time at which its data reach observer.maxStaleness."""
         self.grant.deadline = min(self.grant.deadline, self.resumption.stale_at())
 
     def _on_role_over(self, *, keep: bool) -> None:
-        """Stop serving, because the member has no role. With `keep`, clients wait for the next."""
+        """Stop serving because the role has ended. With `keep`, clients wait for the next role."""
         self.grant.serving = False
         self.resumption.role_over(keep=keep and self.writes.outlasts_roles)
         self.handshakes.role_over()
 
     def _on_lost(self) -> None:
-        """End a member's role before this front-end joins the peer again."""
+        """Stop serving on an ensemble member, whose front-end must subscribe to the peer again."""
         if self.config.distributed:
             self._on_role_over(keep=False)
 
     def grant_lapsed(self) -> bool:
-        """Close the connections whose leases have ended, and return whether the grant is over for
-        good. If it is, no client may be answered, and all connections have been closed.
+        """Close the connections whose leases have expired, and return whether the grant has expired
+        without renewal. If it has, all connections are closed and no client may be answered.
 
-        A lapsed grant gets GRANT_WAIT_S for its renewal: a new grant may be in the inbox because
-        this process stood still, or the whole machine did and the peer is about to send one."""
+        The call waits up to GRANT_WAIT_S for the renewal, which may be in the inbox because this
+        process was paused, or about to be sent because the whole machine was.
+        """
         self.renewals.close_overdue()
         if not self.grant.lapsed():
             return False
@@ -459,7 +458,7 @@ class FrontEndProcess:
         self.loop.call_later(self._tick_s, self.tick)
 
     def _tick_role(self, now: float) -> None:
-        """End the grant and the waits for a role that are overdue, and ping clients that wait."""
+        """Enforce the deadlines of the grant and of waits for a leader; ping waiting clients."""
         if self.grant.serving and self.grant.lapsed():
             self.grant_lapsed()
         if self.resumption.kept:
@@ -473,10 +472,12 @@ class FrontEndProcess:
     # -- beginning and end ---------------------------------------------------------------------
 
     def start(self) -> None:
-        """Connect to the other processes. Clients get sessions after the peer's first BEGIN.
+        """Connect to the other processes. Clients get sessions after the peer's first BEGIN
+        message.
 
-        Where that may take long, in an ensemble or during a long start, the client port opens
-        earlier: connections are closed with a reason, and four-letter words are answered."""
+        In an ensemble or during a long start, the client port opens before that message:
+        connections are closed with a reason, and four-letter words are answered.
+        """
         if self.config.distributed:
             self.listener.begin()
         self.loop.add_reader(self._inbox.fd, self.take_messages)
@@ -504,7 +505,6 @@ def _close_if_outdated(outbox: Outbox | None, launch: int) -> bool:
 
 
 def main(child: Child) -> None:
-    """Run a front-end process."""
     look_up_names()
     loop = uvloop.new_event_loop()
     asyncio.set_event_loop(loop)

@@ -1,8 +1,8 @@
 """The beginning of a connection: admission, and the protocol that the event loop calls.
 
-The server's admin process and `zkd restore` connect by a socket in the runtime directory, which
-nobody else can enter. Such a connection is *trusted*: it need not log in, may do everything, has no
-limits of an address, and may send REWRITE, which is an unknown operation for other clients.
+The admin process and `zkd restore` connect by a socket in the private runtime directory. Such a
+connection is *trusted*: it need not log in, may do everything, is exempt from the limits per
+address, and may send REWRITE, which is an unknown operation for other clients.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from zkd.tree.prepare import TRUSTED
 
 
 class ClientAcceptor:
-    """Makes the connections of a front-end."""
+    """Creates a `ClientConnection` for each new socket, and admits or refuses it."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class ClientAcceptor:
         self._pipeline = pipeline
 
     def protocol(self, *, trusted: bool = False) -> ClientProtocol:
-        """Return the protocol for one new socket."""
+        """Return the asyncio protocol for a new socket; `trusted` for admin and restore."""
         client = ClientConnection(self._context)
         client.trusted = trusted
         return ClientProtocol(client, self, self._handshakes, self._pipeline)
@@ -80,7 +80,7 @@ class ClientAcceptor:
         self._admission.rates.limit(client, protocol)
 
     def _admit(self, client: ClientConnection) -> bool:
-        """Count a connection, unless TLS has counted it. Return False if it exceeds a limit."""
+        """Count a connection unless the TLS layer has. Return False if it exceeds a limit."""
         if client.trusted:
             self._admission.counter.add("")  # the address of a Unix socket
         elif not client.admitted:
@@ -93,8 +93,9 @@ class ClientAcceptor:
         return True
 
     def act_for(self, client: ClientConnection, user: bytes) -> None:
-        """Give a trusted connection the address and the identities of a user of the console, in
-        place of its own permissions. `user` is the body of an auth packet, which gets no reply."""
+        """Give a connection of the admin process the address and identities of a console user, in
+        place of its own permissions. `user` is the JSON body of an auth packet, which gets no
+        reply."""
         host, port, identities = json.loads(user)
         self._admission.disconnect(client.address[0])
         self._admission.counter.add(host)
@@ -104,7 +105,7 @@ class ClientAcceptor:
 
 
 class ClientProtocol(asyncio.Protocol):
-    """Passes the events of one transport to the parts that handle them."""
+    """The asyncio protocol of one client: passes its bytes to the handshake or the pipeline."""
 
     __slots__ = ("_acceptor", "_handshakes", "_pipeline", "client")
 
@@ -130,8 +131,8 @@ class ClientProtocol(asyncio.Protocol):
             self._pipeline.receive(self.client, data)
 
     def eof_received(self) -> bool:
-        """Keep the socket open only for the answer to a four-letter word: Java's clients and
-        `nc -N` shut down their side first."""
+        """Return whether to keep the socket open after the client's end of file: only to answer a
+        four-letter word, because Java's clients and `nc -N` shut down their side first."""
         return self.client.state == states.WORD
 
     def pause_writing(self) -> None:

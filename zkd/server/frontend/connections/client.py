@@ -1,9 +1,7 @@
 """One client's connection, and the index of all connections of a front-end.
 
-A `ClientConnection` holds the state of a connection. It sends replies, pauses its socket, and
-closes. It decides nothing about requests: the `Pipeline` (pipeline.py) handles those, for all
-connections. Every part of the front-end forgets a connection when it closes, so the connection is
-freed without the garbage collector (`collect_cycles`).
+A `ClientConnection` sends replies, pauses its socket, and closes; pipeline.py handles its requests.
+Every part forgets a closed connection, so that it is freed without the garbage collector.
 """
 
 from __future__ import annotations
@@ -27,9 +25,9 @@ from zkd.telemetry.logs import Log
 
 monotonic: Final = time.monotonic
 NO_OP: Final = 1 << 20
-"""The value of `last_op` before the first operation, and after a refused write."""
+"""A connection's `last_op` before its first operation, and after a refused write."""
 SESSIONS_SAMPLED: Final = 1000
-"""The maximum number of sessions whose pending requests are counted at a tick."""
+"""The maximum number of sessions that are examined for the metrics on pending requests."""
 
 
 class ClientContext:
@@ -46,8 +44,8 @@ class ClientContext:
         withholds: Callable[[ClientConnection, float], bool],
         closed: Callable[[ClientConnection, str], None],
     ) -> None:
-        """`withholds` is `Renewals.withholds`. `closed` removes a connection from all parts of the
-        front-end, while the connection's pending requests can still be read."""
+        """Store what connections share. `withholds` returns whether replies must await a lease
+        renewal. `closed` removes a connection from all parts, before its `pending` is emptied."""
         self.log = log
         self.metrics = metrics
         self.counters = counters
@@ -78,11 +76,11 @@ class ClientConnection:
         self.transport: Any = None
         self.address: tuple[str, int] = ("", 0)
         self.number = 0
-        """Identifies the connection in messages to and from the peer."""
+        """The ID of this connection in messages to and from the peer."""
         self.state = states.NEW
         self.established = time.time()
         self.admitted = False
-        """Whether the connection is counted among the connections of its address."""
+        """Whether the connection counts toward the limit on connections per address."""
         self.secure = False
         """Whether the client came to the secure client port."""
         self.trusted = False
@@ -104,39 +102,37 @@ class ClientConnection:
         self.timeout_ms = 0
         self.password = b""
         self.leased = False
-        """Whether the session is global, and has had a lease on this connection."""
+        """Whether the session is global and has had a lease from the leader on this connection."""
         self.watching = False
         """Whether the connection has ever set a watch."""
 
         # Logins.
         self.identities: tuple[Identity, ...] = ()
         self.reported: object = None
-        """The very tuple `identities` under which the history knows the connection's writes
-        (callers.py); None if the connection has never been reported."""
+        """The `identities` object last sent to the admin process as the author of this connection's
+        writes; None if the connection has never been reported."""
         self.login: AuthExchange | None = None
         """The SASL exchange that is in progress, if any."""
         self.login_ends = 0.0
-        """The monotonic time at which the first login ends; 0 if no login has an end."""
+        """The monotonic time at which the first of its logins expires; 0 if none expires."""
 
         # Input.
         self.heard_at = 0.0
         self.buffer: list[bytes] = []
         """The bytes that have arrived and are not handled yet."""
         self.buffered_bytes = 0
-        """The bytes that have collected in `buffer` while the connection is STARTING or HELD."""
+        """The number of bytes added to `buffer` while the connection is STARTING or HELD."""
         self.missing_bytes = 0
-        """The bytes that are missing of the frame that begins in `buffer`."""
+        """The number of bytes still needed to complete the frame that begins in `buffer`."""
         self.backlog: Backlog | None = None
-        """The requests that wait for a tenant's rate. They precede the bytes in `buffer`."""
+        """The requests delayed by a tenant's rate limit. They precede the bytes in `buffer`."""
         self.pending: list[PendingRequest] = []
-        """The requests without a reply, the oldest first. It is a list because most clients are
-        idle, and an empty deque takes 600 bytes."""
+        """The unanswered requests, oldest first. A list, as an empty deque takes 600 bytes."""
         self.drains = False
-        """Whether the connection is HELD until at most `resume_at` requests are pending."""
+        """Whether new requests are held back until at most `resume_at` requests are pending."""
         self.resume_at = 0
         self.yielded = False
-        """Whether reads wait for `Pipeline.continue_reads`: the client has to read its replies, or
-        other clients have their turn."""
+        """Whether reads are suspended until the client takes its replies or gets its next turn."""
         self._pause_reasons = 0
 
         # Output.
@@ -144,14 +140,13 @@ class ClientConnection:
         self.out: list[bytes] = []
         """The replies and events for the next `flush`."""
         self.muted = False
-        """Whether `flush` sends nothing: the connection is closed, or the reply to a long read must
-        be sent first."""
+        """Whether `flush` sends nothing: after the close, or while a long read's reply is due."""
         self.write_paused = False
         """Whether the transport's write buffer is full."""
         self.withheld = False
-        """Whether replies wait for a confirmation of the session (renewals.py)."""
+        """Whether replies are held back until the leader renews the session's lease."""
         self.waited_ms = 0.0
-        """The latency of the reads that are being answered: their wait for an earlier write."""
+        """The latency that `reply` records: the time the request has waited for the peer."""
         self.reset_statistics()
 
     @property
@@ -168,8 +163,8 @@ class ClientConnection:
         return format_address(self.address)
 
     def login_is_over(self) -> bool:
-        """Return whether a login has ended. From then on nothing is sent to the client, and none of
-        its writes is sent to the peer. A timer closes the connection (client_logins.py)."""
+        """Return whether one of the connection's logins has expired. From then on no reply is sent
+        and no write is forwarded, until a timer closes the connection."""
         return self.login_ends > 0.0 and monotonic() >= self.login_ends
 
     # -- requests ------------------------------------------------------------------------------
@@ -179,7 +174,7 @@ class ClientConnection:
         self.pending.append(Forwarded(xid, op, self.heard_at, body, charged))
 
     def pop_forwarded(self) -> Forwarded:
-        """Remove the oldest pending request, which the peer has just answered."""
+        """Remove and return the oldest pending request, which the peer has just answered."""
         request = self.pending.pop(0)
         assert isinstance(request, Forwarded)
         return request
@@ -198,7 +193,7 @@ class ClientConnection:
         self.state = states.HELD
 
     def pause_reading(self, reason: int) -> None:
-        """Stop reading the socket until `resume_reading` is called with the same reason."""
+        """Stop reading the socket until `resume_reading` is called with the same `reason` bit."""
         self._pause_reasons |= reason
         self.transport.pause_reading()
 
@@ -244,24 +239,23 @@ class ClientConnection:
             self.transport.write(data)
 
     def is_blocked(self) -> bool:
-        """Return whether `flush` stores the replies in `Unread` instead of writing them."""
+        """Return whether `flush` must store replies: the socket is full, or a lease is overdue."""
         return self.write_paused or self.withheld
 
     def pause_writing(self) -> None:
-        """Store further replies, because the transport's write buffer is full."""
+        """Make `flush` store further replies, because the transport's write buffer is full."""
         self.write_paused = True
         self._block()
 
     def _block(self) -> None:
-        """Hold further requests. The socket is still read, so that pings keep the session alive."""
+        """Stop handling requests while replies cannot be sent, but keep reading for pings."""
         self.yielded = True
         self._context.unread.add(self)
         if self.state == states.OPEN:
             self.hold_until_drained()
 
     def send_stored(self) -> None:
-        """Write the replies that were stored while the connection was blocked, unless it is still
-        blocked."""
+        """Write the replies that `flush` had to store, unless they still cannot be sent."""
         if self.state != states.CLOSED and not self.is_blocked():
             self._context.unread.write_stored(self)
 
@@ -277,13 +271,13 @@ class ClientConnection:
         self.close(reason)
 
     def fail(self, defect: BaseException) -> None:
-        """Close the connection because of a mistake in zkd. The session continues."""
+        """Log a bug in zkd and close the connection. The session continues."""
         self._context.log.exception("client.failed", defect, client=self.host_port)
         self.flush()
         self.close("internal error")
 
     def close(self, reason: str) -> None:
-        """Close the connection. Flushed replies are still sent, unless they are withheld."""
+        """Close the connection. Flushed replies are sent, unless they await a lease renewal."""
         if self.state == states.CLOSED:
             return
         unread = self._context.unread
@@ -296,7 +290,6 @@ class ClientConnection:
         self._end(reason)
 
     def connection_lost(self, reason: str) -> None:
-        """Clean up after the transport has closed."""
         self._context.unread.remove(self)
         if self.state != states.CLOSED:
             self._end(reason)
@@ -326,7 +319,7 @@ class ClientConnection:
         self.latency_sum = 0.0
 
     def count_received(self, packets: int, size: int) -> None:
-        """Count received packets of `size` bytes together, for the connection and the front-end."""
+        """Count `packets` received packets, `size` bytes in all, here and for the front-end."""
         counters = self._context.counters
         self.received += packets
         counters.packets_received += packets
@@ -339,7 +332,7 @@ class ClientConnection:
         self._context.counters.fast_reads += count
 
     def record_prepared(self, op: int, xid: int, zxid: int) -> None:
-        """Record the last of several replies that came from the cache."""
+        """Record a cached reply as the connection's last operation, for `cons`."""
         self.last_op = op
         if xid >= 0:
             self.last_xid = xid
@@ -357,7 +350,7 @@ class ClientConnection:
             self.latency_min = latency_ms
 
     def record_latency(self, latency_ms: float) -> None:
-        """Record the latency of the last reply. For a read it is measured after the reply."""
+        """Add a reply's latency to the statistics. For a read it is measured after the reply."""
         self.last_latency = latency_ms
         self.latency_sum += latency_ms
         if latency_ms > self.latency_max:
@@ -375,16 +368,16 @@ class Clients:
 
     def __init__(self) -> None:
         self.connections: dict[int, ClientConnection] = {}
-        """All connections, by their numbers."""
+        """All connections, by `ClientConnection.number`."""
         self.sessions: dict[int, ClientConnection] = {}
         """The connections that have a session, by session ID."""
         self.sessionless: set[ClientConnection] = set()
         self.touched: set[ClientConnection] = set()
-        """The connections whose sessions the next TOUCH reports to the peer as alive."""
+        """The connections whose sessions will next be reported to the peer as alive."""
         self.unflushed: set[ClientConnection] = set()
         """The connections to flush after the present batch of transactions is applied."""
         self._sent_before = 0
-        """The packets sent on closed connections, less all packets before the last `srst`."""
+        """The packets sent on closed connections, minus all packets sent before the last `srst`."""
         self._last_number = 0
 
     def next_number(self) -> int:
@@ -424,11 +417,11 @@ class Clients:
             del self.sessions[client.session]
 
     def packets_sent(self) -> int:
-        """Return the replies and events since the last `srst`, on open and closed connections."""
+        """Return the number of replies and events since the last `srst`, on all connections."""
         return self._sent_before + sum(client.sent for client in self.connections.values())
 
     def queue_lengths(self) -> list[int]:
-        """Return the numbers of pending requests of those sampled sessions that have any."""
+        """Return the number of pending requests of each busy session in a sample of sessions."""
         sampled = islice(self.sessions.values(), SESSIONS_SAMPLED)
         return [len(client.pending) for client in sampled if client.pending]
 
@@ -442,7 +435,7 @@ class Clients:
             client.reset_statistics()
 
     def end_session(self, session: int) -> None:
-        """Close the connection of a session that has ended, unless the session will be revived."""
+        """Close the connection of an ended session, unless an observer will revive the session."""
         client = self.sessions.get(session)
         if client is None or client.session_state == states.CUT_OFF:
             return
@@ -451,7 +444,7 @@ class Clients:
             client.close("session ended")
 
     def shed(self, percent: float) -> int:
-        """Close a random share of the connections that have a session. Return their number."""
+        """Close a random `percent` of the connections with a session. Return their number."""
         connected = [client for client in self.sessions.values() if client.state != states.CLOSED]
         chosen = random.sample(connected, round(len(connected) * percent / 100))
         for client in chosen:

@@ -1,7 +1,6 @@
-"""Cutting a client's bytes into frames. No I/O.
+"""Splitting a client's bytes into frames: a 4-byte length, then the xid, opcode and record.
 
-A frame is a length of four bytes, followed by that many bytes: the xid, the opcode and the record.
-Only the loop for ordinary requests, `Pipeline._handle_frames`, has its own copy of `frame_end`.
+For speed, `Pipeline._handle_frames` has its own copy of `frame_end`.
 """
 
 from __future__ import annotations
@@ -19,19 +18,16 @@ PING_BYTES: Final = 12
 """The size of a ping's frame, which is the shortest valid frame."""
 NO_LIMIT: Final = 1 << 31
 PIECE_BYTES: Final = 32 << 10
-"""The maximum number of bytes that are handled between two checks of the clock and of the limit on
-outstanding requests."""
+"""The maximum bytes of input handled between checks of the clock and of outstanding requests."""
 BACKLOG_BYTES_MAX: Final = 1 << 20
-"""A connection is not read while its backlog has more bytes than this."""
+"""The bytes of rate-limited requests above which a connection's socket is no longer read."""
 PICKED_AMONG: Final = 512
 """The number of frames at the beginning of a buffer among which `picked_frames` chooses."""
 
 
 def frame_end(data: bytes, start: int, frame_max: int) -> int:
-    """Return the offset at which the frame that begins at `start` ends, or INVALID.
-
-    An offset beyond `data` means that the frame is incomplete. If its length is incomplete too,
-    the offset is the end of the length."""
+    """Return the end offset of the frame at `start`, or INVALID. For an incomplete frame the offset
+    lies beyond `data`; if even the length is incomplete, it is the end of the length."""
     if len(data) - start < 4:
         return start + 4
     length: int = read_i32_be(data, start)
@@ -39,7 +35,7 @@ def frame_end(data: bytes, start: int, frame_max: int) -> int:
 
 
 def pieces_of(arrived: list[bytes]) -> list[bytes]:
-    """Return the same bytes in pieces of at most PIECE_BYTES. Many small pieces are joined."""
+    """Return `arrived` cut into pieces of at most PIECE_BYTES. Many small pieces are joined."""
     size = sum([len(data) for data in arrived])
     if size <= PIECE_BYTES or len(arrived) > 16 + size // 4096:
         arrived = [b"".join(arrived)]
@@ -51,7 +47,7 @@ def pieces_of(arrived: list[bytes]) -> list[bytes]:
 
 
 def without_pings(data: bytes) -> tuple[bytes, int]:
-    """Return `data`, which begins with a frame, without its whole pings, and their number."""
+    """Return the frames in `data` without the complete pings, and the number of those pings."""
     kept: list[bytes] = []
     pings = start = kept_from = 0
     while 0 <= (end := frame_end(data, start, NO_LIMIT)) <= len(data):
@@ -65,8 +61,8 @@ def without_pings(data: bytes) -> tuple[bytes, int]:
 
 
 def picked_frames(data: bytes, count: int, picks: int, offset: float) -> list[int]:
-    """Return the positions of `picks` evenly spaced frames among the `count` whole frames of
-    `data`, for the top lists. `offset`, from 0 to below 1, chooses the first frame."""
+    """Return the offsets of `picks` evenly spaced frames among the `count` whole frames in `data`,
+    as a sample for the metrics. `offset`, in [0, 1), chooses the first frame."""
     step = min(count, PICKED_AMONG) / picks
     positions: list[int] = []
     start = index = 0
@@ -80,17 +76,17 @@ def picked_frames(data: bytes, count: int, picks: int, offset: float) -> list[in
 
 
 class Backlog:
-    """The requests of one connection that wait for a tenant's rate. Pings do not wait."""
+    """The requests of one connection that a tenant's rate limit delays. Pings are not delayed."""
 
     def __init__(self, frame_max: int) -> None:
         self.requests: deque[bytes] = deque()
-        """The whole requests, each from its xid on, the oldest first."""
+        """The complete requests without their length prefixes, the oldest first."""
         self._size = 0
-        """The bytes of `requests`, and the bytes that have arrived after an invalid length."""
+        """The bytes in `requests`, plus any that arrived after an invalid frame length."""
         self._frame_max = frame_max
         self._rest: list[bytes] = []
         self._missing = 0
-        """The bytes that `_rest` lacks before it can hold a whole frame."""
+        """The number of bytes still needed to complete the partial frame in `_rest`."""
         self._invalid = False
 
     @property
@@ -98,8 +94,7 @@ class Backlog:
         return self._size > BACKLOG_BYTES_MAX
 
     def add(self, data: bytes) -> int:
-        """Add bytes from the socket. Return the number of pings among them, for the caller to
-        answer."""
+        """Add bytes from the socket. Return the number of pings, which the caller must answer."""
         self._rest.append(data)
         if self._invalid:
             self._size += len(data)
@@ -122,7 +117,6 @@ class Backlog:
         return pings
 
     def pop(self) -> bytes:
-        """Remove and return the oldest request."""
         request = self.requests.popleft()
         self._size -= len(request)
         return request

@@ -1,11 +1,9 @@
 """The first bytes of a client: the ConnectRequest for its session, or a four-letter word.
 
-On a member, a handshake waits for a leader instead of being refused: a refused client may pause for
-seconds, and an election usually takes a fraction of one. A handshake that the last role has not
-answered begins again in the next role. If no leader answers in time, an observer that serves old
-data lets a session that it knows read.
-
-Source: `ZooKeeperServer.java` processConnectRequest; docs/development/client-protocol.md 4.1.
+In an ensemble, a handshake waits for a leader instead of being refused: a refused client may pause
+for seconds, and an election usually takes a fraction of one. If no leader answers in time, an
+observer with observer.maxStaleness lets a session that it knows read stale data. Source:
+`ZooKeeperServer.java` processConnectRequest; docs/development/client-protocol.md 4.1.
 """
 
 from __future__ import annotations
@@ -36,13 +34,12 @@ from zkd.zab.sessions.tracker import clamp_timeout
 
 monotonic: Final = time.monotonic
 _HEAD: Final = Struct(">iqiqi")
-"""The beginning of a ConnectRequest: protocol version, last zxid seen, timeout in ms, session, and
-the length of the password."""
+"""A ConnectRequest's head: version, last zxid seen, timeout in ms, session, password length."""
 HTTP: Final = (b"GET ", b"POST", b"HEAD", b"PUT ")
 
 
 class Handshakes:
-    """Takes each connection from its first byte to its session."""
+    """Handles each connection's ConnectRequest until the client has its session or is refused."""
 
     def __init__(
         self,
@@ -84,7 +81,7 @@ class Handshakes:
     # -- the request ---------------------------------------------------------------------------
 
     def receive(self, client: ClientConnection, data: bytes) -> None:
-        """Handle bytes of a connection in the state NEW."""
+        """Handle a connection's first bytes: a ConnectRequest or a four-letter word."""
         data = b"".join([*client.buffer, data])
         client.buffer = [data]
         if len(data) < 4:
@@ -129,7 +126,7 @@ class Handshakes:
             self._proceed(client)
 
     def _admit(self, client: ClientConnection, session: int) -> bool:
-        """Apply the memory limit and the connection throttle. False: the connection is closed."""
+        """Return whether the memory limit and the throttle admit a handshake; close it if not."""
         admission, metrics = self._admission, self._metrics
         if admission.is_memory_full and not session and not client.trusted:
             client.refuse("memory.full")
@@ -143,7 +140,9 @@ class Handshakes:
         return False
 
     def _proceed(self, client: ClientConnection) -> None:
-        """Continue a handshake in a role, once the last zxid that its client saw is applied."""
+        """Ask for the client's session once the last zxid that the client has seen is applied.
+        Close the connection if this server lacks that zxid, or is read-only against the client's
+        wish."""
         seen, applied = client.seen_zxid, self._applied
         if self._grant.writes == READ_ONLY and not client.read_only:
             self._log.info("client.not_read_only", client=client.host_port)
@@ -158,7 +157,7 @@ class Handshakes:
             client.close("client has seen a later zxid")
 
     def _ask_peer(self, client: ClientConnection, number: int) -> None:
-        """Ask for the session, unless the connection has closed or has lost the number `number`."""
+        """Ask the peer for the client's session, unless the connection is closed or renumbered."""
         if client.state == states.CLOSED or client.number != number:
             return
         session, timeout_ms = client.asked_session, client.asked_timeout_ms
@@ -204,7 +203,7 @@ class Handshakes:
             self._pipeline.resume(client)
 
     def close_previous(self, client: ClientConnection, session: int) -> None:
-        """Close the connection from which a session moves to `client`, if it is connected here."""
+        """Close the earlier connection of `session` to this front-end, which `client` replaces."""
         previous = self._clients.sessions.get(session)
         if previous is not None and previous is not client:
             previous.close("session moved to another connection")
@@ -218,7 +217,6 @@ class Handshakes:
     def respond(
         self, client: ClientConnection, timeout_ms: int, session: int, password: bytes
     ) -> None:
-        """Queue a ConnectResponse."""
         read_only = self._grant.writes == READ_ONLY
         client.out.append(
             replies.connect_response(timeout_ms, session, password, client.has_read_only, read_only)
@@ -227,7 +225,7 @@ class Handshakes:
     # -- waiting for a leader ------------------------------------------------------------------
 
     def _wait(self, client: ClientConnection) -> None:
-        """Let a handshake wait for the next role, or in a role for a confirmation."""
+        """Let a handshake wait for a new role, or for the leader's confirmation of its session."""
         now = monotonic()
         until = now + client.asked_timeout_ms * PATIENCE_SHARE / 1000
         if self._resumption.waits:
@@ -237,7 +235,7 @@ class Handshakes:
             self._stop_waiting(client)
 
     def remove(self, client: ClientConnection) -> None:
-        """Forget a handshake that has gone to the peer, or whose connection has closed."""
+        """Stop timing the wait of a handshake that has gone to the peer or has been closed."""
         self._waiting.pop(client, None)
 
     def role_over(self) -> None:
@@ -249,7 +247,7 @@ class Handshakes:
             self._wait(client)
 
     def role_began(self) -> None:
-        """Continue the handshakes that have waited for a role."""
+        """Continue the handshakes that have waited for this member's new role."""
         waiting, self._waiting = self._waiting, {}
         for client in waiting:
             self._proceed(client)
@@ -266,7 +264,8 @@ class Handshakes:
             client.close("the client did not establish a session in time")
 
     def _stop_waiting(self, client: ClientConnection) -> None:
-        """Ask the peer whether the session may read old data, or give the handshake up."""
+        """End a handshake's wait for a leader: ask the peer whether the session may read stale
+        data, or close the connection if the member has no role."""
         self._waiting[client] = NO_LIMIT
         peer = self._to_peer.peer
         if peer is not None and self._may_read_old_data(client):
@@ -276,7 +275,7 @@ class Handshakes:
             self._close_not_serving(client)
 
     def take_recalled(self, message: RecalledMessage) -> None:
-        """Let a waiting client read old data, if the peer knows its session."""
+        """Handle the peer's reply on whether it knows a session: if so, allow stale reads."""
         client = self._clients.connections.get(message.conn)
         if client is None or client not in self._waiting:
             return
@@ -291,7 +290,8 @@ class Handshakes:
             self._close_not_serving(client)
 
     def _may_read_old_data(self, client: ClientConnection) -> bool:
-        """Return whether the client has seen no later state, and has no lock that it could lose."""
+        """Return whether a reconnecting client may read stale data from this observer: it must have
+        seen no later zxid, and own no ephemeral znode."""
         if not client.asked_session or client.trusted or not self._resumption.serves_old_data():
             return False
         if client.seen_zxid > self._applied.zxid:

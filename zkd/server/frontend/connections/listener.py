@@ -1,8 +1,4 @@
-"""The listening ports of a front-end, from the first accepted client to shutdown.
-
-The supervisor has bound the client ports. All front-ends accept from them, and the kernel spreads
-the connections.
-"""
+"""A front-end's listening ports. The supervisor binds them, and all front-ends accept on them."""
 
 from __future__ import annotations
 
@@ -21,7 +17,7 @@ from zkd.server.frontend.connections.client import Clients
 from zkd.server.frontend.writing.to_peer import ToPeer
 
 CHECK_EVERY_S: Final = 1.0
-"""The interval at which the socket for trusted clients is checked, and made again if it is gone."""
+"""The interval at which the Unix socket for admin and restore is re-created if it is missing."""
 STOP_LIMIT_S: Final = 0.3
 """The maximum time that a stopping front-end waits for the answers to requests in flight."""
 
@@ -40,7 +36,7 @@ class BackgroundTasks:
 
 
 class Listener:
-    """Accepts connections on the client ports, and on the socket for trusted clients."""
+    """Accepts connections on the client ports, and on the Unix socket for admin and restore."""
 
     def __init__(
         self,
@@ -52,7 +48,6 @@ class Listener:
         acceptor: ClientAcceptor,
         tls: Any,
     ) -> None:
-        """`tls` is the TlsPort, or None if the server serves no TLS."""
         self._child = child
         self._loop = loop
         self._tasks = tasks
@@ -65,8 +60,7 @@ class Listener:
         self._trusted: asyncio.AbstractServer | None = None
 
     def begin(self, *, ready: bool = True) -> None:
-        """Begin to accept connections, unless that has been done. With `ready`, then report to the
-        supervisor that this process is ready."""
+        """Start accepting connections, once. With `ready`, report readiness to the supervisor."""
         if not self._begun:
             self._begun = True
             self._tasks.start(self._listen(ready))
@@ -89,7 +83,7 @@ class Listener:
             child.ready()
 
     async def _listen_for_trusted(self) -> None:
-        """Make the socket for trusted clients if it is missing, and schedule the next check."""
+        """Create the Unix socket for admin and restore if it is missing; check again later."""
         place = trusted_place(self._child.runtime_dir, self._child.name)
         if self._trusted is None or not is_there(place):
             with contextlib.suppress(OSError):  # no directory: the supervisor makes another
@@ -104,7 +98,6 @@ class Listener:
             )
 
     def close(self) -> None:
-        """Stop accepting connections."""
         for server in self._servers:
             server.close()
         self._servers.clear()
@@ -112,8 +105,8 @@ class Listener:
             self._trusted.close()
 
     def shut_down(self) -> None:
-        """Stop accepting connections. Close all connections and stop the loop when the requests in
-        flight are answered, or after a short time."""
+        """Stop accepting connections. When the requests in flight are answered, or after at most
+        STOP_LIMIT_S, close all connections and stop the event loop."""
         self.close()
         wait_s = min(self._child.config.request_throttler_shutdown_timeout / 1000, STOP_LIMIT_S)
         self._stop_when_answered(monotonic() + wait_s)

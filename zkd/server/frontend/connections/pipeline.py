@@ -1,11 +1,10 @@
-"""The way of a request from the bytes of a socket to its handler, in the order of its connection.
+"""The path of a request from the bytes of a socket to its handler, in its connection's order.
 
     receive -> _feed -> _handle -> _handle_frames -> _route -> WriteQueue.submit, or Reads.run
 
-Replies leave in the order of the requests. A write goes to the peer at once, and keeps its place in
-the connection's `pending`. A read behind an unanswered write waits there too, so that it sees the
-write. While `pending` is empty a read is answered at once, and is not even parsed if the cache has
-its reply (cache.py). commits.py replies to the writes, and then runs the reads that have waited.
+A write goes to the peer at once, and keeps its place in the connection's `pending` list. A read
+behind an unanswered write waits there too, so that it sees the write; commits.py runs it later. Any
+other read is answered at once, and is not even parsed if the cache has its reply.
 """
 
 from __future__ import annotations
@@ -48,12 +47,12 @@ from zkd.server.frontend.writing.write_queue import WriteQueue
 
 monotonic: Final = time.monotonic
 TURN_BYTES: Final = 1 << 20
-"""The maximum size of the replies to one client before other clients are served."""
+"""The maximum bytes of replies to one client before other clients are served."""
 TURN_S: Final = 0.001
 """The maximum time for the requests of one client before other clients are served."""
 COPIED_BYTES: Final = 4096
-"""Cached replies that are shorter than this are copied into one buffer. Longer replies are left for
-`flush` to join, which saves 0.4 us at 10 kB and 2 ms at 1 MB."""
+"""The size below which cached replies are copied into one buffer. Leaving longer replies for
+`flush` to join saves 0.4 us at 10 kB and 2 ms at 1 MB."""
 REFUSED_HEAD_BYTES: Final = 4096
 """The number of bytes of an overlong request that are searched for its path."""
 
@@ -78,8 +77,6 @@ class Pipeline:
         grant_lapsed: Callable[[], bool],
         act_for: Callable[[ClientConnection, bytes], None],
     ) -> None:
-        """`grant_lapsed` is `FrontEndProcess.grant_lapsed`; `act_for` is
-        `ClientAcceptor.act_for`."""
         self._frame_max: int = config.jute_maxbuffer
         self._loop = loop
         self._clients = clients
@@ -130,8 +127,8 @@ class Pipeline:
             client.pause_reading(states.BUFFER_FULL)
 
     def _feed_pieces(self, client: ClientConnection, arrived: list[bytes]) -> None:
-        """Handle many bytes until the client's turn is over, or too many of its requests are
-        pending. The rest stays in the connection's buffer for `resume`."""
+        """Handle a large input piece by piece, until the client's time slice ends or too many of
+        its requests are pending. The rest stays in the connection's buffer for `resume`."""
         pieces = pieces_of(arrived)
         until = monotonic() + TURN_S
         limit = self._writes.in_flight_max
@@ -165,7 +162,7 @@ class Pipeline:
         self._handle(client, data)
 
     def _handle(self, client: ClientConnection, data: bytes) -> None:
-        """Handle bytes that begin with a frame, once no other front-end is ahead of this one."""
+        """Handle bytes that begin with a frame, once the highest zxid on the board is applied."""
         others = self._other_frontends
         is_behind = others.are_ahead()
         if client.state != states.OPEN:  # `are_ahead` has handled messages of the peer
@@ -266,7 +263,7 @@ class Pipeline:
     def _queue_prepared(
         self, client: ClientConnection, ready: BytesWriter, data: bytes, last: int
     ) -> None:
-        """Queue cached replies. The last reply answers the frame at the offset `last` of `data`."""
+        """Queue the cached replies in `ready`; the last answers the frame at `data[last:]`."""
         client.out.append(ready.getvalue())
         op, xid = read_i32_be(data, last + 8), read_i32_be(data, last + 4)
         client.record_prepared(op, xid, self._replica.applied)
@@ -274,7 +271,8 @@ class Pipeline:
     def _count(
         self, client: ClientConnection, data: bytes, count: int, prepared: int, size: int
     ) -> None:
-        """Count the requests in the first `size` bytes of `data`, and perhaps sample them."""
+        """Count the `count` requests in `data[:size]`, of which `prepared` had cached replies.
+        Sample them for metrics and traces if a sample is due."""
         client.count_received(count, size)
         client.count_prepared(prepared)
         counters = self._counters
@@ -318,7 +316,7 @@ class Pipeline:
         client.refuse("frame.length", length=length, **fields)
 
     def _handle_unproven(self, client: ClientConnection) -> None:
-        """Handle the buffered requests of a client that must log in, up to its first login."""
+        """Handle the buffered requests of a client that must log in first, up to its login."""
         now = monotonic()
         if self._grant.needs_check(now):
             if not self._grant_lapsed() and client.state == states.UNPROVEN:
@@ -348,7 +346,7 @@ class Pipeline:
     # -- one request ---------------------------------------------------------------------------
 
     def _handle_request(self, client: ClientConnection, xid: int, frame: bytes) -> None:
-        """Route a request, given from its opcode on. A mistake in zkd closes this connection."""
+        """Route a request; `frame` begins with its opcode. A bug in zkd closes this connection."""
         try:
             self._route(client, xid, frame)
         except DEFECTS as defect:
@@ -377,8 +375,9 @@ class Pipeline:
             self._reads.run(client, xid, op, frame)
 
     def _defer(self, client: ClientConnection, xid: int, op: int, frame: bytes) -> None:
-        """Let a read wait for the earlier requests. Later requests are held behind a login, because
-        they have another identity, and behind a long read, whose reply must precede theirs."""
+        """Queue a read or a login behind the client's pending requests. Later requests are held
+        behind a login, which changes their identity, and behind a long read, whose reply must come
+        first."""
         if op in (Op.AUTH, Op.SASL) or (
             self._reads.takes_long(op, frame)
             and all(isinstance(request, Forwarded) for request in client.pending)
@@ -388,8 +387,8 @@ class Pipeline:
         self._writes.pause_if_overloaded(client)
 
     def _may_wait_for_leader(self, client: ClientConnection) -> bool:
-        """Return whether the client's oldest request may be waiting for a new leader. A client
-        whose pings waited behind that request would give up the connection."""
+        """Return whether the client's oldest request may be waiting for a new leader. Its pings
+        must then overtake that request, or the client would give up the connection."""
         oldest = client.pending[0]
         if not self._writes.outlasts_roles or not isinstance(oldest, Forwarded):
             return False
@@ -398,7 +397,7 @@ class Pipeline:
     # -- requests that have waited -------------------------------------------------------------
 
     def run_deferred(self, client: ClientConnection) -> None:
-        """Answer the reads that no longer wait for a write, for at most one turn. Resume the
+        """Answer the reads that no longer wait for a write, for at most one time slice. Resume the
         connection if it was held for its pending requests. The caller must flush."""
         pending = client.pending
         room = TURN_BYTES
@@ -423,7 +422,7 @@ class Pipeline:
             self.resume(client)
 
     def finish_reads(self, client: ClientConnection) -> None:
-        """Answer all reads before the oldest forwarded request, whose answer has arrived."""
+        """Answer the reads queued before the client's oldest write, whose result has arrived."""
         pending = client.pending
         while pending:
             request = pending[0]
@@ -437,7 +436,7 @@ class Pipeline:
                 client.flush()
 
     def long_read_ended(self, client: ClientConnection, has_held: bool) -> None:
-        """Continue after a long read. `has_held`: the read has put the connection on hold."""
+        """Resume a client after a multi-step read; `has_held` if the read had held its requests."""
         if client.state != states.CLOSED:
             client.pending.pop(0)
             self.run_deferred(client)
@@ -455,34 +454,33 @@ class Pipeline:
             self._loop.call_soon(self.continue_reads, client)
 
     def continue_reads(self, client: ClientConnection) -> None:
-        """Give a client its next turn, unless its replies are blocked."""
+        """Continue a client's suspended reads, unless its replies still cannot be sent."""
         if client.yielded and not client.is_blocked() and client.state != states.CLOSED:
             client.yielded = False
             self.run_deferred(client)
             client.flush()
 
     def resume_writing(self, client: ClientConnection) -> None:
-        """Continue after the transport's write buffer has drained."""
+        """Send a client's stored replies and continue its reads, once its socket has drained."""
         client.write_paused = False
         client.send_stored()
         self.continue_reads(client)
 
     def release_replies(self, client: ClientConnection) -> None:
-        """Send the replies that have waited for a confirmation of the session, and continue."""
+        """Send the replies that were held back for a lease renewal, and continue the reads."""
         client.withheld = False
         client.answered_at = monotonic()
         client.send_stored()
         self.continue_reads(client)
 
     def resume_held(self, client: ClientConnection) -> None:
-        """Resume and flush a connection, if it is still HELD."""
+        """Handle a connection's buffered requests and flush, if its state is still HELD."""
         if client.state == states.HELD:
             self.resume(client)
             client.flush()
 
     def resume(self, client: ClientConnection) -> None:
-        """Handle the requests that have arrived while the connection was STARTING or HELD. The
-        caller must flush."""
+        """Handle the requests buffered during a handshake or a hold. The caller must flush."""
         client.resume_at = 0
         if client.is_blocked():  # `continue_reads` tries again
             client.hold_until_drained()
@@ -506,7 +504,7 @@ class Pipeline:
     # -- requests that wait for a tenant's rate ------------------------------------------------
 
     def _postpone(self, client: ClientConnection, backlog: Backlog, data: bytes) -> None:
-        """Add bytes to a client's backlog, and answer the pings among them."""
+        """Add bytes to the requests that a tenant's rate limit delays, and answer their pings."""
         pings = backlog.add(data)
         if backlog.full:
             client.pause_reading(states.TENANT_RATE)
@@ -517,8 +515,8 @@ class Pipeline:
             client.flush()
 
     def serve_backlog(self, client: ClientConnection, limit: int) -> bool:
-        """Handle up to `limit` requests of a client's backlog. Return False if no request is left,
-        or if the client has joined a tenant's queue again."""
+        """Handle up to `limit` of a client's rate-limited requests. Return False if no request is
+        left, or if the client has joined a tenant's queue again."""
         backlog = client.backlog
         if backlog is None or (self._grant.needs_check(monotonic()) and self._grant_lapsed()):
             return False
@@ -548,7 +546,7 @@ class Pipeline:
         return admitted and client.backlog is backlog
 
     def _end_backlog(self, client: ClientConnection, rest: bytes) -> None:
-        """Return a client to the ordinary path. `rest` is the beginning of its next frame."""
+        """Stop delaying a client for a rate limit. `rest` is the beginning of its next frame."""
         client.backlog = None
         if client.state != states.OPEN:
             client.buffer.insert(0, rest)

@@ -1,4 +1,4 @@
-"""The bytes of replies and events (docs/development/client-protocol.md 4 to 8 and 12)."""
+"""The encoding of replies and watch events (docs/development/client-protocol.md 4 to 8 and 12)."""
 
 from __future__ import annotations
 
@@ -112,8 +112,7 @@ def of_write(op: int, xid: int, txn: tuple[Any, ...], settings: TreeSettings) ->
 
 
 def _multi(results: list[int], effects: list[tuple[Any, ...]], settings: TreeSettings) -> bytes:
-    """Return a MultiResponse: a header and a result for each operation. The effects of creates and
-    of setData are in the order of these operations."""
+    """Encode a MultiResponse. `effects` has those of creates and setData in operation order."""
     out = BytesWriter()
     at = 0
     for result in results:

@@ -12,38 +12,38 @@ from collections.abc import Callable
 from typing import Final
 
 NEW: Final = 0
-"""The ConnectRequest has not arrived yet."""
+"""The state of a connection whose ConnectRequest has not arrived yet."""
 STARTING: Final = 1
-"""The connection waits for its session."""
+"""The state of a connection that has sent its ConnectRequest and waits for its session."""
 UNPROVEN: Final = 2
-"""The client has a session, but must log in before it is served."""
+"""The state of a connection that has a session, but must log in before it is served."""
 OPEN: Final = 3
-"""Requests are handled as they arrive."""
+"""The state of a connection whose requests are handled as they arrive."""
 HELD: Final = 4
-"""Requests collect in the connection's buffer until `Pipeline.resume`."""
+"""The state of a connection whose requests are only buffered, until `Pipeline.resume`."""
 CLOSING: Final = 5
-"""The client, or a user of the console, has asked to close the session."""
+"""The state of a connection for which a closeSession has been submitted."""
 CLOSED: Final = 6
 WORD: Final = 7
-"""The client has sent a four-letter word instead of a ConnectRequest."""
+"""The state of a connection that has sent a four-letter word instead of a ConnectRequest."""
 
 # The states of a connection's session on a member of an ensemble (resumption.py).
 LIVE: Final = 0
-"""The member's present role serves the session."""
+"""The normal state of a session: the member's present role serves it."""
 WAITING: Final = 1
-"""The session's writes wait until the member's next role has taken the session."""
+"""The state of a session during an election: its writes wait for the member's next role."""
 CUT_OFF: Final = 2
-"""The session has no lease. Reads are answered, and a write or a sync closes the connection."""
+"""The state of a session that reads stale data without a lease. A write or sync disconnects it."""
 
 # The reasons for which a socket is not read: bits for `ClientConnection.pause_reading`.
 BUFFER_FULL: Final = 1
-"""More than jute.maxbuffer bytes wait to be handled (pipeline.py)."""
+"""A reason not to read a socket: more than jute.maxbuffer bytes wait to be handled."""
 WRITES_WAIT: Final = 2
-"""Too many requests are in flight, or a write of the connection is queued (write_queue.py)."""
+"""A reason not to read a socket: too many requests are in flight, or its write is queued."""
 TENANT_RATE: Final = 4
-"""The backlog of requests that wait for a tenant's rate is full (pipeline.py)."""
+"""A reason not to read a socket: too many bytes wait for a tenant's rate limit."""
 ADDRESS_RATE: Final = 8
-"""Too many bytes wait for the rate of the client's address (rate_limits.py)."""
+"""A reason not to read a socket: too many bytes wait for the rate limit of its address."""
 
 
 class Forwarded:
@@ -57,9 +57,9 @@ class Forwarded:
         self.arrived = arrived
         """The request's arrival, in seconds of the monotonic clock."""
         self.body = body
-        """The request after its opcode; None unless it may be audited, sent again or measured."""
+        """The bytes after the opcode; None unless they may be audited, resent or measured."""
         self.charged = charged
-        """The bytes to return to the `LargeRequestBudget` when the request ends."""
+        """The bytes counted against the limit on large requests, until this request ends."""
 
 
 class Deferred:
@@ -71,18 +71,18 @@ class Deferred:
         self.xid = xid
         self.op = op
         self.frame = frame
-        """The request from its opcode on."""
+        """The bytes of the request, beginning with its opcode."""
 
 
 class Running:
-    """A long read that has begun and continues in steps (long_reads.py)."""
+    """A pending read, such as a large getChildren, that has begun and continues in steps."""
 
     __slots__ = ("finish", "xid")
 
     def __init__(self, xid: int, finish: Callable[[], None]) -> None:
         self.xid = xid
         self.finish = finish
-        """Performs all remaining steps at once, and removes this entry."""
+        """Completes the read at once, and removes it from the connection's pending requests."""
 
 
 PendingRequest = Forwarded | Deferred | Running

@@ -38,11 +38,11 @@ from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.telemetry.logs import Log
 
 AT_ONCE_S: Final = 0.004
-"""The maximum time for queued handshakes before other clients are served."""
+"""The maximum time spent on queued TLS handshakes before other clients are served."""
 RECORD_BYTES: Final = 16384
 """The maximum number of bytes in one TLS record."""
 READ_BYTES: Final = 65536
-"""The size of one read from the TLS object: more than a record can hold."""
+"""The bytes requested in one read of decrypted data: more than a TLS record can hold."""
 HANDSHAKE: Final = 0x16
 """The first byte of every TLS connection. No request or four-letter word begins with it."""
 
@@ -60,10 +60,10 @@ def require_provider(config: Config, auth: AuthRegistry) -> None:
 
 
 class ClientNames:
-    """Reverse lookups of clients' addresses. Clients with the same address share a lookup.
+    """Reverse DNS lookups of clients' addresses, with one shared lookup and thread per address.
 
-    Each address has its own thread. The event loop runs only two lookups at a time, so two
-    addresses that wait for DNS would delay a client whose name is in /etc/hosts."""
+    The event loop's two lookup threads would let slow DNS delay a name that is in /etc/hosts.
+    """
 
     def __init__(self) -> None:
         self._running: dict[str, asyncio.Future[str]] = {}
@@ -89,7 +89,7 @@ class ClientNames:
 
 
 class TlsPort:
-    """Accepts a front-end's clients on the secure port, and on a unified port."""
+    """Accepts clients on the secure port, and on a port that serves both TLS and plain text."""
 
     def __init__(
         self,
@@ -103,7 +103,7 @@ class TlsPort:
         acceptor: ClientAcceptor,
         metrics: FrontEndMetrics,
     ) -> None:
-        """Raise OperatorError if TLS cannot be served with this configuration."""
+        """Load the TLS context. Raise OperatorError if `config` does not allow serving TLS."""
         self.config = config
         self.loop = loop
         self.log = log
@@ -130,8 +130,7 @@ class TlsPort:
         return TlsTransport(self, secure=True)
 
     def either(self) -> TlsTransport:
-        """Return the protocol for a new socket on a unified port, which serves TLS and plain
-        text."""
+        """Return the protocol for a new socket on a port that serves both TLS and plain text."""
         return TlsTransport(self, secure=False)
 
     def admit(self, address: str, transport: Any, *, secure: bool) -> str:
@@ -174,7 +173,7 @@ class TlsPort:
         self._tasks.start(ask())
 
     def failed(self, protocol: object, error: BaseException) -> bool:
-        """Abort the connection if `protocol` is a TLS client's. Return False if it is not."""
+        """Return whether `protocol` is a TLS client's; if so, log `error` and abort it."""
         if not isinstance(protocol, TlsTransport):
             return False
         self.log.error("client.failed", client=protocol.host_port, error=repr(error))
@@ -182,7 +181,6 @@ class TlsPort:
         return True
 
     def count_failure(self, client: TlsTransport, reason: str) -> None:
-        """Count and log a failed TLS handshake."""
         self._unsuccessful.value += 1
         self._metrics.auth_failed.value += 1
         self._metrics.refused.add("tls.handshake")
@@ -208,7 +206,6 @@ class TlsTransport(asyncio.Protocol):
     )  # fmt: skip
 
     def __init__(self, port: Any, *, secure: bool) -> None:
-        """`port` is the TlsPort that has accepted the socket."""
         self._port = port
         self._admitted = False
         self._secure = secure
@@ -263,13 +260,13 @@ class TlsTransport(asyncio.Protocol):
             self._fail("the TLS handshake timed out")
 
     def _continue_plain(self, data: bytes = b"") -> None:
-        """Remove this layer, because the client has sent plain text, or nothing in time."""
+        """Continue without TLS, because the client has sent plain text, or nothing in time."""
         self._connect(self.transport)
         if data:
             self.transport.get_protocol().data_received(data)
 
     def _connect(self, transport: Any) -> None:
-        """Make the client's connection on `transport`: this layer, or the plain socket."""
+        """Create the client's connection on `transport`: this TLS layer, or the plain socket."""
         self._end_handshake()
         connection = self._port.acceptor.protocol()
         connection.client.admitted = True
@@ -278,7 +275,7 @@ class TlsTransport(asyncio.Protocol):
         connection.connection_made(transport)
 
     def _end_handshake(self) -> None:
-        """Stop the timer, and stop counting this socket among the handshakes."""
+        """Cancel the handshake's timeout, and stop counting it in `TlsPort.handshakes`."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -315,8 +312,7 @@ class TlsTransport(asyncio.Protocol):
         self._read()
 
     def check_name(self, name: str) -> None:
-        """Accept the client if its certificate is valid for `name`, which is the result of the
-        reverse lookup of its address ("" if it has no name)."""
+        """Accept the client if its certificate is valid for `name`, its reverse DNS name or ""."""
         if self.counted and self._stands_for(name):
             self._enter()
         else:
@@ -457,8 +453,7 @@ class TlsTransport(asyncio.Protocol):
         return int(self.transport.get_write_buffer_size())
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Return what any transport does, and also `certificate`: the client's certificate in DER,
-        or None if the client has sent none."""
+        """Return the transport's item `name`; "certificate" is the client's in DER, or None."""
         if name == "ssl_object":
             return self._tls
         if name == "certificate":

@@ -1,9 +1,8 @@
 """Four-letter words on the client port: who may send each word, and how it is answered.
 
-The texts are in zkd/telemetry/status/four_letter_words.py. The answer to `mntr` takes all processes
-of the server some milliseconds, and several monitoring systems may ask for it in the same second.
-So while one answer is being made, all clients that send the same word wait, and then share the next
-answer: no answer is older than its question.
+The answer to `mntr` takes all processes of the server some milliseconds. So clients that send a
+word while its answer is being made share the next answer: no answer is older than its question. The
+texts are in zkd/telemetry/status/four_letter_words.py.
 """
 
 from __future__ import annotations
@@ -28,18 +27,18 @@ WORDS: Final = frozenset(word.encode() for word in four_letter_words.WORDS)
 LINES_MAX: Final = 100_000
 """The maximum number of lines in the answer to a four-letter word."""
 PACKET_BYTES: Final = 8192
-"""The size of the packets in which Apache ZooKeeper sends an answer, and which it counts."""
+"""The packet size by which an answer counts toward `packets_sent`, as in Apache ZooKeeper."""
 _ONLY_OPERATORS: Final = " With roles.required, it needs a certificate that 4lw.operators lists."
 
 Receiver = Callable[[bytes], None]
 
 
 class WordAnswers:
-    """Lets the clients that send the same word at the same time share one answer."""
+    """Lets the clients that send the same four-letter word at the same time share one answer."""
 
     def __init__(self) -> None:
         self._waiting: dict[str, list[Receiver]] = {}
-        """For each word that is being answered, the receivers that have asked for it since."""
+        """For each four-letter word being answered: the callbacks that wait for its next answer."""
 
     def ask(self, word: str, make: Callable[[Receiver], None], receiver: Receiver) -> None:
         """Call `receiver` with an answer to `word`. `make` must make an answer and call its
@@ -83,7 +82,7 @@ class Words:
         self._answers = WordAnswers()
 
     def answer(self, client: ClientConnection, word: str, rest: bytes) -> None:
-        """Answer a word, now or later, and then close the connection. `rest` follows the word."""
+        """Answer a four-letter word, now or later, and close. `rest` is the input after it."""
         config, send = self._config, partial(_send, client)
         client.count_received(1, 4)
         self._request_metrics.word_received()

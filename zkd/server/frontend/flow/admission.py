@@ -20,11 +20,11 @@ from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.descriptors import Reserve
 
 UNLIMITED_EVERY_S: Final = 5.0
-"""The interval at which a cgroup without a limit is read: it may get one while the server runs."""
+"""The interval at which a cgroup without a memory limit is checked for having received one."""
 EMPTY_EVERY_S: Final = 10.0
-"""The minimum time between two emptyings of the cache."""
+"""The minimum time between two clearings of the cache for lack of memory."""
 SECURE: Final = "tls "
-"""The prefix of an address in the counts of connections to the secure port."""
+"""The prefix that marks secure-port addresses in the connection counts that front-ends exchange."""
 
 
 def _now_ms() -> int:
@@ -46,7 +46,7 @@ class Admission:
         self._others: dict[str, Mapping[str, int]] = {}
         """The connections per address of each other front-end, by its name."""
         self._announced: dict[str, int] = {}
-        """The last result of `changed_counts`."""
+        """This front-end's connections per address, as last sent to the other front-ends."""
         self.is_memory_full = False
         """Whether new sessions are refused for lack of memory. `MemoryGuard` sets it."""
 
@@ -69,8 +69,7 @@ class Admission:
         (self.secure_counter if secure else self.counter).remove(address)
 
     def admits_session(self, session: int) -> bool:
-        """Return whether the throttle lets a ConnectRequest pass. `session` is 0 for a new
-        session."""
+        """Return whether the connection throttle admits a ConnectRequest; `session` is 0 if new."""
         kind = SessionKind.RENEW if session else SessionKind.GLOBAL
         return self.throttle.admits(kind, _now_ms())
 
@@ -80,7 +79,7 @@ class Admission:
         return {**self.counter.own(), **secure}
 
     def changed_counts(self) -> dict[str, int] | None:
-        """Return `own_counts`, or None if they have not changed since the last call."""
+        """Return this front-end's connections per address, or None if they have not changed."""
         own = self.own_counts()
         if own == self._announced:
             return None
@@ -115,7 +114,7 @@ class MemoryGuard:
         admission: Admission,
         read: Callable[[], Memory | None],
     ) -> None:
-        """`read` returns the cgroup's limit and use, or None if it has no limit."""
+        """Create a guard that calls `read` for the cgroup's memory limit and use, if limited."""
         self._config = config
         self._log = log
         self._replica = replica
@@ -124,7 +123,7 @@ class MemoryGuard:
         self._check_at = self._empty_at = 0.0
 
     def check(self, now: float) -> None:
-        """Fit the cache and the admission to the free memory. Call this at each tick."""
+        """Resize the cache to the free memory, and decide whether new sessions are refused."""
         replica = self._replica
         if not self._config.memory_shed or now < self._check_at or not replica.started:
             return

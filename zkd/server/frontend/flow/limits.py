@@ -23,8 +23,7 @@ class SessionKind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Weights:
-    """The tokens that each kind of session costs. Invalid values are replaced as in
-    BlueThrottle.java."""
+    """The connection throttle's cost of each kind of session, in tokens (BlueThrottle.java)."""
 
     local: int
     renew: int
@@ -43,10 +42,10 @@ class Weights:
 
 
 class ConnectionThrottle:
-    """The token bucket of new sessions, with BLUE's random drops before it (BlueThrottle.java).
+    """Limits new sessions by a token bucket, with random drops before it (BlueThrottle.java).
 
-    A bucket of 0 tokens is off. A freeze time of -1 switches the random drops off. `random` gives
-    a number in [0, 1). Invariant: tokens <= max_tokens; 0 <= drop_chance <= 1.
+    A bucket of 0 tokens is off. A freeze time of -1 switches the random drops off. `random` gives a
+    number in [0, 1). Invariant: tokens <= max_tokens; 0 <= drop_chance <= 1.
     """
 
     def __init__(
@@ -129,12 +128,10 @@ class ThrottleVerdict(IntEnum):
 
 
 class RequestThrottle:
-    """Stalls requests before the pipeline, drops stale ones, refuses late ones.
+    """Decides whether a request passes, stalls, is dropped or is refused (RequestThrottler.java).
 
-    Source: RequestThrottler.java, Request.java (isStale, isThrottlable). DROP means that the
-    connection is closed and all that it still sends is dropped, so that the order of its requests
-    holds; REFUSE that the request goes on and is answered THROTTLEDOP (-127), in the order of its
-    connection.
+    DROP closes the connection and drops its later requests, which preserves their order. REFUSE
+    lets the request continue, to be answered in order with THROTTLEDOP (-127).
     """
 
     __slots__ = (
@@ -165,8 +162,7 @@ class RequestThrottle:
     def stale(
         self, *, closed: bool, closes_session: bool, age_ms: int, session_timeout_ms: int
     ) -> bool:
-        """Return whether the client no longer waits for a request. A closeSession is never
-        stale."""
+        """Return whether the client no longer waits for a request; never true of a closeSession."""
         if closes_session:
             return False
         if self._by_connection and closed:
@@ -176,10 +172,8 @@ class RequestThrottle:
     def verdict(
         self, in_process: int, waited_ms: int, *, stale: bool, throttlable: bool
     ) -> ThrottleVerdict:
-        """Decide on a request that has waited for `waited_ms`.
-
-        `in_process` is the number of requests in flight. A request is `throttlable` unless it is a
-        ping, or begins or ends a session."""
+        """Return the verdict on a request that has waited `waited_ms`, with `in_process` in flight.
+        A request is `throttlable` unless it is a ping, or begins or ends a session."""
         if self.max_requests:
             if stale and self._drop_stale:
                 return ThrottleVerdict.DROP
@@ -191,10 +185,8 @@ class RequestThrottle:
 
 
 class LargeRequestBudget:
-    """Limits the bytes of large requests in flight (ZooKeeperServer.java, checkRequestSize...).
-
-    A refused request costs its connection. `in_flight` counts the bytes that were admitted and not
-    yet returned. A threshold of -1 switches the limit off."""
+    """Limits the bytes of large requests in flight (ZooKeeperServer.java, checkRequestSize...). A
+    refused request closes its connection. A threshold of -1 switches the limit off."""
 
     __slots__ = ("in_flight", "max_bytes", "rejected", "threshold")
 
@@ -208,7 +200,7 @@ class LargeRequestBudget:
         self.max_bytes = settings.large_request_max_bytes
 
     def could_admit(self, length: int, others: int = 0) -> bool:
-        """Return whether a request of this length would fit. Nothing is charged."""
+        """Return whether a request of `length` bytes would fit the budget. Nothing is charged."""
         if self.threshold == -1 or length <= self.threshold:
             return True
         if self.in_flight + others + length <= self.max_bytes:
@@ -232,12 +224,11 @@ class LargeRequestBudget:
 
 
 class ConnectionCounter:
-    """Counts connections per address and in total, for maxClientCnxns and maxCnxns.
+    """Counts connections per address and in total, for maxClientCnxns and maxCnxns (0: no limit).
 
-    Source: NIOServerCnxnFactory.java (doAccept), ServerCnxnFactory.java (maxCnxns). An address has
-    no port or zone, and is never IPv4-mapped. `add` and `remove` count this front-end's
-    connections; `set_others` supplies the last reports of the other front-ends. A limit of 0 is no
-    limit. An address without a connection takes no memory."""
+    An address has no port or zone, and is never IPv4-mapped. An address without a connection takes
+    no memory. Source: NIOServerCnxnFactory.java (doAccept), ServerCnxnFactory.java (maxCnxns).
+    """
 
     __slots__ = ("_other_total", "_others", "_own", "max_per_address", "max_total", "total")
 
@@ -253,8 +244,7 @@ class ConnectionCounter:
         self.max_total = settings.max_cnxns
 
     def set_others(self, counts: Mapping[str, int], total: int | None = None) -> None:
-        """Set the other front-ends' connections per address. Give `total` if `counts` is
-        partial."""
+        """Set the other front-ends' connections per address, and their `total` if it differs."""
         self._others = counts
         self._other_total = sum(counts.values()) if total is None else total
 

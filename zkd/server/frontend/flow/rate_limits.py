@@ -1,14 +1,12 @@
 """Limits on the rates of connections and requests per address.
 
-Each address has a bucket of tokens, which fills at its rate for up to `address.rate.burst`. A
-connection beyond the rate is refused. A request beyond the rate waits for a token, and so do the
-later requests of its connection: nothing is lost, and no other client waits. The networks of
-`address.rate.exempt` have no limit. An IPv6 address stands for its /64, all of which one client can
-use.
+Each address, or IPv6 /64, has a token bucket that fills for up to `address.rate.burst`, unless it
+is in `address.rate.exempt`. A connection beyond the rate is refused. A request beyond the rate
+waits for a token, with the later requests of its connection; no other client waits.
 
-Only a limited connection has a `LimitedProtocol`, so other connections pay nothing. Front-ends
-divide an address's request rate in proportion to its connections, and its connection rate
-equally."""
+Only a limited connection has a `LimitedProtocol`, so others pay nothing. Front-ends divide an
+address's request rate in proportion to its connections, and its connection rate equally.
+"""
 
 from __future__ import annotations
 
@@ -27,19 +25,18 @@ from zkd.server.frontend.flow.tenant_meter import TokenBucket
 
 PAUSE_MIN_S: Final = 0.02
 PAUSE_MAX_S: Final = 0.5
-"""The bounds of the pause before waiting requests are tried again. Each try keeps the session
-alive."""
+"""The longest pause between retries of rate-limited requests. A retry keeps the session alive."""
 INCOMPLETE: Final = -1
 """Returned by `_frame_ends` if even the length of the last frame is incomplete."""
 HELD_BYTES_MAX: Final = 1 << 20
-"""A connection is not read while its waiting requests have more bytes than this."""
+"""The bytes of rate-limited requests above which a connection's socket is no longer read."""
 SWEEP_EVERY_S: Final = 10.0
-"""The interval at which full buckets are forgotten."""
+"""The interval at which token buckets that have refilled are deleted."""
 
 
 @lru_cache(maxsize=4096)
 def bucket_key(address: str, exempt: tuple[Network, ...]) -> str:
-    """Return the key of the bucket that an address draws from, or "" if it has no limit."""
+    """Return the key of an address's token bucket (for IPv6, its /64), or "" if it is exempt."""
     try:
         own = ip_address(address.partition("%")[0])
     except ValueError:
@@ -64,8 +61,7 @@ class Buckets:
         self._burst = max(rate * burst_s, 1.0)
 
     def take(self, key: str, wanted: int, now_s: float, share: float = 1.0) -> int:
-        """Take up to `wanted` tokens from a bucket, and return their number. `share` is this
-        front-end's share of the rate."""
+        """Take up to `wanted` tokens and return their number. `share` scales the bucket's rate."""
         if not self.rate:  # it was taken away while the server ran
             return wanted
         if now_s >= self._sweep_at:
@@ -79,7 +75,7 @@ class Buckets:
         return passing
 
     def _sweep(self, now_s: float) -> None:
-        """Forget the buckets that are full again."""
+        """Delete the token buckets that have refilled completely."""
         self._sweep_at = now_s + SWEEP_EVERY_S
         self._buckets = {
             key: bucket
@@ -123,35 +119,33 @@ class RateLimits:
         return f"Too many new connections from /{address} (address.connections.rate)"
 
     def limit(self, client: ClientConnection, protocol: asyncio.Protocol) -> None:
-        """Put a `LimitedProtocol` before a new connection's protocol, if its address has a
-        limit."""
+        """Wrap a new connection's protocol in a `LimitedProtocol` if its address has a limit."""
         key = bucket_key(client.address[0], self._exempt) if self.requests.rate else ""
         if key:
             client.transport.set_protocol(LimitedProtocol(client, protocol, self, key))
 
     def passing(self, client: ClientConnection, key: str, wanted: int) -> int:
-        """Return how many of a connection's next `wanted` requests may pass, and take their
-        tokens."""
+        """Take tokens for up to `wanted` requests of a connection; return how many may pass."""
         address = client.address[0]
         share = self._counter.own().get(address, 1) / max(self._counter.count(address), 1)
         return self.requests.take(key, wanted, monotonic(), share)
 
 
 class LimitedProtocol(asyncio.Protocol):
-    """Stands between a transport and its protocol, and delays requests beyond the rate."""
+    """Wraps a connection's protocol, and delays the requests beyond its address's rate limit."""
 
     def __init__(
         self, client: ClientConnection, protocol: asyncio.Protocol, limits: RateLimits, key: str
     ) -> None:
-        """`key` names the bucket of the client's address."""
+        """Wrap `protocol`. `key` names the token bucket of the client's address."""
         self._client = client
         self._protocol = protocol
         self._limits = limits
         self._key = key
         self._held = b""
-        """The bytes that wait: whole frames, and the beginning of one."""
+        """The received bytes that wait for tokens: whole frames, and perhaps a partial one."""
         self._missing = 0
-        """The bytes that are missing of a frame whose beginning has been passed on."""
+        """The number of bytes still to come of a frame whose beginning has been passed on."""
         self._timer: asyncio.TimerHandle | None = None
 
     def data_received(self, data: bytes) -> None:
@@ -200,9 +194,9 @@ class LimitedProtocol(asyncio.Protocol):
 def _frame_ends(data: bytes, missing: int) -> tuple[list[int], int]:
     """Return the offsets in `data` at which frames end, and the bytes that the last frame lacks.
 
-    `data` begins with the last `missing` bytes of an earlier frame. Unlike `frames.frame_end`, this
-    accepts any length, because it also sees ConnectRequests and four-letter words. Such a word is a
-    frame that never ends."""
+    `data` begins with the last `missing` bytes of an earlier frame. Any length is accepted, because
+    `data` may be a ConnectRequest, or a four-letter word: a frame that never ends.
+    """
     ends = []
     at = missing
     if 0 < missing <= len(data):

@@ -7,17 +7,18 @@ from typing import Final
 from zkd.tree.tenants import Tenant
 
 BURST_S: Final = 1.0
-"""A tenant that was idle may send the requests of this many seconds at once."""
+"""The burst that an idle tenant may send at once, in seconds of its request rate."""
 
 Report = tuple[float, bool, int]
-"""A front-end's report on a tenant: requests per second, whether any waited, and watches."""
+"""A tenant's use of one front-end: requests per second, whether any was delayed, and watches."""
 
 
 def share(limit: int, others: list[Report]) -> float:
-    """Return the requests per second that one front-end may pass, given the others' reports.
+    """Return this front-end's share of a tenant's `limit` of requests per second.
 
-    The front-ends whose clients wait divide equally the rate that the other front-ends leave
-    unused. No front-end gets less than an equal share among all that have requests."""
+    The front-ends whose clients wait divide equally the rate that the `others` leave unused. No
+    front-end gets less than an equal share among all that have requests.
+    """
     left = float(limit)
     busy = waiting = 1
     for per_second, waited, _ in others:
@@ -53,23 +54,22 @@ class TenantMeter:
     def __init__(self, tenant: Tenant, now: float) -> None:
         self.tenant = tenant
         self.rate = float(tenant.requests)
-        """The tokens per second at this front-end; 0 means no limit."""
+        """This front-end's share of the tenant's requests per second; 0 means no limit."""
         self.bucket = TokenBucket(self.rate * BURST_S, now)
-        """Has fewer than 0 tokens after a multi with more operations than there were tokens."""
+        """The tenant's token bucket. A multi with many operations can take it below 0."""
         self.requests = 0
         self.per_second = 0.0
         self.waits = 0
         self.waited = False
-        """Whether a request has waited since the last report."""
+        """Whether the rate limit has delayed a request since the last call of `report`."""
         self.watches = 0
         self.watches_elsewhere = 0
         self.watches_refused = 0
         self._reported = self._second = (now, 0)
-        """The time and the value of `requests` at the last report, and at the last update of
-        `per_second`."""
+        """(time, `requests`) at the last `report`, and at the last update of `per_second`."""
 
     def take_reports(self, others: list[Report]) -> None:
-        """Compute this front-end's rate and the watches elsewhere from the others' last reports."""
+        """Set `rate` and `watches_elsewhere` from the tenant's use of the other front-ends."""
         self.rate = share(self.tenant.requests, others) if self.tenant.requests else 0.0
         self.watches_elsewhere = sum([watches for _, _, watches in others])
 
@@ -91,7 +91,7 @@ class TenantMeter:
         return max(1.0 - self.bucket.tokens, 0.0) / self.rate if self.rate else 0.0
 
     def report(self, now: float) -> Report:
-        """Return the report on the time since the last call."""
+        """Return the tenant's use since the last call: request rate, any delay, and watches."""
         since, before = self._reported
         self._reported = (now, self.requests)
         if now - self._second[0] >= 1.0:

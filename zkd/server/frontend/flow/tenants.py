@@ -1,12 +1,10 @@
 """Tenants in a front-end: attributing requests and watches, and queueing rate-limited clients.
 
-A request and a watch count for the tenant of their client's identity. If that identity has no
-tenant, they count for the tenant of their path. An unproved identity counts only where the path has
-no tenant.
-
-A client beyond a rate joins that tenant's queue, and its requests collect in its `Backlog`. A timer
-serves the queue in rotation as tokens accrue. The front-ends of a server report to each other at
-each tick, and divide rates and watches according to those reports."""
+A request or watch counts for the tenant of its client's proved identity, else of its path, else of
+an unproved identity. A client beyond a rate joins that tenant's queue, which a timer serves in
+rotation as tokens accrue; meanwhile its requests collect in its `Backlog`. The front-ends
+periodically exchange each tenant's usage, and divide rates and watches accordingly.
+"""
 
 from __future__ import annotations
 
@@ -34,13 +32,13 @@ from zkd.tree.watches import WatchManager
 monotonic: Final = time.monotonic
 PAUSE_MIN_S: Final = 0.002
 PAUSE_MAX_S: Final = 0.25
-"""The bounds of the pause before a tenant's queue is served again."""
+"""The maximum pause before the clients that wait for a tenant's rate limit are served again."""
 SERVE_S: Final = 0.0005
-"""The maximum time for serving a tenant's queue before other clients are served."""
+"""The maximum time spent on one tenant's rate-limited clients before other clients are served."""
 REQUESTS_A_ROUND: Final = 8
-"""The maximum number of requests of one client before the next client in the queue has its turn."""
+"""The maximum number of requests of one rate-limited client before the next client's turn."""
 REPORT_VALID_S: Final = 5.0
-"""The maximum age of another front-end's report. After that, the front-end has ended or hangs."""
+"""The age at which another front-end's tenant usage is ignored, because it has ended or hangs."""
 LOG_EVERY_S: Final = 60.0
 """The minimum time between two `tenant.waiting` events of one tenant."""
 SLASH: Final = 47
@@ -50,22 +48,22 @@ FREE: Final = frozenset({Op.PING, Op.AUTH, Op.SASL, Op.CLOSE_SESSION})
 WITHOUT_PATH: Final = frozenset(
     {Op.SET_WATCHES, Op.SET_WATCHES2, Op.WHO_AM_I, Op.RECONFIG, Op.CREATE_SESSION}
 )
-"""The operations that do not begin with a path, apart from multis and FREE."""
+"""The operations whose requests do not begin with a path, apart from multis and those in FREE."""
 
 
 class TenantQueue:
-    """One tenant at this front-end: its meter, and the clients that wait for its rate."""
+    """One tenant at this front-end: its token bucket, and the clients that wait for tokens."""
 
     def __init__(self, meter: TenantMeter) -> None:
         self.meter = meter
         self.clients: deque[ClientConnection] = deque()
         self.scheduled = False
         self.log_at = 0.0
-        """The earliest time at which a waiting client is logged again."""
+        """The earliest time at which `tenant.waiting` is logged again for this tenant."""
 
 
 class Tenants:
-    """Enforces the tenants' limits in one front-end. Callers skip it for requests unless `on`."""
+    """Enforces the tenants' limits on requests and watches. Callers skip it unless `on` is set."""
 
     def __init__(
         self,
@@ -76,7 +74,7 @@ class Tenants:
         clients: Clients,
         serve_backlog: Callable[[ClientConnection, int], bool],
     ) -> None:
-        """`serve_backlog` is `Pipeline.serve_backlog`."""
+        """Start without tenants. `serve_backlog` handles a client's rate-limited requests."""
         self.on = False
         self.queues: dict[str, TenantQueue] = {}
         """The queue of each tenant, by the tenant's name."""
@@ -91,14 +89,14 @@ class Tenants:
         self._by_path: dict[bytes, TenantQueue] = {}
         self._lengths: list[int] = []
         self._by_client: dict[ClientConnection, TenantQueue] = {}
-        """The queues of the clients that belong to a tenant by a proved identity."""
+        """The tenant of each client that has an authenticated identity of a tenant."""
         self._by_claim: dict[ClientConnection, TenantQueue] = {}
-        """The queues of the clients that name a tenant by an unproved identity."""
+        """The tenant of each client that names a tenant only by an unverified identity."""
         self._restored: dict[ClientConnection, dict[TenantQueue, int]] = {}
         """The number of watches that each client has set by setWatches, for each tenant."""
         self._serving: TenantQueue | None = None
         self._reports: dict[str, tuple[float, dict[str, Report]]] = {}
-        """For each other front-end: the time of its last reports, and these reports by tenant."""
+        """For each other front-end: when it last sent its usage, and that usage by tenant."""
 
     def configure(self) -> None:
         """Apply the configured tenants, also to the clients that are already connected."""
@@ -140,8 +138,9 @@ class Tenants:
     # -- whose it is ---------------------------------------------------------------------------
 
     def identify(self, client: ClientConnection) -> bool:
-        """Move a client and its watches to the tenant of its present identities. Return False if it
-        brings more watches than a reconnect could: the caller must close the connection."""
+        """Move a client and its watches to the tenant of its present identities. Return False if
+        the watches exceed even the tenant's allowance for reconnects: the caller must then close
+        it."""
         proved, claimed = self._queues_of(client)
         if proved is self._by_client.get(client) and claimed is self._by_claim.get(client):
             return True
@@ -160,8 +159,7 @@ class Tenants:
         return True
 
     def _queues_of(self, client: ClientConnection) -> tuple[TenantQueue | None, TenantQueue | None]:
-        """Return the queue of the tenant that the client has proved, and else of the tenant that it
-        names. At most one of the two is not None."""
+        """Return the client's tenant as (authenticated, only claimed); at least one is None."""
         tenant = self._identities.tenant_of(client.identities)
         if tenant is not None:
             return self.queues[tenant.name], None
@@ -184,8 +182,7 @@ class Tenants:
         self._restored.pop(client, None)
 
     def _queue_at(self, data: bytes, start: int, size: int) -> TenantQueue | None:
-        """Return the queue of the tenant of the path `data[start : start + size]`, if it has
-        one."""
+        """Return the tenant that owns the path `data[start : start + size]`, or None."""
         if size > len(data) - start:
             return None
         for length in self._lengths:
@@ -223,8 +220,7 @@ class Tenants:
     def _admits_multi(
         self, client: ClientConnection, own: TenantQueue | None, op: int, frame: bytes
     ) -> bool:
-        """Count each operation of a multi for its tenant. The multi waits if any is beyond its
-        rate."""
+        """Charge each operation of a multi to its tenant. Return False if the multi must wait."""
         if own is not None:
             if not self._has_room(client, own):
                 return False
@@ -247,12 +243,11 @@ class Tenants:
     def _has_room(
         self, client: ClientConnection, queue: TenantQueue, in_order: bool = True
     ) -> bool:
-        """Return whether the tenant has a token for this client. If not, add the client to the
-        queue.
+        """Return whether the tenant has a token for this client. If not, add the client to `queue`.
 
-        With `in_order`, clients that are already waiting come first. Without it, the tenant may be
-        overdrawn by one second: a multi in several busy tenants would never be first in all
-        queues."""
+        With `in_order`, waiting clients come first. Without it, the tenant may be overdrawn by one
+        second, because a multi in several busy tenants would never be first in all queues.
+        """
         meter = queue.meter
         if not meter.rate:
             return True
@@ -339,8 +334,9 @@ class Tenants:
             self._count_watch(client, path, change)
 
     def _ceiling(self, limit: int) -> int:
-        """Return the number of watches that reconnecting clients may bring to one server. A
-        standalone server counts twice: it may not have noticed the end of an old connection."""
+        """Return the watches that reconnecting clients may bring to one server: `limit` per server.
+        A standalone server counts twice, because it may not have noticed an old connection's
+        end."""
         return limit * max(len(self._config.servers), 2)
 
     def check_watch(self, client: ClientConnection, path: str, kind: int) -> None:
@@ -356,11 +352,11 @@ class Tenants:
             raise ClientRefusal(Err.QUOTA_EXCEEDED)
 
     def may_restore(self, client: ClientConnection, path: str, kind: int) -> bool:
-        """Return whether setWatches may set this watch.
+        """Return whether the tenant's watch limit lets setWatches restore this watch.
 
-        Clients that obey the limit have at most that many watches on each server, and all of them
-        may move here. A new session has had no watches, so it gets only the unused part of the
-        limit."""
+        A reconnecting session may exceed the limit, because the watches of every server may move
+        here. A new session has had no watches, so it gets only the unused part of the limit.
+        """
         queue = self._queue_of_watch(client, path)
         if queue is None or not queue.meter.tenant.watches:
             return True
@@ -379,8 +375,7 @@ class Tenants:
     # -- the other front-ends, and metrics -----------------------------------------------------
 
     def tick(self, now: float) -> dict[str, Report]:
-        """Keep the sessions of paused clients alive. Return this front-end's reports for the
-        others, without the tenants that are idle here."""
+        """Keep rate-limited sessions alive. Return each active tenant's use of this front-end."""
         self._divide_limits(now)
         reports: dict[str, Report] = {}
         for name, queue in self.queues.items():
@@ -393,7 +388,7 @@ class Tenants:
         return reports
 
     def take_reports(self, frontend: str, reports: dict[str, Report]) -> None:
-        """Store the result of another front-end's `tick`, and divide the limits again."""
+        """Store each tenant's use of another front-end, and divide the tenants' limits again."""
         now = monotonic()
         self._reports[frontend] = (now, reports)
         self._divide_limits(now)
@@ -404,7 +399,6 @@ class Tenants:
             queue.meter.take_reports([reports[name] for reports in valid if name in reports])
 
     def register(self, registry: Metrics) -> None:
-        """Add the tenants' metrics to the front-end's metrics."""
         for name, read, always in _METRICS:
             registry.read_set(name, self._reader(read, always))
 
@@ -443,8 +437,7 @@ def _members(tenants: tuple[Tenant, ...]) -> list[object]:
 
 
 def _operations(op: int, frame: bytes) -> list[bytes]:
-    """Return the requests in a multi or multiRead, each from its path on. A malformed multi has
-    none."""
+    """Return the operations of a multi or multiRead, each from its path on; [] if malformed."""
     if op == Op.MULTI:
         try:
             return [request for _, request in multi.split(frame[4:])]

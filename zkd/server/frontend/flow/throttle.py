@@ -1,14 +1,9 @@
 """The request throttle: requests that wait at a front-end while too many are in flight.
 
-    request_throttle_max_requests    the server's maximum of requests at the peer; 0: no throttle
-    request_throttle_stall_time      the pause before the queue is checked without any answer
-    request_throttle_drop_stale      whether a request is dropped if its client has given it up
-
-Requests wait in one queue in the order of their arrival. All other messages to the peer, such as a
+Requests wait in one queue in the order of their arrival. Other messages to the peer, such as a
 changed identity or the end of a connection, wait behind them, so nothing is overtaken. A stale
-request costs its connection, because later requests must not be executed without it. The queue
-counts for globalOutstandingLimit, which stops the reading from clients.
-Source: server/RequestThrottler.java; the judgement is `limits.RequestThrottle`.
+request closes its connection, because later requests must not be executed without it. The queue
+counts toward globalOutstandingLimit. The keys are `request_throttle_*` (RequestThrottler.java).
 """
 
 from __future__ import annotations
@@ -26,9 +21,9 @@ from zkd.server.frontend.flow.limits import RequestThrottle, ThrottleVerdict
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 
 STALL_MS: Final = 1000
-"""The pause that replaces a stall time of 0, which means "until a request is answered"."""
+"""The interval between checks of the throttle's queue if request_throttle_stall_time is 0."""
 NEGATIVE_REQUESTS: Final = (NEW_SESSION, CLIENT_SESSION, Op.CLOSE_SESSION)
-"""The negative codes that are requests. The other negative codes describe a connection."""
+"""The negative opcodes that are requests. Other negative codes are notices about a connection."""
 
 
 class Throttled:
@@ -75,8 +70,7 @@ class Throttle:
         return True
 
     def take_next(self, in_flight: int) -> Throttled | None:
-        """Remove and return the next request that may pass, or None. Drop stale requests on the
-        way."""
+        """Remove and return the next request that may pass, or None. Stale requests are dropped."""
         while self.queue:
             first: Throttled = self.queue[0]
             client, op = first.client, first.op

@@ -14,17 +14,16 @@ from typing import Any, Final, Protocol
 from zkd.server.frontend.connections import states
 
 OUT_LIMIT_BYTES: Final = 64 << 20
-"""The maximum unread bytes of one connection. If all connections together have more, the stalled
-ones are closed."""
+"""The maximum unread bytes of a connection, and the total above which stalled ones are closed."""
 STALLED_S: Final = 5.0
-"""A connection is stalled if its client has read nothing for this long."""
+"""The time without reading after which a client with unread replies counts as stalled."""
 TOTAL_BYTES: Final = 128 << 20
-"""The total of unread bytes above which BEHIND_BYTES applies."""
+"""The unread bytes of all connections above which each is limited to BEHIND_BYTES."""
 BEHIND_BYTES: Final = 1 << 20
-"""Above TOTAL_BYTES, the maximum bytes that may wait behind a connection's current write. The write
-itself has no limit, because a thousand healthy clients may ask for a large znode at once."""
+"""The maximum bytes queued behind a connection's current write, once all together exceed
+TOTAL_BYTES. The write has no limit: many healthy clients may read a large znode at once."""
 LINGER_S: Final = 30.0
-"""The maximum time that a closed connection waits for a client that reads nothing."""
+"""The maximum time that a closed connection keeps its replies while the client reads nothing."""
 
 
 class Receiver(Protocol):
@@ -43,9 +42,9 @@ class _Output:
         self.writing = 0
         """The bytes in the transport's buffer, when they were last measured."""
         self.behind = bytearray()
-        """The bytes stored here. The transport would take about 700 bytes more for each write."""
+        """The bytes not yet given to the transport, which would add 700 bytes to each write."""
         self.in_kernel = 0
-        """The bytes in the socket, at the last tick. They change long before `writing` does."""
+        """The socket's unacknowledged bytes when last checked: an early sign of progress."""
         self.idle_s = 0.0
 
     @property
@@ -71,7 +70,7 @@ class Unread:
         self._outputs: dict[Receiver, _Output] = {}
 
     def add(self, client: Receiver) -> None:
-        """Count the bytes in the client's transport."""
+        """Start tracking a client, and count the unsent bytes in its transport."""
         self._measure(client)
 
     def append(self, client: Receiver, data: bytes) -> None:
@@ -98,8 +97,9 @@ class Unread:
             self.total -= output.size
 
     def tick(self, tick_s: float) -> None:
-        """End the connections that have stalled for too long, the largest first. Time is counted in
-        ticks, so that a stall of the server does not count against its clients."""
+        """Abort the connections whose clients have read nothing for too long, the largest first.
+        Idle time grows by `tick_s` per call, so a stall of the server does not count against
+        clients."""
         for client, output in self._outputs.items():
             before, output.in_kernel = output.in_kernel, _in_kernel(client)
             output.idle_s = 0.0 if output.in_kernel < before else output.idle_s + tick_s

@@ -1,17 +1,17 @@
-"""Auth packets, SASL packets, and the connections that lack an identity.
+"""Auth packets, SASL packets, and the connections that lack a required identity.
 
-A provider is called outside the event loop, with a time limit, and only its client waits. An auth
-packet is one call. A login by SASL has as many calls as its mechanism needs
+An auth provider is called outside the event loop, with a time limit, and only its client waits
 (`ZooKeeperServer.java`: processPacket, processSasl).
 
 With `enforce.auth.*` or `sessionRequireClientSASLAuth`, a connection is UNPROVEN until it has an
-identity of a required scheme. Any request but a login ends it with -124
-(`AuthenticationHelper.java`). If it has sent expired credentials, its requests get NOAUTH instead,
-until the application adds valid ones. Proven connections pay nothing for this.
+identity of a required scheme. Any request but a login closes it with error -124
+(`AuthenticationHelper.java`). After expired credentials, its requests get NOAUTH instead, until the
+application adds valid ones.
 
-A connection is *undecided* if an auth plugin has not answered `on_connect` in time. It has the
-identity `undecided:SCHEME`, and is served. Where an ACL would refuse it, it gets OPERATIONTIMEOUT
-(zkd/tree/acl.py). The plugin is asked again at the front-end's ticks."""
+A connection is *undecided* if an auth plugin has not answered `on_connect` in time. It is served
+with the identity `undecided:SCHEME`, and gets OPERATIONTIMEOUT where an ACL would refuse it. The
+plugin is asked again periodically.
+"""
 
 from __future__ import annotations
 
@@ -52,9 +52,9 @@ ENSEMBLE = "ensemble"
 """The scheme by which a client names the ensemble that it expects. It gives no identity."""
 RESTORE_WATCHES = (Op.SET_WATCHES, Op.SET_WATCHES2)
 ASKED_MAX = 100
-"""The maximum number of undecided connections about which the plugins are asked at one tick."""
+"""The maximum number of connections for which a timed-out `on_connect` is retried at once."""
 PINGS_EVERY_S = 0.25
-"""The interval at which the pings of a client that waits for a provider are answered."""
+"""The interval at which pings are answered while their client waits for an auth provider."""
 
 
 class Authenticator:
@@ -72,7 +72,7 @@ class Authenticator:
         audit: Audit | None,
         resume: Callable[[ClientConnection], None],
     ) -> None:
-        """`resume` is `Pipeline.resume`."""
+        """Create the handler. It calls `resume` to continue a client's requests after a login."""
         self._config = config
         self._loop = loop
         self._log = log
@@ -84,7 +84,7 @@ class Authenticator:
         self._resume = resume
         self.required = logins.required
         self.undecided: dict[ClientConnection, float] = {}
-        """The connections that lack an answer of `on_connect`, and when to ask again for each."""
+        """The connections for which an auth plugin's `on_connect` timed out, and when to retry."""
         self._ping_timers: dict[ClientConnection, asyncio.TimerHandle] = {}
 
     def remove(self, client: ClientConnection) -> None:
@@ -124,7 +124,7 @@ class Authenticator:
         work: Callable[[], object],
         done: Callable[[Any], None],
     ) -> None:
-        """Hold a connection, run `work` in a provider's thread, and call `done` with its result."""
+        """Suspend a client's requests; run `work` in a thread, and pass its result to `done`."""
         self._stop_pings(client)
         self._ping_timers[client] = self._loop.call_later(
             PINGS_EVERY_S, self._on_ping_timer, client
@@ -151,10 +151,8 @@ class Authenticator:
             timer.cancel()
 
     def _answer_pings(self, client: ClientConnection) -> None:
-        """Answer the pings among the requests that wait, so that the client does not give up.
-
-        A reply without a ping would be fatal to kazoo while it sends its credentials again.
-        """
+        """Answer the pings buffered during a login, so that the client does not give up. Only real
+        pings get a reply: any other would be fatal to kazoo while it resends its credentials."""
         if client.state != states.HELD or client.backlog is not None:
             return
         rest, pings = without_pings(b"".join(client.buffer))
@@ -288,8 +286,8 @@ class Authenticator:
     # -- undecided connections ---------------------------------------------------------------------
 
     def identify(self, client: ClientConnection, origin: Origin) -> bool:
-        """Give a new connection its identities from `on_connect`. Return False if it must be
-        refused: an undecided scheme might assign it to a tenant, whose limits it would evade."""
+        """Give a new connection its identities from the auth plugins' `on_connect`. Return False to
+        refuse it: a plugin has timed out whose scheme might subject it to a tenant's limits."""
         client.identities = self._auth.on_connect(origin)
         schemes = undecided_schemes(client.identities)
         if not schemes:
@@ -302,8 +300,9 @@ class Authenticator:
         return True
 
     def retry_undecided(self, now: float) -> None:
-        """Ask the plugins again about the undecided connections that are due. If a plugin is late
-        again, that connection waits OFF_S, so that one connection cannot keep the plugin off."""
+        """Retry the auth plugins' `on_connect` for connections where it timed out. After another
+        timeout the connection waits OFF_S, so that it cannot keep the plugin disabled for
+        others."""
         if not self.undecided or not self._auth.asks_on_connect():
             return
         due = [

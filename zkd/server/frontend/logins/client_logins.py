@@ -1,7 +1,7 @@
-"""The logins of a front-end's connections over time: renewal, recheck, end and revocation.
+"""The logins of a front-end's connections over time: renewal, recheck, expiry and revocation.
 
-Requests never look at a login. They see the `identities` and `login_ends` of their connection,
-which this module sets. The rules and their reasons are in docs/development/logins.md."""
+Requests see only a connection's `identities` and `login_ends` (docs/development/logins.md).
+"""
 
 from __future__ import annotations
 
@@ -32,16 +32,16 @@ from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.telemetry.logs import Log
 
 BACKGROUND_THREADS: Final = {"recheck": 8, "retry": 1}
-"""The maximum number of concurrent calls per scheme for which no client waits. Anyone can cause
-retries, so they must not delay a recheck."""
+"""The threads per auth scheme for rechecking logins and for retrying expired credentials. They are
+separate because anyone can cause retries, which must not delay a recheck."""
 TIMER_MAX_S: Final = 86_400.0
-"""The maximum delay of a timer. The timer for a later end is set again after this time."""
+"""The maximum delay of a login's expiry timer. For a later expiry, the timer is set again."""
 TIMER_MIN_S: Final = 0.001
 Owner = ClientConnection | LoginEntry | Retry
 
 
 class ClientLogins:
-    """The calls to auth providers and the logins of all connections of one front-end."""
+    """Calls the auth providers for a front-end's connections, and rechecks and expires logins."""
 
     def __init__(
         self,
@@ -54,10 +54,9 @@ class ClientLogins:
         metrics: FrontEndMetrics,
         required: frozenset[str],
     ) -> None:
-        """`required` are the schemes of which a client needs one."""
+        """Start without logins. Each client will need an identity of a scheme in `required`."""
         self.expired: dict[ClientConnection, bool] = {}
-        """The connections that have sent expired credentials, and whether their watches have been
-        refused since (authenticator.py)."""
+        """The connections that sent expired credentials; True once a setWatches was refused."""
         self._config = config
         self._loop = loop
         self._log = log
@@ -70,8 +69,7 @@ class ClientLogins:
         self._queues: dict[tuple[str, str], CallQueue] = {}
         self._retries: dict[ClientConnection, list[Retry]] = {}
         self._next: dict[Owner, Callable[[], None]] = {}
-        """The function that cancels a connection's call, a login's next recheck, or the next
-        retry."""
+        """By connection, login or retry, the function that cancels its pending call or timer."""
         self._end_timers: dict[ClientConnection, asyncio.TimerHandle] = {}
 
     def remove(self, client: ClientConnection) -> None:
@@ -95,16 +93,16 @@ class ClientLogins:
         work: Callable[[], object],
         done: Callable[[Any], None],
     ) -> None:
-        """Run `work` in a thread of the scheme. `done` gets its result, AuthFailed or Disconnect,
-        unless the connection has ended."""
+        """Run `work` in a thread of the scheme's auth provider. Unless the connection has closed,
+        call `done` with the result, or with the AuthFailed or Disconnect that was raised."""
         self._call(client, client, self._queue(scheme, "authenticate"), work, done)
 
     def waits(self, client: ClientConnection) -> bool:
-        """Return whether the connection waits for the result of `ask`."""
+        """Return whether the connection waits for an auth provider's answer to its login."""
         return client in self._next
 
     def count_unavailable(self, client: ClientConnection, scheme: str, why: Unavailable) -> None:
-        """Log and count a call in which the back end has not answered."""
+        """Log and count a call to an auth provider whose back end was unavailable."""
         self._metrics.auth_unavailable.add(scheme if self._auth.knows(scheme) else "unknown")
         self._log.warning(
             "auth.unavailable", client=client.host_port, scheme=scheme, reason=str(why)
@@ -175,7 +173,7 @@ class ClientLogins:
         self._identify(client, identities)
 
     def grant(self, client: ClientConnection, scheme: str, login: Login, asked: float) -> None:
-        """Give the client a login that it asked for at `asked`. May close the connection."""
+        """Add a login, requested at the time `asked`, to a connection. A limit may close it."""
         if login.state is calls.PLAIN:
             lasting = dict.fromkeys((*self.lasting(client), *login.identities))
             self.set_lasting(client, tuple(lasting))
@@ -192,7 +190,7 @@ class ClientLogins:
         return users[0] if users else None
 
     def _follow(self, client: ClientConnection, entry: LoginEntry, asked: float) -> None:
-        """Set the timers and the identities after a login has changed."""
+        """Update a client's identities and its recheck and expiry timers after a login changed."""
         self._plan_recheck(client, entry, asked)
         self._plan_end(client)
         self._identify(client, self._books[client].identities())
@@ -228,7 +226,7 @@ class ClientLogins:
             self._plan_end(client)
 
     def _end(self, client: ClientConnection, entry: LoginEntry, revoked: str | None = None) -> None:
-        """Close the connection of a login that has expired, or that is revoked for a reason."""
+        """Close a connection whose login has expired, or was revoked for the reason `revoked`."""
         who: dict[str, Any] = {
             "client": client.host_port,
             "session": hexadecimal(client.session),
@@ -288,7 +286,7 @@ class ClientLogins:
     def retry_later(
         self, client: ClientConnection, scheme: str, data: bytes, interval_s: float
     ) -> None:
-        """Try credentials again that have given the client no identity."""
+        """Schedule a background retry of credentials that the provider has rejected as expired."""
         retries = self._retries.setdefault(client, [])
         is_known = any((retry.scheme, retry.data) == (scheme, data) for retry in retries)
         if not is_known and len(retries) < login_book.RETRIES_MAX:

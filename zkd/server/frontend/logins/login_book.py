@@ -1,7 +1,4 @@
-"""The logins of one connection, and the identities and the end that follow from them. No I/O.
-
-The rules and their arguments are in docs/development/logins.md.
-"""
+"""A connection's logins, with their identities and expiry times (docs/development/logins.md)."""
 
 from __future__ import annotations
 
@@ -12,35 +9,33 @@ from typing import Final
 from zkd.plugins.api import Identity, Login
 
 LOGINS_MAX: Final = 32
-"""The maximum number of logins of one connection. Plain sequences of identities do not count."""
+"""The maximum number of logins per connection. Results that are only identities do not count."""
 RETRIES_MAX: Final = 8
-"""The maximum number of credentials of one connection that are tried again."""
+"""The maximum number of expired credentials per connection that are retried in the background."""
 IDENTITIES_BYTES_MAX: Final = 64 << 10
-"""The maximum total length of a connection's identities. All of them go to the peer at each
-change."""
+"""The maximum total length of a connection's identities; each change sends all to the peer."""
 SPREAD: Final = 0.25
-"""The maximum share of `recheck_s` by which a recheck is early."""
+"""The maximum fraction of its interval by which a login's recheck is randomly made early."""
 
 
 @dataclass(eq=False, slots=True)
 class LoginEntry:
-    """One login of a connection."""
+    """One login of a connection: the auth provider's result, its user, and its expiry."""
 
     scheme: str
     user: Identity | None
     """The user's identity; None if the login has only groups."""
     login: Login
     ends: float
-    """The end on the monotonic clock; infinite if the login has no end."""
+    """The time of expiry on the monotonic clock; infinite if the login never expires."""
 
     @property
     def key(self) -> object:
-        """The value by which logins of one connection replace each other."""
+        """The scheme with the user or groups. A new login replaces an entry with an equal key."""
         return self.scheme, self.user or frozenset(self.login.identities)
 
     def update(self, login: Login, ends: float) -> None:
-        """Replace the login with a newer state. A step of the wall clock does not move an unchanged
-        end."""
+        """Renew the login. An unchanged expiry stays, even if the wall clock has been stepped."""
         if login.expires_at != self.login.expires_at:
             self.ends = ends
         self.login = login
@@ -62,7 +57,7 @@ class LoginBook:
         self.entries: list[LoginEntry] = []
 
     def add(self, new: LoginEntry) -> LoginEntry | None:
-        """Add or renew a login. Return its entry, or None if the user has a longer login."""
+        """Add or renew a login. Return its entry, or None if the user has one that ends later."""
         key = new.key
         for entry in self.entries:
             if entry.key == key:
@@ -90,7 +85,7 @@ def monotonic_end(login: Login, wall_now: float, now: float) -> float:
 
 
 def recheck_at(since: float, recheck_s: float, chance: float) -> float:
-    """Return the time of the next recheck. `chance` is between 0 and 1."""
+    """Return the next recheck's time: `recheck_s` after `since`, less `chance` (0-1) of SPREAD."""
     return since + recheck_s * (1 - SPREAD * chance)
 
 

@@ -1,7 +1,6 @@
-"""A queue of calls to one auth provider, from which the calls of departed clients are removed.
+"""A queue of calls to one auth provider, from which disconnected clients' calls are removed.
 
-A thread pool gets a call only when one of its threads is free. The pool's own queue would keep
-every call until a hanging back end answers again.
+A thread pool's own queue would keep every call until a hanging back end answers again.
 """
 
 from __future__ import annotations
@@ -19,8 +18,8 @@ from zkd.plugins.api import AuthFailed, Disconnect, Unavailable
 
 @dataclass(eq=False, slots=True)
 class ProviderCall:
-    """One call to an auth provider. `work` runs in a thread, and `done` gets its result or its
-    exception in the event loop."""
+    """A call to an auth provider. `work` runs in a thread, and `done` gets its result or exception
+    in the event loop."""
 
     work: Callable[[], object]
     done: Callable[[Any], None]
@@ -30,11 +29,11 @@ class ProviderCall:
 
 
 class CallQueue:
-    """Runs up to `width` calls at a time. A call that times out has the result Unavailable.
+    """Runs up to `width` calls to an auth provider at a time. A timeout gives Unavailable.
 
     If `clients_wait`, the time limit includes the wait for a thread, and the newest call runs
-    first: in an overload, the oldest call would use a thread for a client that is about to give up.
-    Otherwise calls run in their order. `late` is called for each running call that times out.
+    first, because under overload the oldest call's client is about to give up. Otherwise calls run
+    in order. `late` is called for each running call that times out.
     """
 
     def __init__(

@@ -1,16 +1,13 @@
-"""A front-end's cache of the tree, limited to a number of bytes.
+"""A front-end's cache of znodes and encoded replies, limited to a number of bytes.
 
-One table has two kinds of entries: the body of a reply by its request, and a znode by its path. A
-znode without children that anyone may read is kept as its getData reply alone, so that its data is
-in memory once.
+One table maps a request to the body of its reply, and a path to its znode. A childless znode that
+anyone may read is kept only as its getData reply, so that its data is in memory once.
 
-The table has three generations. `young` holds the entries that were used since the generations last
-shifted, `old` those used in the period before, and `last` the rest. An entry that is used moves to
-`young`. Entries are evicted from `last`. When `last` is empty, the generations shift by one.
+The table approximates LRU with three dicts: `young`, `old` and `last`. A used entry moves to
+`young`. Entries are evicted from `last`; when it is empty, the dicts shift by one.
 
-Once the table takes an eighth of the memory, short replies to getData are packed instead
-(packed.py): that takes half the memory, and 1 us more to read them. One that is read often comes
-back into the table.
+Once the table takes an eighth of the memory, short getData replies are packed instead (packed.py),
+at half the memory and 1 us more per read. A reply that is read often returns to the table.
 """
 
 from __future__ import annotations
@@ -22,27 +19,24 @@ from zkd.base.jute.protocol import Op
 from zkd.server.frontend.reading.packed import PackedReplies
 
 NODE_COST: Final = 346
-"""The bytes of memory that a cached znode takes beside its path, data and ACL. All costs here were
-measured on CPython 3.11."""
+"""The bytes that a cached znode takes beside its path, data and ACL, measured on CPython 3.11."""
 ABSENT_COST: Final = 100
 """The bytes of memory that the entry for a missing znode takes beside its path."""
 REPLY_COST: Final = 135
-"""The bytes of memory that a prepared reply takes beside the request and the reply."""
+"""The bytes of memory that a cached reply takes beside the request and the reply."""
 NEXT_KEYS: Final = 2000
-"""The number of keys that are listed for eviction at once. Finding the first entry of a dict may
-take a millisecond after many deletions."""
+"""The number of keys listed for eviction at once: finding a dict's first key can take 1 ms."""
 TABLE_SHARE: Final = 8
-"""The table counts as full above an eighth of the limit. Replies are then packed if possible."""
+"""Above 1/TABLE_SHARE of the cache's limit, new replies are stored compactly if possible."""
 RARELY: Final = 8
-"""A full table takes only one in this many of the entries that it can do without. So it mostly gets
-the entries that are read most often."""
+"""A full cache table admits one in RARELY optional entries, which favors those read most often."""
 GET_DATA, EXISTS, CHILDREN, CHILDREN2 = (op.to_bytes(4, "big") for op in (4, 3, 8, 12))
 ALL_REPLIES: Final = 0xFFFF
-"""The value of `Node.prepared` if replies of any kind may be cached."""
+"""The bit mask of all opcodes in `Node.prepared`: replies of any kind may be cached."""
 
 
 class Bucket:
-    """The changes of some consecutive transactions, which are unpinned together (tree_view.py)."""
+    """The changes of consecutive transactions, freed together once the tree file holds them."""
 
     __slots__ = ("bytes", "last", "names")
 
@@ -50,40 +44,36 @@ class Bucket:
         self.last = 0
         """The zxid of the bucket's last transaction."""
         self.names: dict[str, dict[str, int]] = {}
-        """By parent and child name: the zxid of the child's creation, or minus that of its
-        deletion."""
+        """By parent and child name: the zxid of the child's creation, negated for a deletion."""
         self.bytes = 0
-        """The memory of the nodes whose last change is in this bucket; -1 once the tree on disk
-        holds these changes."""
+        """The memory of the znodes last changed in this bucket; -1 once the tree file has them."""
 
 
 class Node:
-    """One znode: raw stat, data and encoded ACL (None: open to all)."""
+    """A znode in memory: its stat as stored, its data, and its encoded ACL (None: open to all)."""
 
     __slots__ = ("acl", "bucket", "cost", "data", "prepared", "stat", "zxid")
 
     def __init__(self, stat: bytes, data: bytes | None, acl: bytes | None, zxid: int) -> None:
         self.stat = stat
-        """The raw stat; empty if the znode does not exist."""
+        """The stat in its stored encoding; empty if the znode does not exist."""
         self.data = data
         self.acl = acl
         self.zxid = zxid
-        """The zxid of the node's last change while it is in the view's table of changed nodes, else
-        0."""
+        """The zxid of the znode's last change while `TreeView` tracks it as changed, else 0."""
         self.bucket: Bucket | None = None
         self.cost = 0
-        """The bytes with which the node is counted in `bucket`."""
+        """The bytes of memory that this znode contributes to `bucket.bytes`."""
         self.prepared = 0
-        """Has the bit 1 << opcode for each kind of reply about this node that may be cached."""
+        """A mask with the bit 1 << opcode for each reply about this znode that may be cached."""
 
 
 ABSENT: Final = Node(b"", None, None, 0)
-"""Stands for every path that is known to have no znode. Never changed."""
+"""The cache entry of every path that is known to have no znode. It must not be changed."""
 
 
 def may_be_prepared(op: int) -> bool:
-    """Return whether replies to this operation are cached. Looking up a write would hash its
-    data."""
+    """Return whether replies to `op` are cached. Looking up a write would hash all its data."""
     return op in (Op.GET_DATA, Op.EXISTS, Op.GET_CHILDREN, Op.GET_CHILDREN2)
 
 
@@ -110,33 +100,31 @@ def path_record(path: str) -> bytes:
 
 
 class Cache:
-    """The cache of one front-end. A key is a request from its opcode on (bytes), or a path
-    (str)."""
+    """A cache of replies by request (bytes, from the opcode on), and of znodes by path (str)."""
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
-        """The maximum of `bytes`."""
+        """The maximum memory of all entries, in bytes."""
         self.bytes = 0
         """An estimate of the memory that all entries take."""
         self.table_bytes = 0
-        """The part of `bytes` that is not packed."""
+        """The part of `bytes` taken by entries in the dicts, as opposed to `PackedReplies`."""
         self.young: dict[Any, Any] = {}
         self.old: dict[Any, Any] = {}
         self.last: dict[Any, Any] = {}
         self._next: list[Any] = []
-        """The keys of `last` that are evicted next, from the end of the list."""
+        """The keys to evict next from `last`, the oldest dict, in reverse order."""
         self._packed = PackedReplies(limit)
         self._chances = 0
-        """The number of calls of `_rarely`."""
+        """A counter by which `_rarely` returns True at every RARELY-th call."""
 
     def get(self, key: Any) -> Any:
-        """Return the entry for a key, or None."""
         entry = self.young.get(key)
         return self.older(key) if entry is None else entry
 
     def older(self, key: Any) -> Any:
-        """Return the entry for a key that is not in `young`, or None. The entry moves to `young`; a
-        packed reply does so only now and then."""
+        """Return the entry for a key that `young`, the recently used dict, lacks; or None. The
+        entry moves to `young`, but a compactly stored reply only at every RARELY-th hit."""
         entry = self._take_older(key)
         if entry is not None:
             self.young[key] = entry
@@ -156,7 +144,7 @@ class Cache:
         return self._chances % RARELY == 0
 
     def is_table_full(self) -> bool:
-        """Return whether the table has reached its share of the limit."""
+        """Return whether the entries in the dicts exceed 1/TABLE_SHARE of the memory limit."""
         return self.table_bytes > self.limit // TABLE_SHARE
 
     def keep(self, key: Any, entry: Any) -> None:
@@ -165,7 +153,7 @@ class Cache:
         self.add(key, entry)
 
     def keep_rarely(self, key: bytes, reply: bytes) -> None:
-        """Cache a reply that can be made from another entry; in a full table only now and then."""
+        """Cache a reply that another entry can reproduce; if the table is full, one in RARELY."""
         self.drop(key)
         if not self.is_table_full() or self._rarely():
             self.add(key, reply)
@@ -179,14 +167,14 @@ class Cache:
             self._put(key, entry)
 
     def _pack(self, key: Any, entry: Any) -> bool:
-        """Pack an entry if it is a short reply to getData. Return whether it was packed."""
+        """Store an entry compactly if it is a short getData reply. Return whether it was stored."""
         if not isinstance(key, bytes) or not self._packed.add(key, entry):
             return False
         self.bytes = self.table_bytes + self._packed.bytes
         return True
 
     def _put(self, key: Any, entry: Any) -> None:
-        """Add an entry to the table."""
+        """Add an entry to the recently used dict, uncompressed, and evict others if necessary."""
         size = cost(key, entry)
         if size > self.limit // 2:  # it would evict everything else
             return
@@ -211,8 +199,8 @@ class Cache:
         return entry
 
     def drop_replies(self, path: str, kinds: int = ALL_REPLIES) -> bytes | None:
-        """Remove the prepared replies about a znode whose bits are in `kinds` (`Node.prepared`).
-        Return the reply to getData, if one was removed."""
+        """Remove the cached replies about a znode, for the opcodes in the bit mask `kinds`. Return
+        the getData reply, if one was removed."""
         request = path_record(path)
         data: bytes | None = None
         if kinds & 1 << 4:

@@ -1,13 +1,12 @@
 """Reads that take long, and are performed in steps between the other work of the event loop.
 
 A long read shows the tree as it was when the read began, and its reply has the zxid of that moment.
-Until the reply is queued, the view's reader stays where it is, no further request of the connection
-is handled, and nothing is sent on the connection. Events of later changes follow the reply, so the
-client receives all zxids in ascending order. This matters because a client sets its watches again
-with the zxid of its last reply: with a newer zxid it would miss the changes in between.
+Until the reply is queued, the tree file's reader does not advance, and the connection neither
+handles requests nor sends anything. Events of later changes follow the reply, because a client
+restores its watches from the zxid of its last reply, and must see all zxids in ascending order.
 
-A read is finished at once if the answer to a later write of its connection arrives, because that
-answer must wait for the reply. This happens when `Reads.takes_long` has not foreseen the read.
+A read is finished at once if the result of a later write of its connection arrives. This happens
+only when `Reads.takes_long` has not foreseen the read.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ pass
 
 
 class LongRead:
-    """One long read. `take` gets the result of each step; `end` returns the body of the reply."""
+    """A read done in `steps`. `take` gets each step's result; `end` returns the reply's body."""
 
     def __init__(
         self,
@@ -52,11 +51,11 @@ class LongRead:
         self.began = 0.0
         self.is_over = False
         self.has_held = False
-        """Whether this read has put its connection on hold."""
+        """Whether this read has suspended the handling of its connection's later requests."""
 
 
 class LongReads:
-    """Runs the long reads of a front-end."""
+    """Runs a front-end's large listings and counts in steps, between other clients' requests."""
 
     def __init__(
         self,
@@ -66,7 +65,7 @@ class LongReads:
         reporters: Reporters,
         ended: Callable[[ClientConnection, bool], None],
     ) -> None:
-        """`ended` is `Pipeline.long_read_ended`."""
+        """Create the runner. It calls `ended` after each read, with its client and `has_held`."""
         self._loop = loop
         self._clients = clients
         self._replica = replica

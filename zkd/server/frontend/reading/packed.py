@@ -1,13 +1,12 @@
-"""Compact storage of getData replies: many in one object, looked up by request.
+"""Compact storage of getData replies, which as separate objects would take twice the memory.
 
-A reply that is an object of its own takes twice the memory of a short value. Here replies lie one
-behind the other in buckets, the newest first; the request's hash chooses the bucket:
+Replies are concatenated in hash buckets, the newest first. `check` is a part of the request's hash:
 
     check   path bytes  reply bytes  path  reply
     int32   int16       int16
 
-`check` is a part of the hash. Of a znode that has not changed since its creation, which most are,
-the reply is its czxid, its ctime and its data; any other reply is whole, and its length negative.
+For a znode that is unchanged since its creation, as most are, `reply` is only the czxid, the ctime
+and the data. Any other reply is stored whole, with its length negated.
 """
 
 from __future__ import annotations
@@ -28,15 +27,15 @@ from zkd.base.jute.protocol import Op
 from zkd.tree.stat import CTIME, CZXID, STAT_BYTES
 
 REPLY_MAX: Final = 600
-"""The maximum size of a packed reply, in bytes. Longer replies would gain little."""
+"""The maximum bytes of a reply that is stored compactly. Longer replies would gain little."""
 PATH_MAX: Final = 1000
-"""The maximum size of the path of a packed reply, in bytes."""
+"""The maximum bytes of the path of a reply that is stored compactly."""
 BUCKET_BYTES: Final = 1400
-"""The average size of a bucket when all memory is used."""
+"""The average size of a hash bucket when the cache is full, in bytes."""
 BUCKET_COST: Final = 80
-"""The bytes of memory that a bucket takes beside its content."""
+"""The bytes of memory that a hash bucket takes beside its content."""
 HEAD_BYTES: Final = 8
-"""The size of an entry's check and two lengths."""
+"""The size of an entry's header: a part of the hash, and the lengths of path and reply."""
 REQUEST_HEAD: Final = 8
 """The bytes of a request before its path: the opcode and the path's length."""
 SHORT_BYTES: Final = 16
@@ -44,7 +43,7 @@ SHORT_BYTES: Final = 16
 
 
 def path_bytes(request: bytes) -> int:
-    """Return the length of the path of a getData without a watch; 0 if it cannot be packed."""
+    """Return the path length of a getData without a watch; 0 for other requests and long paths."""
     size = len(request) - REQUEST_HEAD - 1
     if not 0 < size <= PATH_MAX or request[-1] != 0:
         return 0
@@ -72,20 +71,19 @@ def unchanged(czxid: int, ctime: int, data: bytes) -> bytes:
 
 
 class PackedReplies:
-    """The packed replies of one front-end. The caller keeps `bytes` within its limit."""
+    """A compact hash table of getData replies by request. The caller enforces its size limit."""
 
     def __init__(self, limit: int) -> None:
-        """`limit` is the maximum number of bytes, from which the number of buckets follows."""
+        """Choose the number of hash buckets for a table of at most `limit` bytes."""
         self._count = max(1, limit // BUCKET_BYTES)
         self._buckets: list[bytes] = []
-        """The buckets; an empty list until the first reply is added."""
+        """The hash buckets, each a string of entries; an empty list until a reply is added."""
         self._next = 0
         """The index of the bucket from which the next reply is evicted."""
         self.bytes = 0
         """An estimate of the memory that all replies take."""
 
     def get(self, request: bytes) -> bytes | None:
-        """Return the reply to a request, or None."""
         size = path_bytes(request)
         if size == 0 or not self._buckets:
             return None
@@ -95,7 +93,7 @@ class PackedReplies:
         return None if at < 0 else _reply(bucket, at)
 
     def add(self, request: bytes, reply: bytes) -> bool:
-        """Pack the reply to a request that has none here. Return False if it cannot be packed."""
+        """Store the reply to a request without an entry. Return False unless a short getData."""
         size = path_bytes(request)
         if size == 0 or not 4 + STAT_BYTES <= len(reply) <= REPLY_MAX:
             return False
@@ -145,8 +143,7 @@ class PackedReplies:
         return reply
 
     def shrink(self) -> bool:
-        """Evict the oldest reply of the next bucket in turn. Return False if all buckets are
-        empty."""
+        """Evict the oldest reply of the next nonempty bucket. Return False if all are empty."""
         for _ in range(len(self._buckets)):
             place = self._next
             self._next = (place + 1) % self._count

@@ -41,13 +41,13 @@ _MULTI: Final = Struct(">i?i")
 SLICE_NAMES: Final = 2000
 """The number of names of a long listing that are read before other clients are served."""
 PAGE_MAX: Final = 10_000
-"""The maximum number of names in one page of children."""
+"""The maximum number of names that a client may ask for in one paginated getChildren."""
 TRIMMED: Final = "".join(map(chr, range(0x21)))
 """The characters that Java's String.trim removes."""
 NO_NAMES: Final = bytes(4)
 """An encoded empty vector of names."""
 HOT_MAX: Final = 64 << 10
-"""Only replies with fewer bytes than this are cached."""
+"""The size in bytes from which a reply is not cached."""
 WRITES: Final = frozenset(
     {
         Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL, Op.DELETE, Op.DELETE_CONTAINER,
@@ -157,8 +157,7 @@ class Reads:
         self._replica.add_watch(client, path, kind)
 
     def _readable(self, client: ClientConnection, path: str, perm: int = Perm.READ) -> Node:
-        """Return the node at `path`. Raise ClientRefusal if it is missing, or the ACL forbids
-        `perm`."""
+        """Return the znode at `path`. Raise ClientRefusal if it is missing or `perm` is denied."""
         node = self._replica.view.get(path or "/")
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
@@ -270,8 +269,8 @@ class Reads:
         self._long_reads.start(LongRead(client, xid, Op.GET_CHILDREN, path, steps, take, end))
 
     def takes_long(self, op: int, frame: bytes) -> bool:
-        """Return whether this request would be a long read. If so, the connection's later writes
-        should not be sent to the peer before the read is done."""
+        """Return whether a request will be answered in steps, such as a large listing. If so, the
+        connection's later writes should not be sent to the peer before the read is done."""
         if op not in (Op.GET_CHILDREN, Op.GET_CHILDREN2):
             return op == Op.GET_ALL_CHILDREN_NUMBER
         try:
@@ -282,8 +281,7 @@ class Reads:
         return node is not None and num_children(node.stat) > SLICE_NAMES
 
     def _children_page(self, client: ClientConnection, xid: int, frame: bytes) -> None:
-        """Answer zkd's own request {path, after, limit} with {names, more, Stat}
-        (docs/clients.md)."""
+        """Answer zkd's paginated getChildren: {path, after, limit} gets {names, more, Stat}."""
         reader = Reader(frame, 4)
         path, after, limit = reader.string(), reader.string(), reader.int_()
         if path is None:
@@ -435,8 +433,7 @@ class Reads:
         return ClientRefusal(Err.BAD_ARGUMENTS)
 
     def _multi_read(self, client: ClientConnection, xid: int, frame: bytes) -> None:
-        """Answer a multiRead. Each read has its own result (docs/development/client-protocol.md
-        8.7)."""
+        """Answer a multiRead, in which each read has its own result or error."""
         reads = _reads_of(frame)
         ops_max: int = self._config.multi_read_max_ops
         bytes_max: int = self._config.multi_read_max_response_bytes
@@ -483,7 +480,7 @@ class Reads:
         self._authenticator.start(client, xid, scheme or "", data)
 
     def _sasl(self, client: ClientConnection, xid: int, frame: bytes) -> None:
-        """Handle a SASL token. Without a provider the reply is empty, as in Apache ZooKeeper."""
+        """Pass a SASL token to its provider. Without one, the reply is empty, as in ZooKeeper."""
         try:
             token = Reader(frame, 4).buffer()
         except Malformed:
@@ -519,9 +516,8 @@ def _watch_named(frame: bytes) -> tuple[str | None, int]:
 
 
 def _before_a_null(lists: list[list[str | None] | None]) -> tuple[list[list[str]], bool]:
-    """Return the paths of a setWatches that Apache ZooKeeper would handle, and whether these are
-    all. It stops at a null list or path, but skips the null path of a persistent or recursive
-    watch."""
+    """Return the paths of a setWatches up to the first null list or path, and whether these are
+    all. As in Apache ZooKeeper, a null path of a persistent or recursive watch is only skipped."""
     paths: list[list[str]] = [[] for _ in lists]
     for number, listed in enumerate(lists):
         if listed is None:
@@ -535,7 +531,7 @@ def _before_a_null(lists: list[list[str | None] | None]) -> tuple[list[list[str]
 
 
 def _reads_of(frame: bytes) -> list[tuple[int, str]]:
-    """Return the opcode and the path of each read in a multiRead. Raise Malformed."""
+    """Return the opcode and path of each read in a multiRead, or raise Malformed."""
     pos = 4
     reads: list[tuple[int, str]] = []
     while True:

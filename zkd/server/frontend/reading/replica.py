@@ -1,7 +1,7 @@
-"""The copy of the tree that a front-end serves from, with its watches and prepared replies.
+"""The copy of the tree that a front-end serves from, with its watches and cached replies.
 
-The replica changes only by `apply`, one committed transaction at a time. An event is queued before
-the change that it announces can be read."""
+A watch event is queued before the change that it announces can be read.
+"""
 
 from __future__ import annotations
 
@@ -31,17 +31,17 @@ from zkd.tree.state import TreeState
 from zkd.tree.watches import WatchManager
 
 READER_CACHE_BYTES: Final = 4 << 20
-"""The size of SQLite's page cache for the tree's reader. Every flush of the tree empties it."""
+"""The size of SQLite's page cache for reading the tree file. Each write of the file empties it."""
 
 
 def cache_share(cache_bytes: int, frontends: int) -> int:
-    """Return each front-end's share of `cache.bytes`. The peer caches no data, and gets only half
-    of an equal share."""
+    """Return a front-end's share of `cache.bytes`. The peer caches no data and gets half a
+    share."""
     return (cache_bytes - cache_bytes // (frontends + 1) // 2) // frontends
 
 
 class Replica:
-    """The replica of one front-end. Clients may be served once `catch_up` has set `view`."""
+    """A front-end's copy of the tree, with its watches. Call `catch_up` before serving clients."""
 
     def __init__(
         self,
@@ -62,10 +62,9 @@ class Replica:
         self.cache_bytes = cache_share(config.cache_bytes, config.frontends)
         self.started = False
         self.view: TreeView = None  # type: ignore[assignment]
-        """The view of the tree; None before the first `catch_up`, when no client is served yet."""
+        """The tree at the applied zxid; None before the first `catch_up`."""
         self.cache = Cache(self.cache_bytes)
-        """The view's cache. It also has the prepared replies to requests that any client may
-        make."""
+        """The cache of znodes, and of the encoded replies that any client may receive."""
         self._uncached_ops: set[bytes] = set()
         """The encoded opcodes whose replies are not cached."""
         # An audited read must reach its handler, so it cannot be answered from the cache.
@@ -89,11 +88,11 @@ class Replica:
 
     @property
     def pinned_bytes(self) -> int:
-        """The memory of the changes that the tree on disk does not hold yet."""
+        """The bytes of memory taken by the changes that the tree file does not hold yet."""
         return self.view.pinned_bytes if self.started else 0
 
     def open_tree(self) -> TreeReader:
-        """Open a new reader of the present tree on disk."""
+        """Open a new reader of the tree file's newest version."""
         config = self.config
         return open_tree(
             config.data_dir,
@@ -115,7 +114,7 @@ class Replica:
         self._applied.zxid = zxid
 
     def _fire(self, zxid: int, effect: Effect) -> None:
-        """Queue the events of one effect, which is not installed yet."""
+        """Queue the watch events of an effect. Call this before the effect is applied."""
         for kind, path, node_path, watchers in self.watches.triggered(effect):
             packet = replies.event(kind, path, zxid)
             self._fired[kind].add(len(watchers))
@@ -138,7 +137,7 @@ class Replica:
                     self._clients.unflushed.add(client)
 
     def client_stat(self, stat: bytes) -> bytes:
-        """Return the Stat that a client sees for a raw stat."""
+        """Convert a stat from its stored encoding to the Stat that a client sees."""
         return client_stat(stat, self.settings)
 
     def may(self, client: ClientConnection, acl: bytes | None, perm: int, path: str) -> bool:
@@ -147,7 +146,7 @@ class Replica:
         return self.skip_acl or acls.check(acl, perm, client.identities, self.auth, path or "/")
 
     def may_hear(self, client: ClientConnection, acl: bytes, path: str) -> bool:
-        """Return whether the client may get an event of a znode with this ACL. If a plugin has not
+        """Return whether `acl` lets the client get a watch event. If an auth plugin has not
         answered, close the connection: the client gets the event after it has reconnected."""
         try:
             return self.may(client, acl, 1, path)
@@ -162,11 +161,11 @@ class Replica:
         client.watching = True
 
     def catch_up(self, zxid: int) -> None:
-        """Apply the committed transactions up to `zxid` from the tree and the log on disk.
+        """Apply the committed transactions up to `zxid` from the tree file and the log.
 
-        If the tree on disk is already beyond the applied zxid, the events in between cannot be
-        sent. The connections with watches are then closed: their clients reconnect, set their
-        watches again, and get the events that way."""
+        If the tree file is beyond the applied zxid, the events in between are lost. Connections
+        with watches are then closed, so that their clients get those events by setWatches.
+        """
         if self.started and self.applied >= zxid and not self._replaced():
             return
         applied = self.applied
@@ -224,6 +223,6 @@ class Replica:
     # -- prepared replies ----------------------------------------------------------------------
 
     def prepare(self, request: bytes, body: bytes) -> None:
-        """Cache `body` as the reply to this very request, until its znode changes."""
+        """Cache `body` as the reply to requests with the same bytes, until the znode changes."""
         if request[:4] not in self._uncached_ops:
             self.cache.keep_rarely(request, body)

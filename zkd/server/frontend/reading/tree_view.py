@@ -1,15 +1,12 @@
-"""A front-end's view of the tree: the tree on disk at T plus its own changes in (T, applied].
+"""A front-end's view of the tree: the tree file, plus the later changes, which are in memory.
 
-    reader.zxid (T) <= applied
+A znode that changed after the tree file's zxid (`reader.zxid <= applied`) is *pinned*: it stays in
+memory until a newer reader has the change. Other znodes, and missing paths, are cached (cache.py)
+while there is room; pinned znodes and the cache share one budget. The most recently unpinned
+znodes, called *settled*, stay in the table of changed znodes, because they tend to change again.
 
-The nodes that changed in (T, applied] are pinned in memory, because the reader lacks them. They
-stay pinned until a reader at a higher T has them. All other nodes can be read again, and are cached
-(cache.py) while there is room: pinned nodes and the cache share one budget. The absence of a node
-is cached too. The most recently unpinned nodes, called settled, stay in the table of changed nodes,
-because they tend to change again.
-
-A node may be known in part: if only the stat of an uncached node changes, its data and ACL are
-UNKNOWN. Both are unchanged since T, so they are read from the tree on disk when they are needed.
+If only the stat of an uncached znode changes, its data and ACL are UNKNOWN, and are read from the
+tree file when they are needed.
 """
 
 from __future__ import annotations
@@ -39,37 +36,37 @@ from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import CVERSION, STAT_BYTES, client_stat, num_children, owner
 
 UNKNOWN: Final = b"not known"
-"""Stands for the data or the ACL of a changed node that has not been read from the disk."""
+"""The placeholder for a changed znode's data or ACL that has not been read from the tree file."""
 LIST_COST: Final = 200
-"""The bytes of memory that a cached listing takes beside its path and the names."""
+"""The bytes of memory that a cached list of children takes beside its path and the names."""
 PINNED_COST: Final = 600
-"""The approximate bytes of memory that a pinned znode takes beside its path, data and ACL."""
+"""The approximate bytes of memory that a changed znode takes beside its path, data and ACL."""
 BUCKET_TXNS: Final = 512
-"""The maximum number of transactions in one bucket."""
+"""The maximum number of transactions whose in-memory changes are freed together, as a `Bucket`."""
 BUCKET_BYTES: Final = 1 << 20
-"""The memory at which a bucket ends before it has BUCKET_TXNS, as it may with multis."""
+"""The bytes of changes at which a `Bucket` is closed early, as may happen with multis."""
 UNPIN_AT_ONCE: Final = 32
-"""The number of paths that are unpinned in one iteration of the loop; more if many wait."""
+"""The base number of changed znodes freed per loop iteration once the tree file holds them."""
 SETTLED_A_READ: Final = 1024
-"""The maximum number of changed nodes that a read examines to make room for its data."""
+"""The maximum number of changed znodes that one read examines for eviction, to make room."""
 NAMES_A_PATH: Final = 16
-"""The number of a bucket's names that take as long to free as one path takes to unpin."""
+"""The number of child names that take as long to free as one changed znode."""
 COUNT_AT_ONCE: Final = 10_000
-"""The number of descendants that are counted on disk in one step."""
+"""The maximum number of descendants counted in the tree file in one step of a long read."""
 EVICTED_A_CHANGE: Final = 8
 """The maximum number of cache entries that one change evicts."""
 PREPARED_DATA: Final = 1 << 4
-"""The bit of getData in `Node.prepared`."""
+"""The bit in `Node.prepared` that says that the znode's getData reply may be cached."""
 NOT_LISTED: Final = 1 << 3 | PREPARED_DATA
-"""The bits of exists and getData in `Node.prepared`. No other reply about a leaf is cached."""
+"""The bits of exists and getData in `Node.prepared`: the only replies cached for a leaf znode."""
 CACHE_SHARE: Final = 8
-"""An eighth of the budget is left to the cache, however much is pinned."""
+"""The cache keeps at least 1/CACHE_SHARE of the memory budget, however much has changed."""
 SETTLED_SHARE: Final = 16
-"""Changed nodes that are no longer pinned may take a sixteenth of the budget."""
+"""Changed znodes that the tree file already holds may keep 1/SETTLED_SHARE of the memory budget."""
 
 
 class TreeOnDisk(Protocol):
-    """The members of zkd.storage.treefile.reader.TreeReader that the view uses."""
+    """The interface of the tree file's `TreeReader`, as far as `TreeView` uses it."""
 
     zxid: int
     generation: int
@@ -84,9 +81,8 @@ class TreeOnDisk(Protocol):
 
 
 def is_leaf(stat: bytes) -> bool:
-    """Return whether a node has never had children, given its raw stat or its stat for clients.
-
-    For such a node the two stats are interchangeable: `client_stat` gives the same for both."""
+    """Return whether a znode has never had children. `stat` may be in the stored or the client's
+    encoding, which are interchangeable for such a znode."""
     return len(stat) > 0 and int_at(stat, CVERSION) == 0 and num_children(stat) == 0
 
 
@@ -97,7 +93,7 @@ def node_of(reply: bytes) -> Node:
 
 
 class TreeView:
-    """One front-end's view of the tree at the applied zxid. Not thread-safe."""
+    """The tree at the applied zxid: the tree file plus later changes in memory. Not thread-safe."""
 
     def __init__(
         self,
@@ -108,13 +104,13 @@ class TreeView:
         *,
         prepares: bool = True,
     ) -> None:
-        """With `prepares`, replies to getData may be cached. The cache's present limit becomes the
-        budget for the pinned nodes and the cache together."""
+        """Start at the zxid of `reader`. `cache.limit` becomes the memory budget of the cache and
+        the changes together. With `prepares`, replies to getData may be cached."""
         self._open_reader = open_reader
         self.reader = reader
         self.applied = self.reader.zxid
         self.holds = 0
-        """The number of long reads that need `reader` to stay at its zxid."""
+        """The number of multi-step reads in progress, during which `reader` must not advance."""
         self._cache = cache
         self._budget = cache.limit
         self._cache_max = cache.limit
@@ -122,23 +118,22 @@ class TreeView:
         self._settings = settings
         self._prepares = prepares
         self._changed: dict[str, Node] = {}
-        """The pinned and the settled nodes, by path."""
+        """By path, the znodes changed after the tree file's zxid, or shortly before it."""
         self._changed_bytes = 0
         self._turns: deque[str] = deque()
-        """Every path of `_changed`, in the order in which `unpin` examines them."""
+        """The paths of all changed znodes, in the order in which they are examined for eviction."""
         self._bucket = Bucket()
         self._bucket_end = 0
         self._buckets: deque[Bucket] = deque()
-        """The finished buckets of changes above T, the oldest first. `_bucket` follows them."""
+        """The groups of changes after the tree file's zxid, oldest first, except the open one."""
         self.pinned_bytes = 0
         self._configuration: tuple[bytes, int, int] | None = None
-        """The text, version and time in ms of /zookeeper/config, unless the tree has a later
-        version."""
+        """The text, version and time (ms) of /zookeeper/config, used unless the tree's is later."""
         self.hits = 0
         self.misses = 0
         self._owned: dict[int, dict[str, int]] = {}
-        """The ephemerals that changed above T, by session and path: the zxid of the creation, or
-        minus the zxid of the deletion."""
+        """The ephemerals created or deleted after the tree file's zxid, by session and path: the
+        zxid of the change, negated for a deletion."""
         self._owned_pins: deque[tuple[int, int, str]] = deque()
         self._lists: dict[str, bytes] = {}
         """For some parents, the encoded vector of their children's names."""
@@ -146,7 +141,7 @@ class TreeView:
 
     @property
     def cache_bytes(self) -> int:
-        """An estimate of the memory of the cache, the listings and the settled nodes."""
+        """The estimated bytes of cached data, without the changes that the tree file lacks."""
         return self._cache.bytes + self._lists_bytes + self._changed_bytes - self.pinned_bytes
 
     # -- reading -------------------------------------------------------------------------------
@@ -159,10 +154,8 @@ class TreeView:
         return entry if entry.stat else None
 
     def find(self, path: str, request: bytes = b"") -> bytes | Node:
-        """Return the node at `path` with its data and ACL; its `stat` is empty if it does not
-        exist. For a leaf that anyone may read, the result may be the body of the getData reply
-        instead.
-
+        """Return the znode at `path`, with an empty `stat` if it does not exist. For a childless
+        znode that anyone may read, the result may be the body of its getData reply instead.
         `request` is that getData without a watch, if the caller has it."""
         node = self._changed.get(path)
         if node is not None:
@@ -205,8 +198,7 @@ class TreeView:
         return reply
 
     def _read(self, path: str) -> tuple[bytes | None, bytes, bytes | None] | None:
-        """Read the data, stat and ACL of a node that has not changed since T; None if it is
-        absent."""
+        """Read a znode's data, stat and ACL from the tree file; None if it is not there."""
         row = self.reader.node(path)
         if path != CONFIG or row is None or self._configuration is None:
             return row
@@ -226,7 +218,7 @@ class TreeView:
         self._cache.drop_replies(CONFIG)
 
     def _complete(self, path: str, node: Node) -> None:
-        """Read the UNKNOWN data or ACL of a changed node from the disk, and count its memory."""
+        """Read a changed znode's missing data or ACL from the tree file, and count its memory."""
         row = self._read(path)
         if row is None:
             raise AssertionError(f"{path} is in use at {self.applied:#x} but not in the tree")
@@ -260,8 +252,8 @@ class TreeView:
             self._lists_bytes -= _list_cost(path, body)
 
     def _changed_names(self, path: str) -> dict[str, int]:
-        """Return the children of `path` that were created or deleted above T, each with the zxid of
-        that change, negated for a deletion."""
+        """Return the children of `path` that were created or deleted after the tree file's zxid,
+        each with the zxid of that change, negated for a deletion."""
         changed: dict[str, int] = {}
         for bucket in self._buckets:
             changed.update(bucket.names.get(path, ()))
@@ -269,10 +261,8 @@ class TreeView:
         return changed
 
     def listing(self, path: str, slice_names: int) -> Iterator[list[str]]:
-        """Yield the names of a node's children in slices, as they were at the first step.
-
-        The view may change between the slices. The caller must be counted in `holds` until the
-        end."""
+        """Yield the names of a znode's children in slices, as they were at the first step. The
+        caller must increment `holds` until the end, because the view may change between slices."""
         changed = self._changed_names(path)
         reader = self.reader
         after = ""
@@ -307,8 +297,8 @@ class TreeView:
         return merged[:limit], more or len(merged) > limit
 
     def descendants(self, path: str, slice_names: int) -> Iterator[int]:
-        """Yield numbers whose sum is the number of nodes below `path`, as it was at the first step.
-        The caller must be counted in `holds` until the end."""
+        """Yield numbers whose sum is the number of znodes below `path` at the first step. The
+        caller must increment `holds` until the end, so that the reader does not advance."""
         reader = self.reader
         below = "/" if path == "/" else path + "/"
         latest = {
@@ -340,7 +330,7 @@ class TreeView:
         return paths
 
     def may_own_ephemerals(self, owner: int) -> bool:
-        """Return whether a session has ephemeral znodes. True if damage prevents the answer."""
+        """Return whether a session has ephemeral znodes; True if damage leaves that unknown."""
         try:
             return bool(self.ephemerals(owner))
         except RowDamaged:
@@ -390,7 +380,7 @@ class TreeView:
         self._make_room(EVICTED_A_CHANGE)
 
     def _count(self, path: str, node: Node, bucket: Bucket) -> None:
-        """Recount the memory of a changed node, as a part of this bucket."""
+        """Recompute the memory of a changed znode, and charge it to `bucket`."""
         self._uncount(node)
         node.bucket = bucket
         cost = node.cost = PINNED_COST + len(path) + payload(node)
@@ -400,7 +390,7 @@ class TreeView:
             self.pinned_bytes += cost
 
     def _uncount(self, node: Node) -> None:
-        """Take the memory of a changed node out of all counts."""
+        """Subtract the memory of a changed znode from its bucket and from the totals."""
         bucket = node.bucket
         if bucket is not None and bucket.bytes >= 0:
             bucket.bytes -= node.cost
@@ -413,8 +403,7 @@ class TreeView:
         self._uncount(node)
 
     def _node_to_change(self, path: str, kind: int) -> Node:
-        """Return the node object for a path that enters the table of changed nodes, and remove
-        everything about that path from the cache."""
+        """Return a `Node` for a path that is about to change, and drop the path's cache entries."""
         cached: Node | None = self._cache.drop(path)
         if kind == CREATED:  # there were no replies about it
             return Node(b"", UNKNOWN, UNKNOWN, 0)
@@ -432,12 +421,12 @@ class TreeView:
         return Node(b"", UNKNOWN, UNKNOWN, 0)
 
     def limit_cache(self, most_bytes: int) -> None:
-        """Keep the cache below this size from now on. An eighth of the budget is always allowed."""
+        """Limit the cache to `most_bytes`, but to no less than an eighth of the memory budget."""
         self._cache_max = most_bytes
         self._make_room(0)
 
     def _make_room(self, most: int) -> None:
-        """Limit the cache to the unpinned part of the budget, and evict at most `most` entries."""
+        """Limit the cache to the memory that changes leave free; evict up to `most` entries."""
         cache = self._cache
         free = min(self._budget - self.pinned_bytes, self._cache_max)
         settled = min(self._changed_bytes - self.pinned_bytes, self._settled_max)
@@ -467,11 +456,8 @@ class TreeView:
         self._owned_pins.append((zxid, session, path))
 
     def advance(self) -> bool:
-        """Move to the newest version of the tree on disk, unless it is beyond the applied zxid.
-        Return whether the view has moved.
-
-        The changes that this version holds stay pinned until `unpin`. Another generation is not a
-        later state of the same tree, and needs a `restart`."""
+        """Switch to the tree file's newest version, unless it is beyond the applied zxid or of
+        another generation. Return whether it switched; if so, call `unpin` to free memory."""
         if self.holds:
             return False
         reader = self._open_reader()
@@ -485,8 +471,8 @@ class TreeView:
         return True
 
     def unpin(self, limit: int = UNPIN_AT_ONCE) -> bool:
-        """Unpin about `limit` of the changes that the reader now holds. Their nodes go into the
-        cache, unless they are known only in part. Return True if the caller must call again."""
+        """Free about `limit` of the in-memory changes that the tree file now holds, moving their
+        znodes to the cache if completely known. Return True if the caller must call again."""
         zxid, buckets = self.reader.zxid, self._buckets
         limit += limit * (self._changed_bytes >> 20) // 4
         while buckets and buckets[0].last <= zxid and limit > 0:
@@ -499,8 +485,8 @@ class TreeView:
         return _drop_marks(self._owned, self._owned_pins, zxid, max(limit, 0)) == 0
 
     def _settle(self, limit: int) -> int:
-        """Move unpinned nodes from the table of changed nodes into the cache, while they exceed
-        their share. Examine at most `limit` nodes, and return the unused part of `limit`."""
+        """Move changed znodes that the tree file now holds into the cache, while they exceed their
+        share of memory. Examine at most `limit` znodes, and return the unused part of `limit`."""
         while self._changed_bytes - self.pinned_bytes > self._settled_max and limit > 0:
             limit -= 1
             path: str = self._turns.popleft()
@@ -515,7 +501,7 @@ class TreeView:
         return limit
 
     def _release(self, path: str, node: Node) -> None:
-        """Put a node that was pinned into the cache, unless it is deleted or cached already."""
+        """Cache a znode whose change is now in the tree file, unless deleted or incomplete."""
         if node.stat and node.data is not UNKNOWN and node.acl is not UNKNOWN:
             if (
                 node.prepared & PREPARED_DATA
@@ -537,7 +523,7 @@ class TreeView:
             self._cache.add(path, node)
 
     def restart(self, reader: TreeOnDisk) -> None:
-        """Start again from another reader, with nothing pinned or cached."""
+        """Discard all changes and cached entries, and continue at the zxid of `reader`."""
         if not self.holds:  # otherwise the last long read frees the old reader
             self.reader.close()
         self.reader = reader
@@ -555,15 +541,15 @@ class TreeView:
 
 
 def _list_cost(path: str, names: bytes) -> int:
-    """Return the bytes of memory that a cached listing takes."""
+    """Return the bytes of memory that a cached list of children takes."""
     return LIST_COST + len(path) + len(names)
 
 
 def _drop_marks(
     marks: dict[int, dict[str, int]], pins: deque[tuple[int, int, str]], zxid: int, limit: int
 ) -> int:
-    """Remove at most `limit` entries of `TreeView._owned` that are not newer than `zxid`. Return
-    the unused part of `limit`."""
+    """Forget at most `limit` creations and deletions of ephemerals up to `zxid`, from `marks` and
+    from its zxid-ordered index `pins`. Return the unused part of `limit`."""
     while limit and pins and pins[0][0] <= zxid:
         limit -= 1
         at, key, name = pins.popleft()

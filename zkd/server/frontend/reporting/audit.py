@@ -1,17 +1,14 @@
 """Auditing in a front-end: each completed write becomes events for the audit sinks.
 
-Without `audit.enable` there is no `Audit`, and pending writes do not keep their bodies. With it,
-events are made on the event loop, in the order in which the transactions are applied, and are put
-into the sinks' queues. Nothing here waits for a sink.
+Events are made on the event loop, in zxid order, and are queued; nothing waits for a sink. Unlike
+Apache ZooKeeper, zkd can also audit denied reads and failed logins (`audit.denied`), and all reads
+(`audit.reads`). Without `audit.enable`, no `Audit` exists.
 
-Denied reads and failed logins are audited too (`audit.denied`), and optionally every read
-(`audit.reads`). Apache ZooKeeper audits neither.
-
-Each write is audited once, by the front-end that has sent it, even if its client has disconnected.
-If a client closes its session, its front-end audits the deleted ephemerals. If the server ends the
+Each write is audited once, by the front-end that sent it, even if its client has disconnected. If a
+client closes its session, its front-end audits the deleted ephemerals. If the server ends the
 session, or that front-end is gone, the first front-end does. Writes that were in flight when the
-peer died, and are read from the log afterwards, are not audited.
-(`AuditHelper.java`, `DataTree.deleteNodes`, `ZKAuditProvider.addZKStartStopAuditLog`)
+peer died, and are read from the log afterwards, are not audited. (`AuditHelper.java`,
+`DataTree.deleteNodes`, `ZKAuditProvider.addZKStartStopAuditLog`)
 """
 
 from __future__ import annotations
@@ -46,16 +43,15 @@ from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.registry import Metrics
 
 STOP_LIMIT_S: Final = 0.5
-"""The maximum time that a stopping front-end waits for the sinks."""
+"""The maximum time that a stopping front-end waits for the audit sinks to take queued events."""
 NAME_WAIT_S: Final = 1.0
-"""The maximum wait at the start for the name of the server's user. Without the name, events have
-the user's number."""
+"""The maximum wait at startup for the name of the server's Unix user; events else show its UID."""
 DEPARTED_BYTES_MAX: Final = 16 << 20
-"""The maximum bytes of unanswered requests that are kept for closed connections."""
+"""The maximum bytes of closed connections' unanswered writes that are kept for auditing."""
 REQUEST_COST: Final = 200
-"""The bytes of memory that a kept request takes beside its body."""
+"""The bytes of memory that a write kept for auditing takes beside its body."""
 USERS_MAX: Final = 1000
-"""The maximum number of cached descriptions of users."""
+"""The maximum number of identity sets whose description for audit events is cached."""
 
 Departed = tuple[Who, deque[tuple[int, int, bytes]]]
 """The client of a closed connection, and the (xid, op, body) of its unanswered writes."""
@@ -168,7 +164,6 @@ class Audit:
             self._emit(AuditEvent(*fields, error=err, identities=who.identities))
 
     def login_failed(self, client: ClientConnection, scheme: str) -> None:
-        """Audit a failed login."""
         if self._config.audit_denied:
             fields = (_now_ms(), scheme, client.session, java_form(client.address[0]))
             self._emit(AuditEvent("authenticate", "failure", *fields, error=Err.AUTH_FAILED))
@@ -181,8 +176,7 @@ class Audit:
     # -- sessions and the server ---------------------------------------------------------------
 
     def session_ended(self, session: int, txn: tuple[Any, ...]) -> None:
-        """Audit the ephemerals that the end of a session has deleted, if this front-end is in
-        charge."""
+        """Audit the ephemerals deleted with a session, if this front-end is the one to do so."""
         child = self._child
         reporter = txn[LAUNCH]
         if reporter not in child.launches.values():
@@ -201,8 +195,7 @@ class Audit:
             self._server_event("serverStart", "success")
 
     def stop(self) -> None:
-        """Audit the stop of the server, if this is the first front-end, and flush the sinks'
-        queues."""
+        """Audit the server's stop if this is the first front-end, and flush the audit sinks."""
         child = self._child
         if child.index == 0 and child.stopping:
             self._server_event("serverStop", "invoked")

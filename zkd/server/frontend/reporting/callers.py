@@ -1,11 +1,9 @@
 """Reports to the admin process who sends writes, for the history (zkd/ops/archive/callers.py).
 
-A connection is reported when its first write is applied, again when it writes with other
-identities, and at its end. Its report also ends when its session writes elsewhere, because the
-connection may be half-open for long after its client has moved.
-
-A login waits for the writes before it, so the identities that a connection has when a write is
-applied are those with which it was sent.
+A report names a connection's user for a range of zxids. It begins at the first applied write, and
+ends when the connection closes or changes identities, or when its session writes elsewhere, because
+the connection may be half-open for long. A login waits for the writes before it, so a write is
+applied under the identities with which it was sent.
 """
 
 from __future__ import annotations
@@ -28,27 +26,26 @@ from zkd.tree.acl import UNDECIDED
 from zkd.tree.effects import ACL
 
 OPEN: Final = (1 << 63) - 1
-"""The last zxid in the report of a connection that is still open."""
+"""The upper bound of a writer's zxid range while its connection is still open."""
 ENDED_KEPT: Final = 1024
-"""The number of ended reports that are sent again to a new admin process."""
+"""The number of writers' finished zxid ranges that are kept to resend to a new admin process."""
 RECENT_KEPT: Final = 1024
-"""The number of recent reports that commands can ask for: the admin process may not have stored
-them yet."""
+"""The number of recent writer records kept for commands, as admin may not have stored them yet."""
 LEFT_MAX: Final = 10_000
 """The maximum number of remembered connections that have closed with unanswered writes."""
 NAMES_MAX: Final = 1000
-"""The maximum number of cached names of callers."""
+"""The maximum number of identity sets whose formatted names are cached."""
 IDENTITY_CHARACTERS: Final = 1024
-"""The maximum length of the identity in a report."""
+"""The maximum length of a writer's identity in the history, in characters."""
 RESTORE: Final = "zkd restore"
-"""The identity of the server's own writes for a restore."""
+"""The identity under which the history records the writes of a restore."""
 
 Report = tuple[int, int, int, str, str, int]
-"""A caller's session, first zxid, last zxid, address and identity, and this server's ID."""
+"""Who wrote in a range of zxids: session, first zxid, last zxid, address, identity, server ID."""
 
 
 class CallerReports:
-    """Reports the writing connections of one front-end. Call it only from the event loop."""
+    """Reports to the admin process which client wrote in which range of zxids. Not thread-safe."""
 
     def __init__(
         self,
@@ -63,22 +60,20 @@ class CallerReports:
         self._loop = loop
         self._auth = auth
         self._open: dict[int, Report] = {}
-        """The open report of each connection that has one, by the connection's number."""
+        """The unfinished zxid range of each connection that has written, by connection number."""
         self.writers: dict[bytes, ClientConnection] = {}
-        """The connections with an open report, by their session IDs as a transaction's body encodes
-        them."""
+        """The connections with an unfinished zxid range, by session ID encoded as 8 bytes."""
         self._left: dict[int, Report] = {}
-        """The reports of closed connections whose writes may still be applied. A first zxid of 0
-        means that no write has been applied."""
+        """Who wrote in which zxids, for each closed connection with writes in flight. A first zxid
+        of 0 means that no write has been applied."""
         self._ended: deque[Report] = deque(maxlen=ENDED_KEPT)
         self.recent: deque[Report] = deque(maxlen=RECENT_KEPT)
-        """The last reports, the oldest first."""
+        """The latest records of who wrote in which range of zxids, the oldest first."""
         self._waiting: dict[tuple[int, int], Report] = {}
         self._name = lru_cache(NAMES_MAX)(self._format_name)
 
     def connect(self, admin: Outbox) -> None:
-        """Report to a new admin process from now on, and repeat what its predecessor may have
-        lost."""
+        """Report to a new admin process, and resend what its predecessor may have lost."""
         self.admin = admin
         for report in (*self._ended, *self._open.values()):
             self._queue(report)
@@ -89,8 +84,7 @@ class CallerReports:
             client.reported = False
 
     def wrote(self, client: ClientConnection, txn: tuple[Any, ...]) -> None:
-        """Begin a report at an applied write of a client that is not reported with its present
-        identities."""
+        """Report the client's present identities as the author of its writes from `txn` on."""
         if not self._config.history_retain:
             self._end(client.number, txn[ZXID] - 1)
             client.reported = client.identities  # until `configure`
@@ -102,15 +96,14 @@ class CallerReports:
             self._send(report)
 
     def wrote_elsewhere(self, txn: tuple[Any, ...]) -> None:
-        """End the report of a session in `writers`, because it has written by another
-        connection."""
+        """End a connection's zxid range, because its session wrote `txn` by another connection."""
         if _changes_znodes(txn):
             client = self.writers[txn[BODY][: LONG.size]]
             self._end(client.number, txn[ZXID] - 1)
             client.reported = False
 
     def disconnected(self, client: ClientConnection, applied: int) -> None:
-        """End the report of a closed connection at the zxid `applied`."""
+        """Report that a closed connection wrote up to `applied`; await its writes in flight."""
         report = self._end(client.number, applied)
         if not client.forwarded() or not client.session or not self._config.history_retain:
             return
@@ -121,7 +114,7 @@ class CallerReports:
         self._left[client.number] = report
 
     def wrote_later(self, txn: tuple[Any, ...]) -> None:
-        """Extend the report of a closed connection to a write of it that has now been applied."""
+        """Extend a closed connection's zxid range to its write `txn`, which was applied late."""
         known = self._left.get(txn[CONN])
         if known is not None and _changes_znodes(txn):
             report = (known[0], known[1] or txn[ZXID], txn[ZXID], *known[3:])
@@ -130,7 +123,7 @@ class CallerReports:
             self._send(report)
 
     def _end(self, number: int, last: int) -> Report | None:
-        """End the open report of the connection `number` at the zxid `last`. Return it, or None."""
+        """Report that connection `number` wrote up to zxid `last`. Return the report, or None."""
         known = self._open.pop(number, None)
         if known is None:
             return None

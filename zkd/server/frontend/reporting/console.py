@@ -1,7 +1,4 @@
-"""A front-end's replies to the console's queries, which zkd/base/bus/queries.py describes.
-
-The admin process has checked the caller's permissions, and gives each question a limit.
-"""
+"""A front-end's replies to the console's queries, which the admin process has authorized."""
 
 from __future__ import annotations
 
@@ -30,8 +27,7 @@ CLOSE_XID: Final = 0x7FFF_FFFF
 PAGE_WITHIN_S: Final = 0.005
 """The maximum time for which listing a page of sessions may delay the clients."""
 NAME_CHARS_MAX: Final = 1000
-"""The maximum length of a user's name in a reply. Clients choose the names of digest users, and
-must not make a list too large to send."""
+"""The maximum length of a user's name in a reply. Clients choose digest names of any length."""
 
 NEED_TREE: Final = (queries.Znodes, queries.Children, queries.Ephemerals)
 

@@ -8,22 +8,20 @@ from typing import Final
 from zkd.telemetry.metrics.registry import Metrics
 
 BATCHES_A_TICK: Final = 20
-"""The maximum number of batches of commits that are measured between two ticks."""
+"""The maximum number of commit batches measured per metrics interval (at most 250 ms)."""
 
 
 class Counters:
-    """Plain numbers and lists that requests add to. request_metrics.py turns them into metrics at
-    each tick, and empties the lists."""
+    """Cheap counts that each request adds to, and that periodically become metrics."""
 
     def __init__(self) -> None:
         self.packets_received = 0
         self.bytes_received = 0
         self.bytes_sent = 0
         self.fast_reads = 0
-        """The number of requests that were answered with a prepared reply."""
+        """The number of requests that were answered with a cached reply."""
         self.slow_reads: list[int] = [0] * 128
-        """The numbers of requests that a handler in reads.py has answered, indexed by opcode &
-        127."""
+        """The number of requests answered by reads.py and not from the cache, by opcode & 127."""
         self.done_ops: list[int] = []
         """The opcodes of the requests that the peer has answered."""
         self.done_ms: list[float] = []
@@ -31,10 +29,9 @@ class Counters:
         self.refused_ops: list[int] = []
         """The opcodes of the requests in `done_ops` that were refused."""
         self.reply_sizes: list[int] = []
-        """The size of each reply in bytes. A prepared reply counts only when it is made."""
+        """The size of each reply in bytes. A cached reply counts only when it is first built."""
         self.waits: list[tuple[int, int, float]] = []
-        """For each run of reads that waited for a write: the first opcode, their number, the wait
-        in ms."""
+        """For each run of reads that waited for a write: first opcode, number, and wait in ms."""
         self.sample_at = 0
         """The value of `packets_received` at which the next buffer of requests is sampled."""
         self.traces = 0
@@ -42,20 +39,17 @@ class Counters:
         self.tracing = False
         """Whether trace.rate is above 0."""
         self.slow_ms = float("inf")
-        """A request that takes longer than this is logged: slow.request.ms."""
+        """The latency in ms above which a request is logged as slow (slow.request.ms)."""
 
 
 class CommitMetrics:
-    """Metrics of applying commits, by the names of Apache ZooKeeper's `CommitProcessor.java`.
-
-    There, a thread takes committed writes from a queue, with the reads that waited behind them, and
-    a pool answers. Here, a front-end applies and answers a batch of commits in one loop
-    iteration."""
+    """Metrics of applying commits, under the names of Apache ZooKeeper's `CommitProcessor.java`,
+    although a front-end applies and answers a batch in one loop iteration, without threads."""
 
     def __init__(self, registry: Metrics, *, sampling: bool) -> None:
         self._budget = BATCHES_A_TICK if sampling else 0
         self.batches = self._budget
-        """The number of batches that may still be measured before the next tick."""
+        """The number of commit batches that may still be measured before `tick` is next called."""
         summary = registry.summary
         self._waited = summary("commit_commit_proc_req_queued")
         self._own = summary("write_commit_proc_issued")
@@ -87,7 +81,7 @@ class CommitMetrics:
         self._others.add_many(int(took_ms), count - own)
 
     def tick(self, in_flight: int, queue_lengths: list[int]) -> None:
-        """Count the requests at the peer, and the pending requests of the sampled sessions."""
+        """Sample the queue lengths for the metrics, and renew the allowance of measured batches."""
         self.batches = self._budget
         self._writes.add(in_flight)
         self._sessions.add(len(queue_lengths))

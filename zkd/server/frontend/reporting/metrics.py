@@ -18,7 +18,6 @@ class FrontEndMetrics:
     """The metric objects of one front-end."""
 
     def __init__(self, name: str, config: Config, log: Log) -> None:
-        """`name` is the name of the process."""
         self.registry = registry = Metrics(name)
         self.rejected = registry.counter("connection_rejected")
         self.connect_requests = registry.counter("connection_request_count")
@@ -61,7 +60,7 @@ class FrontEndMetrics:
         }
         """For each type of event, the summary of the number of watches that one event fired."""
         self.lag = 0
-        """The number of transactions by which another front-end was ahead at the last tick."""
+        """The number of transactions by which another front-end was ahead when last sampled."""
         self._delivery = registry.histogram("zkd_watch_delivery_seconds")
         self._interruption = registry.histogram("zkd_watch_interruption_seconds")
         self._interrupted_at = -math.inf
@@ -89,8 +88,7 @@ class FrontEndMetrics:
         faults.feed(self.registry.counter_set("zkd_plugin_faults_total").add)
 
     def watch_events(self, events: int, since: float) -> None:
-        """Measure the delivery of flushed watch events, whose commits arrived at the time
-        `since`."""
+        """Record the delivery time of `events` watch events, whose commits arrived at `since`."""
         self._delivery.add_many(time.monotonic() - since, events)
 
     def interrupted(self) -> None:
@@ -98,14 +96,13 @@ class FrontEndMetrics:
         self._interrupted_at = time.monotonic()
 
     def missed_events(self, events: int) -> None:
-        """Measure the delay of the events that a reconnected client gets by setWatches. Skip them
-        if no session can have lasted since the last election, which then did not cause the
-        delay."""
+        """Record the time since the member lost its role as the delay of events that setWatches
+        delivers. Skip this if that loss is too long ago for any session to have survived it."""
         waited_s = time.monotonic() - self._interrupted_at
         if events and waited_s * 1000 < self._config.max_session_timeout:
             self._interruption.add_many(waited_s, events)
 
     def tick(self, late_s: float, lag: int) -> None:
-        """Record that the tick is `late_s` seconds late, and the present value of `lag`."""
+        """Record the event loop's lateness, and the transactions by which this front-end lags."""
         self.lag = lag
         self._stalls.late(late_s)

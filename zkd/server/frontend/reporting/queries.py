@@ -1,7 +1,7 @@
-"""A front-end's replies to queries and orders, and its own queries to the other processes.
+"""A front-end's replies to bus queries, and its own queries to the other processes.
 
-The statistics serve four-letter words, metrics and commands. zkd/telemetry/status/answers.py
-describes their values."""
+zkd/telemetry/status/answers.py describes the statistics in the replies.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ READS: Final = frozenset(
 
 
 class QueryHandler:
-    """Answers the queries and carries out the orders that reach one front-end."""
+    """Answers the bus queries to one front-end: statistics, resets, and the console's queries."""
 
     def __init__(
         self,
@@ -88,8 +88,7 @@ class QueryHandler:
         self._register_gauges()
 
     def gather(self, query: Query, then: Callable[[Gathered], None]) -> None:
-        """Put a query to all processes but admin, and call `then` with the answers that arrive in
-        time."""
+        """Query all processes but admin, and call `then` with the answers that arrive in time."""
         own = {self._child.name: self.reply(query)}
         others = [name for name in self._child.launches if name not in ("admin", self._child.name)]
 
@@ -100,7 +99,7 @@ class QueryHandler:
         self._loop.call_later(ANSWER_LIMIT_S, self._questions.end, question)
 
     def reply(self, query: Query) -> Reply:
-        """Answer a query, or carry out an order."""
+        """Perform any action that a query requests, and return this front-end's reply."""
         if isinstance(query, ConsoleQuery):
             return self._console.answer(query)
         orders: Orders = {

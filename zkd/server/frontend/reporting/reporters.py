@@ -27,7 +27,7 @@ from zkd.telemetry.logs.malformed import MalformedRequests
 
 
 class Reporters:
-    """Builds the observers of one front-end, and passes on the events that concern several."""
+    """Holds a front-end's metrics, audit, history and traces, and passes common events to them."""
 
     def __init__(
         self,
@@ -42,7 +42,6 @@ class Reporters:
         to_peer: ToPeer,
         gather: Gather,
     ) -> None:
-        """`gather` is `QueryHandler.gather`."""
         config, registry = child.config, metrics.registry
         metrics.count_faults(plugins.faults)
         child.plugins.metrics.register(registry.read_set)
@@ -68,7 +67,7 @@ class Reporters:
         self.callers.configure(self._clients.connections.values())
 
     def remove(self, client: ClientConnection) -> None:
-        """Report the end of a connection, whose pending writes may still be applied."""
+        """Notify audit, history and metrics of a closed connection, whose writes may yet apply."""
         if self.audit is not None:
             self.audit.disconnected(client)
         if client.reported is not None or client.pending:
@@ -76,15 +75,15 @@ class Reporters:
         self.request_metrics.disconnected(client)
 
     def applied_after_close(self, txn: Txn) -> None:
-        """Report a transaction of this front-end whose connection has closed."""
+        """Audit and record a write that was applied after its connection here had closed."""
         self.metrics.stale_replies.value += 1
         self.callers.wrote_later(txn)
         if self.audit is not None:
             self.audit.completed_later(txn)
 
     def tick(self, now: float, late_s: float, lag: int) -> None:
-        """Turn the counters into metrics. The tick is `late_s` seconds late, and another front-end
-        has applied `lag` more transactions."""
+        """Turn the counters into metrics. This periodic call is `late_s` seconds late, and another
+        front-end has applied `lag` more transactions."""
         self.request_metrics.tick(late_s)
         self.traces.tick(now)
         self.metrics.tick(late_s, lag)

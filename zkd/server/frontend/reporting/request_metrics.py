@@ -1,10 +1,10 @@
 """A front-end's request metrics: counts and latencies by operation, client and path.
 
-Each request changes only the `Counters` (counters.py). The rest is sampled: between two ticks, some
-of the buffers that sockets deliver are examined. A few requests of such a buffer, and the time
-until all of it was answered, stand for all reads since the last sample. So the totals are exact,
-and with few requests their parts are too. The top lists extrapolate only a key that is frequent in
-the sample (zkd/telemetry/metrics/shares.py)."""
+Each request changes only the `Counters`, so totals are exact. The rest is sampled: a few requests
+from some of the buffers that sockets deliver, and the time to answer each such buffer, stand for
+all reads since the last sample. The lists of the busiest paths, sessions and users extrapolate only
+a key that is frequent in the sample (zkd/telemetry/metrics/shares.py).
+"""
 
 from __future__ import annotations
 
@@ -41,26 +41,25 @@ from zkd.tree.stat import STAT_BYTES
 
 NEVER: Final = 1 << 60
 LAST_MAX: Final = 200
-"""The number of sampled requests that are kept for `zkd requests`, unless messageTracker.BufferSize
-is larger."""
+"""The number of sampled requests kept for `zkd requests`, or messageTracker.BufferSize if more."""
 PATH_MAX: Final = 1024
 """The maximum number of bytes of a sampled request that are kept and searched for its path."""
 LEFT_MAX: Final = 10_000
 """The maximum number of sessions whose addresses are kept after their connections have closed."""
 LATENCIES_MAX: Final = 500
-"""The maximum number of latencies of one kind of write that are recorded individually at a tick."""
+"""The maximum number of write latencies per opcode recorded individually in one metrics update."""
 USERS_MAX: Final = 1000
 """The maximum number of cached names of users."""
 MANY_WATCHES: Final = 1000
 WATCHED_KEPT_S: Final = 10.0
-"""The time for which the list of the most watched paths is reused, above MANY_WATCHES."""
+"""The time for which the list of most watched paths is reused, with over MANY_WATCHES watches."""
 RANKS: Final = {"ip": 0, "digest": 1}
-"""The rank of the schemes whose identities say little about a client. Other schemes have rank 2."""
+"""The rank of each auth scheme as a source of a client's user name. Others rank highest, at 2."""
 CLAIMING: Final = frozenset("=,@/")
-"""The characters that are typical of the names in certificates and of Kerberos principals."""
+"""The characters by which a digest user's name could pass for a certificate's or Kerberos name."""
 CHILDREN: Final = frozenset({Op.GET_CHILDREN, Op.GET_CHILDREN2})
 PREPARED: Final = frozenset({Op.GET_DATA, Op.EXISTS, *CHILDREN})
-"""The operations that can be answered with a prepared reply."""
+"""The operations whose replies can come from the cache."""
 WITH_PATH: Final = PREPARED | {
     Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL, Op.DELETE, Op.SET_DATA, Op.GET_ACL,
     Op.SET_ACL, Op.SYNC, Op.ADD_WATCH, Op.CHECK_WATCHES, Op.REMOVE_WATCHES, Op.GET_EPHEMERALS,
@@ -94,8 +93,8 @@ ANSWERED_HERE_OPS: Final = frozenset(ANSWERED_HERE.values())
 
 
 class RequestMetrics:
-    """The request metrics of one front-end. Call `tick` at each tick, and `sample` when
-    `Counters.sample_at` is reached."""
+    """Turns a front-end's counters and sampled requests into metrics. Call `tick` periodically, and
+    `sample` when `Counters.sample_at` is reached."""
 
     def __init__(
         self,
@@ -114,22 +113,21 @@ class RequestMetrics:
         self._samples = config.metrics_sampling or self._samples_all
         self._pace = Pace()
         self._before_tick = 0
-        """The number of packets that were received before the last tick."""
+        """The number of packets received before the present sampling interval began."""
         self._begin_tick()
         tracked = config.message_tracker_buffer_size
         self.last: deque[tuple[Any, ...]] = deque(maxlen=max(LAST_MAX, tracked))
         """The sampled requests: time, address, session, opcode, beginning of the request, its size,
         the requests in its buffer, the ms until they were answered, and the xid."""
         self.left: OrderedDict[int, tuple[str, int]] = OrderedDict()
-        """The addresses of closed connections by session, the newest last. A plain dict would be
-        slow to find its first key after many deletions."""
+        """The last addresses of disconnected sessions, newest last. A dict would evict slowly."""
         self._took_s: list[float] = []
-        """The latencies of the buffers that were sampled since the last tick."""
+        """The seconds taken to answer each buffer of requests sampled since the last `count`."""
         self._counted = list(counters.slow_reads)
         self._fast: dict[int, int] = {}
-        """By opcode, the requests that were answered with prepared replies since the last tick."""
+        """By opcode, the number of requests answered from the cache since the last `count`."""
         self._fast_op: int = Op.GET_DATA
-        """The opcode of the last sampled request that can have a prepared reply."""
+        """The opcode of the last sampled cacheable request. Cache hits are attributed to it."""
         self._fast_seen = self._sampled_upto = 0
         self._sampled = ("", 0)
         """The path and the result's size of the last sampled read."""
@@ -179,8 +177,7 @@ class RequestMetrics:
     # -- counted each tick ---------------------------------------------------------------------
 
     def count(self, late_s: float = 0.0) -> None:
-        """Turn the counters into metrics. `late_s` is the lateness of the tick, which reads
-        share."""
+        """Turn the counters into metrics, adding the loop's lateness `late_s` to read latency."""
         reads = self._new_reads()
         for op, times in reads.items():
             self._count_op(op, times)
@@ -208,8 +205,7 @@ class RequestMetrics:
             counters.reply_sizes = []
 
     def tick(self, late_s: float) -> None:
-        """Count the requests since the last tick, which is `late_s` seconds late, and sample
-        afresh."""
+        """Update the metrics and begin a new sampling interval. The loop is `late_s` late."""
         self.count(late_s)
         self._begin_tick()
         self._busiest.look(time.monotonic())
@@ -220,8 +216,7 @@ class RequestMetrics:
         self._counters.sample_at = 0 if self._samples else NEVER
 
     def latency(self) -> tuple[int, int, int, int]:
-        """Return the count, sum, minimum and maximum of the latencies of reads and writes, in
-        ms."""
+        """Return the count, sum, minimum and maximum of read and write latencies, in ms."""
         self.count()
         fed = [summary for summary in (self._read, self._update) if summary.count]
         if not fed:
@@ -230,8 +225,7 @@ class RequestMetrics:
         return count, total, min(part.min for part in fed), max(part.max for part in fed)
 
     def _most_watched(self, most: int) -> dict[str, int]:
-        """Return the most watched paths. Among many watches the search takes milliseconds, so its
-        result is then reused for WATCHED_KEPT_S."""
+        """Return the `most` most watched paths. With many watches, the result is cached."""
         now, watches = time.monotonic(), self._replica.watches
         is_many = watches.count > MANY_WATCHES
         if not is_many or now >= self._watched[0]:
@@ -239,7 +233,7 @@ class RequestMetrics:
         return self._watched[1]
 
     def word_received(self) -> None:
-        """Attribute the packet of a four-letter word to no session."""
+        """Exclude the packet of a four-letter word from the requests attributed to sessions."""
         self._seen += 1
 
     def reset(self) -> None:
@@ -267,7 +261,7 @@ class RequestMetrics:
         return fresh
 
     def _attribute_prepared(self) -> None:
-        """Attribute the new prepared replies to the opcode that was sampled last."""
+        """Attribute the cache hits since the last call to the opcode that was sampled last."""
         if fresh := self._counters.fast_reads - self._fast_seen:
             self._fast_seen = self._counters.fast_reads
             self._fast[self._fast_op] = self._fast.get(self._fast_op, 0) + fresh
@@ -283,8 +277,7 @@ class RequestMetrics:
             self._misses.value += times
 
     def _count_waits(self, fresh: dict[int, int]) -> None:
-        """Measure the reads that waited for writes, and subtract them from the counts in
-        `fresh`."""
+        """Record the latency of reads that waited for writes; subtract them from `fresh`."""
         waits, self._counters.waits = self._counters.waits, []
         for op in {op for op, _, _ in waits} & NAMES.keys():
             times = [count for waiter, count, _ in waits if waiter == op]
@@ -298,7 +291,7 @@ class RequestMetrics:
             fresh[op] = max(0, fresh.get(op, 0) - count)
 
     def _count_reads(self, fresh: dict[int, int], late_s: float) -> None:
-        """Record the sampled latencies, each for its share of the reads that `fresh` counts."""
+        """Record the latency of the new reads, counted by opcode in `fresh`, from the samples."""
         took_s, self._took_s = sorted(self._took_s) or [0.0], []
         for op, times in fresh.items():
             if times:
@@ -354,8 +347,7 @@ class RequestMetrics:
         self._attribute(now)
 
     def _pick_reads(self, data: bytes, positions: list[int]) -> None:
-        """Let the reads among the requests at these positions stand for the reads not yet
-        attributed."""
+        """Sample the paths of the reads at `positions` in `data`, for the list of busiest paths."""
         reads: list[tuple[int, str]] = []
         for pos in positions:
             op = int.from_bytes(data[pos + 8 : pos + 12], "big", signed=True)
@@ -389,7 +381,7 @@ class RequestMetrics:
                 self.left.popitem(last=False)
 
     def clients(self, sessions: list[int]) -> dict[int, tuple[str, int]]:
-        """Return the addresses of those of the sessions that are or were connected here."""
+        """Return the client address of each of `sessions` that is or was connected here."""
         connected = self._clients.sessions
         here = {
             session: connected[session].address[:2] for session in sessions if session in connected
@@ -397,8 +389,7 @@ class RequestMetrics:
         return {session: self.left[session] for session in sessions if session in self.left} | here
 
     def owners(self, sessions: list[int]) -> dict[int, tuple[str, str]]:
-        """Return the address and the user of each of the sessions that is connected here. The user
-        is empty for a client that has not logged in."""
+        """Return the address and user ("" without a login) of each of `sessions` connected here."""
         connected = self._clients.sessions
         users = {
             session: self._user(connected[session]) for session in sessions if session in connected
@@ -412,7 +403,7 @@ class RequestMetrics:
         }
 
     def _user(self, client: ClientConnection) -> str:
-        """Return the name under which a connection's requests are counted (`user_of`)."""
+        """Return the user name, or else the address, under which a client's requests count."""
         return self._user_of(client.identities) or client.address[0]
 
     def _size(self, op: int, path: str) -> int:
@@ -432,8 +423,7 @@ class RequestMetrics:
         return size
 
     def _attribute(self, now: float) -> None:
-        """Divide the requests since the last call among the sessions, users and paths sampled
-        last."""
+        """Divide the new requests among the sessions, users and paths that were sampled last."""
         requests = self._counters.packets_received - self._seen
         if requests:
             self._seen = self._counters.packets_received
@@ -452,11 +442,9 @@ class RequestMetrics:
 def user_of(
     identities: Sequence[Identity], user_name: Callable[[str, str], str | None]
 ) -> str | None:
-    """Return the name of the most telling identity: a proved one, else a digest user, else the
-    address. Among several of one rank the last wins.
-
-    Clients choose the name of a digest user. If it could be the name in a certificate or of a
-    Kerberos principal, it gets the prefix `digest:`."""
+    """Return a client's user name: from a verified identity, else a digest user, else the address.
+    Among equals the last wins. Clients choose digest names, so a digest name that resembles a
+    certificate's or a Kerberos principal's gets the prefix `digest:`."""
     names = [(scheme, user_name(scheme, own_id)) for scheme, own_id in identities]
     known = [(scheme, name) for scheme, name in names if name and name.strip()]
     if not known:

@@ -28,9 +28,9 @@ from zkd.telemetry.metrics.moments import hops
 from zkd.telemetry.status.answers import Gathered
 
 ASK_AFTER_S: Final = 0.1
-"""The time for which slow writes are collected, so that one query serves them all."""
+"""The time for which slow writes are collected before one query fetches their stages' timing."""
 ASKED_MAX: Final = 50
-"""The maximum number of writes in one query. Further writes are logged without their stages."""
+"""The maximum number of slow writes per timing query. Further writes are logged without stages."""
 KEPT_MAX: Final = 100
 """The number of slow requests that are kept for the console."""
 
@@ -55,16 +55,14 @@ class SlowRequestLog:
         to_peer: ToPeer,
         gather: Gather,
     ) -> None:
-        """`gather` puts a query to all processes, and calls a function with their answers."""
         self._log = log
         self._loop = loop
         self._to_peer = to_peer
         self._gather = gather
         self._waiting: list[tuple[int, float, float, dict[str, Any]]] = []
-        """The writes whose moments will be asked for: zxid, arrival, reply, and the fields to
-        log."""
+        """The slow writes that await their stages' timing: zxid, arrival, reply, log fields."""
         self.last: deque[dict[str, Any]] = deque(maxlen=KEPT_MAX)
-        """The logged fields of the last slow requests, with `time_ms` and `hops`."""
+        """The log fields of the last slow requests, with `time_ms` and ms per stage (`hops`)."""
 
     def add(
         self,

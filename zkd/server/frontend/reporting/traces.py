@@ -1,8 +1,8 @@
 """Chooses the requests that are traced, and sends their samples to the admin process.
 
-`Counters.traces` is the number of requests that may still be chosen. Of the requests that a client
-sends together, only the first can be chosen. A read is usually answered by then, and its reply is
-in the client's queue. A write or a long read is noted, and is sampled when it is answered."""
+Of the requests that a client sends together, only the first can be chosen. A read is usually
+answered by then. A write or a long read is noted, and is sampled when it is answered.
+"""
 
 from __future__ import annotations
 
@@ -32,10 +32,10 @@ from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.traces import TracedRequest
 
 SEND_AFTER_S: Final = 0.05
-"""The time for which samples are collected. It is short, because the other processes forget the
-moments of a write after a few hundred later commits."""
+"""The time for which trace samples are batched. It is short, because the other processes forget a
+write's timing after a few hundred later commits."""
 SLOW_MAX: Final = 50
-"""The number of unsent samples from which on slow requests are no longer added."""
+"""The number of unsent trace samples at which slow requests are no longer traced."""
 OPERATIONS: Final = {op: name for op, name in NAMES.items() if op not in (Op.PING, Op.SYNC)} | {
     Op.GET_CHILDREN_PAGE: "get_children"
 }
@@ -66,7 +66,7 @@ class Traces:
         registry: Metrics,
         admin: Callable[[], Outbox | None],
     ) -> None:
-        """`admin` returns the outbox to the present admin process, or None."""
+        """Create the tracer. `admin` returns the outbox to the present admin process, or None."""
         self._config = config
         self._loop = loop
         self._counters = counters
@@ -80,7 +80,7 @@ class Traces:
         self._ticked = time.monotonic()
 
     def tick(self, now: float) -> None:
-        """Allow the traces of the time since the last tick; unused ones are kept for a second."""
+        """Add to the allowance of traces at trace.rate, up to one second's worth."""
         counters = self._counters
         rate = self._config.trace_rate / self._config.frontends
         allowed = counters.traces + self._fraction + rate * (now - self._ticked)
@@ -93,8 +93,7 @@ class Traces:
         }
 
     def choose(self, client: ClientConnection, data: bytes) -> None:
-        """Trace the first request in `data`, which has just been handled, if it is of a kind that
-        is traced."""
+        """Trace the first request in `data`, which was just handled, if its opcode is traced."""
         size, xid, op = REQUEST.unpack_from(data)
         if op not in OPERATIONS or client in self._chosen:
             return
@@ -111,7 +110,7 @@ class Traces:
     def wrote(
         self, client: ClientConnection, op: int, txn: tuple[Any, ...], arrived: float, size: int
     ) -> None:
-        """Sample a write that was answered with `size` bytes, if it was chosen or slow."""
+        """Trace a write whose reply has `size` bytes, if `choose` selected it or it was slow."""
         if client in self._chosen or self._is_slow(time.monotonic() - arrived):
             changed = txn[EFFECTS][0][1] if txn[EFFECTS] else ""
             path = changed if isinstance(changed, str) else ""
@@ -128,7 +127,7 @@ class Traces:
         reply: tuple[int, int, int],
         is_write: bool = False,
     ) -> None:
-        """Sample a request if it was chosen or slow. `reply` has the zxid, error code and size."""
+        """Trace a request if it was selected or slow. `reply` is (zxid, error code, size)."""
         now = time.monotonic()
         is_slow, size = self._is_slow(now - arrived), 0
         chosen = self._chosen.get(client)

@@ -1,1 +1,1 @@
-"""The way of a write: to the peer, back as a transaction, and on to its reply."""
+"""The path of a write: to the peer, back as a transaction, and on to its reply."""

@@ -55,12 +55,12 @@ monotonic: Final = time.monotonic
 APPLY_S: Final = 0.003
 """The maximum time for applying transactions before clients are served."""
 UNPIN_PAUSE_S: Final = 0.001
-"""The pause between two steps of `TreeView.unpin`. A process that never sleeps keeps its core for
-milliseconds."""
+"""The pause between steps of freeing the changes that the tree file now holds. A process that never
+sleeps keeps its core for milliseconds."""
 
 
 class Commits:
-    """Applies the peer's stream to the replica, and completes the clients' forwarded requests."""
+    """Applies committed transactions to the replica, and replies to the clients that sent them."""
 
     def __init__(
         self,
@@ -98,7 +98,7 @@ class Commits:
         self._counters: Counters = reporters.counters
         self._writers: dict[bytes, ClientConnection] = reporters.callers.writers
         self._now = 0.0
-        """The time at which the present batch began."""
+        """The monotonic time at which applying the present batch of transactions began."""
         self._events_counted = 0
         """The number of watch events that the metrics have counted."""
         self._apply_is_scheduled = False
@@ -151,7 +151,7 @@ class Commits:
         return len(clients)
 
     def read_newest_tree(self) -> None:
-        """Move to the newest version of the tree on disk, if all its changes are applied here."""
+        """Read from the tree file's newest version, if all its changes are applied here."""
         if self._replica.started:
             newest = self._from_peer.newest_tree_version
             self.apply_ready()
@@ -160,7 +160,7 @@ class Commits:
                 self._unpin()
 
     def _unpin(self) -> None:
-        """Free the changes that the tree on disk now holds, in steps between other work."""
+        """Free the in-memory changes that the tree file now holds, in steps between other work."""
         if not self._unpin_is_scheduled and self._replica.view.unpin():
             self._unpin_is_scheduled = True
             self._loop.call_later(UNPIN_PAUSE_S, self._unpin_more)
@@ -173,8 +173,8 @@ class Commits:
     # -- transactions --------------------------------------------------------------------------
 
     def _apply_to_kept(self, txn: Txn) -> None:
-        """Apply a transaction that may answer a request of an earlier role. The peer does not know
-        which transactions do."""
+        """Apply a transaction after an election, first matching it to any request that was in
+        flight in an earlier role. The peer cannot make that match."""
         self._apply(self._resumption.addressed(txn, self._answer))
         self._resumption.applied(txn)
 
@@ -202,12 +202,11 @@ class Commits:
             body: bytes = txn[BODY]
             if body[:8] in self._writers:
                 self._reporters.callers.wrote_elsewhere(txn)
-        if effects and effects[-1][0] >= fx.QUOTA:
+        if effects and effects[-1][0] >= fx.QUOTA:  # QUOTA effects follow CLOSED
             self._follow_sessions(txn)
 
     def _follow_sessions(self, txn: Txn) -> None:
-        """Close the connections of sessions that the transaction has ended, and begin the leases of
-        sessions that were local. (QUOTA effects come behind CLOSED.)"""
+        """Disconnect the sessions that `txn` ends; begin leases for those that it makes global."""
         audit = self._reporters.audit
         for effect in txn[EFFECTS]:
             if effect[0] == fx.CLOSED:
@@ -258,7 +257,6 @@ class Commits:
     def _reply_to_write(
         self, client: ClientConnection, request: Forwarded, txn: Txn, took_ms: float
     ) -> None:
-        """Queue the reply to a write, and count it."""
         op, counters = request.op, self._counters
         err: int = txn[ERR]
         reply = replies.of_write(op, request.xid, txn, self._replica.settings)
@@ -280,7 +278,7 @@ class Commits:
             self._reporters.traces.wrote(client, op, txn, request.arrived, len(reply) - 4)
 
     def _run_reads_behind(self, client: ClientConnection, waited_ms: float) -> None:
-        """Answer the reads that have waited for a write, and count their wait."""
+        """Answer the reads that have waited for a write, with `waited_ms` as their latency."""
         first, before = client.pending[0], len(client.pending)
         client.waited_ms = waited_ms
         self._pipeline.run_deferred(client)
@@ -291,7 +289,7 @@ class Commits:
     # -- answers without a transaction ---------------------------------------------------------
 
     def _answer(self, answer: Answer) -> None:
-        """Handle one item of an ANSWERS message."""
+        """Handle the peer's answer to a request without a transaction, such as a sync."""
         number, xid, _, kind, payload = answer
         if kind == CLAIMED:
             self._resumption.claimed(xid, payload)
@@ -334,7 +332,7 @@ class Commits:
             client.close(payload)
 
     def _take_answered(self, client: ClientConnection, xid: int, last_op: int) -> Forwarded:
-        """Remove the client's oldest request, and set `waited_ms` to its latency."""
+        """Remove and return the client's oldest request; set `client.waited_ms` to its latency."""
         request = client.pop_forwarded()
         assert request.xid == xid
         self._writes.finish(request)

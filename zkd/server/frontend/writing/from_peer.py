@@ -1,9 +1,7 @@
-"""A front-end's position in the peer's stream: incarnations, gaps and unapplied transactions.
-
-    applied <= committed        `txns` has the received transactions above `applied`, in order
+"""A front-end's position in the peer's stream of transactions, and those not yet applied.
 
 A message of another incarnation is dropped. Batches are numbered within an incarnation; after a gap
-the front-end joins again, and the peer's BEGIN gives it all that it needs. A commit that is
+the front-end sends JOIN again, and the peer restarts the stream with BEGIN. A commit that is
 announced before its transaction has arrived waits for the transaction. On a standalone server,
 storage's DURABLE commits transactions. In an ensemble only the peer's COMMITTED does.
 """
@@ -58,27 +56,24 @@ class FromPeer:
         begun: Callable[[int], None],
         lost: Callable[[], None],
     ) -> None:
-        """`name` and `launch` identify this front-end. `apply_ready` is `Commits.apply_ready`.
-        `begun` is called after each BEGIN, with the zxid that was applied before it. `lost` is
-        called before this front-end joins again."""
+        """Start unsubscribed. `begun` is called with the previously applied zxid whenever the peer
+        restarts its stream of transactions; `lost` is called before subscribing again."""
         self.txns: deque[Txn] = deque()
         self.answers: deque[tuple[int, Answer]] = deque()
-        """The peer's answers, each with the zxid that must be applied first, ordered by that
-        zxid."""
+        """The peer's answers without a transaction, each with the zxid to apply first; sorted."""
         self.applying = False
-        """Whether `deliver_ready` is running."""
+        """Whether transactions are being applied: `deliver_ready` is running."""
         self.incarnation = -1
-        """The incarnation of the last BEGIN; -1 while all messages are dropped until the next
-        BEGIN."""
+        """The incarnation of the peer's stream; -1 while messages are dropped until a BEGIN."""
         self.peer_launch = 0
         self.alone = True
         """Whether the server is standalone, so that a durable transaction is committed."""
         self.next_seq = 0
         self.committed = 0
         self.tree_version = -1
-        """The version of the tree on disk that this front-end reads."""
+        """The version of the tree file that this front-end reads."""
         self.newest_tree_version = -1
-        """The newest version of the tree on disk that storage has announced."""
+        """The newest version of the tree file that storage has announced."""
         self._name = name
         self._launch = launch
         self._log = log
@@ -91,11 +86,10 @@ class FromPeer:
         self._begun = begun
         self._lost = lost
         self._announced: dict[int, int] = {}
-        """The durable zxid of the last other incarnation that storage has reported, by
-        incarnation."""
+        """Storage's durable zxid, by incarnation, if reported before that incarnation began."""
 
     def join(self, peer: Outbox) -> None:
-        """Send the peer a JOIN with the sessions that are connected here. It answers with BEGIN."""
+        """Subscribe to the peer's transactions, with a JOIN that lists the connected sessions."""
         self._writes.forget_unsent()
         sessions = self._clients.sessions.values()
         connections = [(client.number, client.session, client.identities) for client in sessions]
@@ -107,8 +101,8 @@ class FromPeer:
         return peer is not None and begin.peer_launch == peer.launch
 
     def begin(self, message: BeginMessage, after: int = -1) -> None:
-        """Restart the stream from a BEGIN, and let the replica catch up with it. `after` is the
-        zxid before the BEGIN's pending transactions, or -1 if no TERM has named it."""
+        """Restart the stream of transactions at the peer's BEGIN, and let the replica catch up.
+        `after` is the zxid that precedes `message.pending`, or -1 if it is not known."""
         incarnation, committed = message.incarnation, message.committed
         alone, pending = message.alone, message.pending
         first = pending[0][ZXID] if pending else committed + 1
@@ -176,8 +170,7 @@ class FromPeer:
         waiting.insert(at, (zxid, answer))
 
     def take_durable(self, message: DurableMessage) -> bool:
-        """Note storage's progress. Return whether the tree on disk has a newer version than the
-        version that is read here."""
+        """Note storage's durable zxid. Return whether a newer tree file version can be read."""
         if message.incarnation != self.incarnation:
             self._announced = {message.incarnation: message.durable}
             return False
@@ -198,12 +191,12 @@ class FromPeer:
             self._grant.writes = message.writes
 
     def _gap(self, seq: int) -> None:
-        """Join again, because a batch is missing."""
+        """Log that a batch of transactions is missing, and subscribe to the peer again."""
         self._log.error("bus.gap", expected=self.next_seq, got=seq)
         self.join_again()
 
     def join_again(self) -> None:
-        """Drop the stream and join the present peer again. Unanswered requests are lost."""
+        """Drop the peer's stream and subscribe to it again. Unanswered requests are lost."""
         self.incarnation = -1
         self.peer_launch = 0
         self._lost()
@@ -214,8 +207,7 @@ class FromPeer:
         self, apply: Callable[[Txn], None], answer: Callable[[Answer], None], until: float
     ) -> bool:
         """Call `apply` for each committed transaction and `answer` for each due answer, in the
-        peer's order. Stop after the monotonic time `until`, and return whether committed ones are
-        left."""
+        peer's order, until the monotonic time `until`. Return whether committed ones remain."""
         txns, committed, answers = self.txns, self.committed, self.answers
         self.applying = True
         late = False

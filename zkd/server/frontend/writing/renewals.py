@@ -1,7 +1,8 @@
-"""A front-end's reports of sessions to the peer and, on a member, the leases of its clients.
+"""Keeping sessions alive: heartbeats to the peer and, in an ensemble, the clients' leases.
 
-The rules are in `zkd/zab/sessions/leases.py`. The front-end ends leases by its own clock, so they
-end also while the peer hangs. Local sessions own no locks and need no lease.
+A lease is the time for which the leader's confirmation guarantees that a session has not expired
+(zkd/zab/sessions/leases.py). The front-end ends leases by its own clock, so they end even while the
+peer hangs. Local sessions own no locks and need no lease.
 """
 
 from __future__ import annotations
@@ -26,8 +27,7 @@ monotonic: Final = time.monotonic
 
 
 class Renewals:
-    """Asks the leader to confirm sessions, withholds the replies of unconfirmed sessions, and
-    closes the connections whose leases have ended."""
+    """Has the leader renew the sessions' leases; delays replies or disconnects if it does not."""
 
     def __init__(
         self,
@@ -43,8 +43,8 @@ class Renewals:
         cut_off: Callable[[ClientConnection], bool],
         release_replies: Callable[[ClientConnection], None],
     ) -> None:
-        """`cut_off` is `Resumption.cut_off`, which is asked when a lease has ended.
-        `release_replies` is `Pipeline.release_replies`."""
+        """Start without leases. `cut_off` returns whether a client whose lease has expired may stay
+        connected for stale reads."""
         self._cut_off = cut_off
         self._release_replies = release_replies
         self._replica = replica
@@ -57,17 +57,16 @@ class Renewals:
         self._metrics = metrics
         self._leases = Leases()
         self._returning: dict[int, tuple[tuple[int, bytes, int], Callable[[], None]]] = {}
-        """For each reconnecting client, by connection number: its session, password and timeout,
-        and the function to call after the confirmation."""
+        """The reconnecting clients that wait for the leader's confirmation, by connection number:
+        (session, password, timeout), and the function to call then."""
         self._withheld: set[ClientConnection] = set()
         self._without_locks: dict[ClientConnection, int] = {}
-        """For some clients since the last confirmation: the zxid at which the session had no
-        ephemerals."""
+        """By client, a zxid at which its session had no ephemerals; emptied at each renewal."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = NEVER
 
     def send_touches(self, now: float) -> None:
-        """Report to the peer the sessions whose clients were heard since the last report."""
+        """Report to the peer the sessions whose clients have sent anything since the last call."""
         peer, touched, leases = self._to_peer.peer, self._clients.touched, self._leases
         if peer is None:
             return
@@ -85,8 +84,7 @@ class Renewals:
     def wait(
         self, client: ClientConnection, session: int, timeout_ms: int, then: Callable[[], None]
     ) -> None:
-        """Call `then` after the next confirmation, unless the reconnecting client's connection has
-        closed by then."""
+        """Call `then` when the leader next confirms sessions, if `client` is still connected."""
         self._returning[client.number] = ((session, client.password, timeout_ms), then)
         self._leases.wait(client.number, timeout_ms)
         self._set_timer()
@@ -99,8 +97,7 @@ class Renewals:
             self._set_timer()
 
     def created(self, session: int, timeout_ms: int) -> None:
-        """Begin the lease of a session that a transaction has just created, if it is connected here
-        without a lease: the session was local until one of its pending requests made it global."""
+        """Begin the lease of a connected local session that a transaction has just made global."""
         client = self._clients.sessions.get(session)
         if client is None or client.leased or client.session_state == states.CUT_OFF:
             return
@@ -108,28 +105,27 @@ class Renewals:
         self.begin(client, forwarded[0].arrived if forwarded else client.heard_at, timeout_ms)
 
     def remove(self, client: ClientConnection) -> None:
-        """Forget a connection's lease and its waits."""
+        """Forget a connection's lease, and any wait of the connection for the leader."""
         self._leases.end(client.number)
         self._returning.pop(client.number, None)
         self._withheld.discard(client)
         self._without_locks.pop(client, None)
 
     def role_ended(self) -> None:
-        """Stop asking for confirmations, because the member has lost its role."""
+        """Stop asking the leader to renew leases, because the member has lost its role."""
         self._leases.role_ended()
         self._set_timer()
 
     def role_began(self) -> None:
-        """Ask for confirmations again, because the member has a new role."""
+        """Resume asking the leader to renew leases, because the member has a new role."""
         self._leases.role_began(int(monotonic() * 1000))
         self._set_timer()
 
     # -- replies -------------------------------------------------------------------------------
 
     def withholds(self, client: ClientConnection, now: float) -> bool:
-        """Return whether a client's replies must wait for a confirmation of its session. They must
-        if a reply would restart the timer of a client whose lock may be gone before that timer
-        ends."""
+        """Return whether a client's replies must wait until the leader renews its lease. A reply
+        restarts the client's timeout, which must not outlast the session's ephemeral znodes."""
         if self.is_withheld(client):
             return True
         applied = self._replica.applied
@@ -142,7 +138,7 @@ class Renewals:
         return True
 
     def is_withheld(self, client: ClientConnection) -> bool:
-        """Return whether the client's replies wait for a confirmation."""
+        """Return whether the client's replies are waiting for the leader to renew its lease."""
         return client in self._withheld
 
     def _may_reply(self, client: ClientConnection, now: float) -> bool:
@@ -164,7 +160,7 @@ class Renewals:
     # -- time ----------------------------------------------------------------------------------
 
     def take_confirmed(self, message: ConfirmedMessage) -> None:
-        """Renew the leases, and continue the handshakes and the replies that have waited."""
+        """Renew the leases that the leader confirms; continue waiting handshakes and replies."""
         now = monotonic()
         for number in self._leases.confirmed(message.asked_ms, message.late_ms, int(now * 1000)):
             self._returning.pop(number)[1]()
@@ -172,7 +168,7 @@ class Renewals:
         self._release_withheld(now)
 
     def close_overdue(self) -> None:
-        """Close the connections whose sessions may expire soon."""
+        """Close the connections whose leases have ended, because their sessions may expire soon."""
         now = monotonic()
         unconfirmed = 0
         for number in self._leases.overdue(int(now * 1000) + 1):
@@ -190,8 +186,7 @@ class Renewals:
         self._set_timer()
 
     def _set_timer(self) -> None:
-        """Copy the leases' next deadlines into the grant, and set the timer for the earliest
-        one."""
+        """Copy the leases' next deadlines into the grant; set the timer for a renewal or expiry."""
         leases = self._leases
         self._grant.leases_due = leases.due_ms / 1000
         self._grant.replies_due = leases.replies_due_ms / 1000

@@ -1,13 +1,11 @@
-"""The connections of a member's front-end from one role to the next.
+"""Keeping clients connected through an election, from one role of the member to the next.
 
     LIVE -> WAITING -> LIVE                 the role has ended; the next one has taken the session
     LIVE, WAITING -> CUT_OFF -> LIVE        an observer serves old data (observer.maxStaleness)
 
-No request is answered with a lost connection: the connection is closed, so that nothing succeeds
-behind that request.
-
-The rules are in `zkd/zab/sessions/resumption.py`, their reasons in docs/development/elections.md.
-The peer's part is `zkd/server/peer/member/claims.py`.
+A request that cannot be resumed closes its connection, so that no later request succeeds. The rules
+are in zkd/zab/sessions/resumption.py, their reasons in docs/development/elections.md, and the
+peer's part in zkd/server/peer/member/claims.py.
 """
 
 from __future__ import annotations
@@ -51,34 +49,32 @@ from zkd.zab.sessions.local_sessions import makes_ephemeral
 
 monotonic: Final = time.monotonic
 PING_AFTER_S: Final = 0.25
-"""The age from which a request may be waiting for a new leader. Pings then overtake it."""
+"""The age above which a request may be waiting for a new leader, so that pings may overtake it."""
 TCP_STATE: Final = 0
 TCP_RETRANSMITS: Final = 2
-"""TCP_STATE and this are offsets in Linux's `struct tcp_info`."""
+"""The offset of the retransmission count in Linux's `struct tcp_info`."""
 ESTABLISHED: Final = 1
 DEPARTED_MAX: Final = 10_000
-"""The maximum number of unanswered writes of closed connections that are remembered."""
+"""The maximum number of closed connections' unanswered writes remembered across an election."""
 DEPARTED_S: Final = 5.0
-"""The time after the beginning of a role for which the writes of closed connections are
-recognized."""
+"""The time into a new role for which its transactions are matched to closed connections' writes."""
 
 
 class KeptConnection:
-    """The state of a connection whose session is WAITING or CUT_OFF."""
+    """A connection that is kept open while it waits for a new role, or reads stale data."""
 
     def __init__(self, term: TermMessage, *, local: bool) -> None:
         self.term = term
         """The role in which the connection's requests were last forwarded."""
         self.local = local
         self.writes_in_doubt = 0
-        """The number of writes that were in flight when that role ended, and have no transaction
-        yet."""
+        """The number of writes in flight when the role ended whose outcome is still unknown."""
         self.claimed_as: object = None
-        """The connection's identities at the last claim of its session."""
+        """The connection's identities when the new role was last asked to take over its session."""
 
 
 class Resumption:
-    """Keeps connections while there is no role, and claims their sessions in the next one."""
+    """Keeps connections open during an election, and has the next role take over their sessions."""
 
     def __init__(
         self,
@@ -113,20 +109,19 @@ class Resumption:
         self._renewals = renewals
         self._metrics = metrics
         self._since = 0.0
-        """The time at which the oldest WAITING connection began to wait."""
+        """The time at which the first connection began to wait for a new role."""
         self._timer: asyncio.TimerHandle | None = None
-        """The timer that ends the wait of WAITING connections after election.wait."""
+        """The timer that ends the connections' wait for a new role after election.wait."""
         self._unclaimed: list[ClientConnection] = []
         self._claims: dict[int, tuple[float, list[tuple[ClientConnection, int]]]] = {}
-        """By the tag of each CLAIM: the time it was sent, and its connections with their session
-        states then."""
+        """The unanswered requests to take over sessions (CLAIM), by tag: the time of sending, and
+        each connection with its session state at that time."""
         self._last_tag = 0
         self.departed: dict[tuple[int, int], int] = {}
-        """The number of the closed connection that sent a write, by the write's session and xid, if
-        an earlier role may have executed it. The audit log and the history name the caller by that
-        number."""
+        """By (session, xid), the closed connection's number for each write that an earlier role may
+        have executed. The audit log and the history identify the writer by that number."""
         self._departing: dict[tuple[int, int], int] = {}
-        """The entries that become `departed` when the next role begins."""
+        """The closed connections' unanswered writes, which become `departed` in the next role."""
 
     @property
     def waits(self) -> bool:
@@ -139,7 +134,8 @@ class Resumption:
         return self._ended_at + min(self._config.election_wait, timeout_ms / 2) / 1000
 
     def remove(self, client: ClientConnection) -> None:
-        """Forget a closed connection, but remember its writes in doubt and a session to spare."""
+        """Forget a closed connection, but remember its writes of unknown outcome. If it was reading
+        stale data, ask the peer to keep its session revivable."""
         if client.session_state == states.CUT_OFF and not self.owns_ephemerals(client.session):
             self._spare_session(client)
         if self.kept.pop(client, None) is not None:
@@ -179,8 +175,7 @@ class Resumption:
         self.end_overdue(monotonic())
 
     def _keep(self, client: ClientConnection, term: TermMessage | None) -> bool:
-        """Let a connection wait for the next role, or return False if it cannot. A handshake waits
-        in handshake.py."""
+        """Let a connection wait for the member's next role, or return False if it cannot."""
         if not client.session:
             return self.waits
         sent = client.forwarded()
@@ -202,8 +197,7 @@ class Resumption:
         return True
 
     def _close(self, clients: list[ClientConnection]) -> None:
-        """Close connections because the server is not serving, so that their clients try
-        another."""
+        """Close connections because the server is not serving; their clients try another server."""
         if clients:
             self._metrics.not_serving.value += len(clients)
             self._log.warning("role.over", connections=len(clients))
@@ -213,8 +207,8 @@ class Resumption:
     # -- time ----------------------------------------------------------------------------------
 
     def end_overdue(self, now: float) -> None:
-        """Close the kept connections that have waited or been silent for too long, or whose data is
-        too old. Without a role, let the grant last until the next such deadline."""
+        """Close the connections that have waited too long for a role, or whose stale reads must
+        end. Without a role, let the grant last until the next such deadline."""
         ends_at = self._since + self._config.election_wait / 1000
         if self._timer is not None and now >= ends_at:
             self._end_wait()
@@ -262,19 +256,17 @@ class Resumption:
     # -- old data ------------------------------------------------------------------------------
 
     def stale_at(self) -> float:
-        """Return the time at which the data reach `observer.maxStaleness`; infinity without that
-        limit."""
+        """Return when an observer's data will reach observer.maxStaleness; infinity if never."""
         term, limit_s = self._last_term, staleness_s(self._config)
         return self._grant.fresh + limit_s if term and term.observes and limit_s else NO_LIMIT
 
     def serves_old_data(self) -> bool:
-        """Return whether sessions without ephemerals may read while the leader does not hear
-        them."""
+        """Return whether this observer may now serve stale reads to sessions without ephemerals."""
         return monotonic() < self.stale_at() < NO_LIMIT
 
     def cut_off(self, client: ClientConnection) -> bool:
-        """Let a connection continue to read although its session may expire. Return False if it
-        cannot: the caller must then close the connection."""
+        """Let a connection read stale data although its session may expire. Return False if that is
+        not allowed: the caller must then close the connection."""
         if self._renewals.is_withheld(client) or not self._may_be_stale(client):
             return False
         if client.forwarded():
@@ -290,7 +282,7 @@ class Resumption:
         return True
 
     def admit(self, client: ClientConnection, *, local: bool) -> None:
-        """Let a connection without a lease read old data, until a leader takes its session."""
+        """Let a connection without a lease read stale data, until a leader takes its session."""
         assert self._last_term is not None
         self._metrics.cut_off.value += 1
         self.kept[client] = KeptConnection(self._last_term, local=local)
@@ -301,8 +293,8 @@ class Resumption:
             self._grant.deadline = self.stale_at()
 
     def _may_be_stale(self, client: ClientConnection) -> bool:
-        """Return whether the client may read old data, because the end of its session would lose
-        nothing."""
+        """Return whether the client may read stale data, which requires that its session neither
+        owns nor is creating an ephemeral znode."""
         if not self.serves_old_data() or client.trusted or client.state >= states.CLOSING:
             return False
         for request in client.forwarded():
@@ -314,22 +306,24 @@ class Resumption:
         return self._replica.view.may_own_ephemerals(session)
 
     def applied(self, txn: tuple[Any, ...]) -> None:
-        """Check the session of a transaction that was applied while connections are kept."""
+        """Close the stale-reading connection of `txn`'s session if it now owns an ephemeral."""
         client = self._clients.sessions.get(HEADER.unpack_from(txn[BODY])[0])
         if client is not None:
             self._drop_if_holding_locks(client)
 
     def _drop_if_holding_locks(self, client: ClientConnection) -> None:
-        """Close a CUT_OFF connection whose session owns an ephemeral, which a write of an earlier
+        """Close a stale-reading connection whose session owns an ephemeral, which an earlier
         connection may have created. A client without a lease must not find that znode."""
         if client.session_state == states.CUT_OFF and self.owns_ephemerals(client.session):
             self._drop(client, "the session owns an ephemeral znode and has no lease")
 
     def _spare_session(self, client: ClientConnection) -> None:
-        """Ask the peer to revive this session if its client returns within its timeout.
+        """Ask the peer to revive the session if it expires and its client returns within its
+        timeout.
 
         The partition may end before the client has reconnected. A session that takes a lock on
-        another member expires later than one timeout after it was heard here."""
+        another member expires later than one timeout after it was last heard here.
+        """
         if self._to_peer.peer is not None:
             self._to_peer.peer.send(
                 SpareMessage(client.session, client.heard_at + client.timeout_ms / 1000)
@@ -338,8 +332,8 @@ class Resumption:
     # -- the next role -------------------------------------------------------------------------
 
     def begin(self, term: TermMessage | None) -> None:
-        """Claim the kept sessions in a new role, before any of its transactions is applied. `term`
-        is None in read-only mode, which closes the kept connections."""
+        """Ask a new role to take over the waiting sessions, before any of its transactions is
+        applied. `term` is None in read-only mode, which closes the waiting connections."""
         self.term = self._last_term = term
         if term is None:
             self._close(list(self.kept))
@@ -351,9 +345,8 @@ class Resumption:
         self._claim()
 
     def jumped(self, *, back: bool) -> None:
-        """Close the kept connections that are affected by a change of the tree without
-        transactions: their writes in doubt have no known result. If the tree went `back`, close all
-        of them."""
+        """Handle a catch-up that skipped transactions: close the waiting connections with writes of
+        unknown outcome. If the tree went `back` to an earlier zxid, close all waiting ones."""
         for client, kept in list(self.kept.items()):
             if back:
                 self._drop(client, "the client has seen a later zxid")
@@ -372,7 +365,7 @@ class Resumption:
         self._unclaimed.append(client)
 
     def _claim(self) -> None:
-        """Ask the peer for the sessions of connections that are not LIVE."""
+        """Ask the peer's new role to take over the sessions that wait or read stale data."""
         clients, self._unclaimed = self._unclaimed, []
         term, peer, now = self.term, self._to_peer.peer, monotonic()
         if term is None or peer is None:
@@ -402,8 +395,8 @@ class Resumption:
     def addressed(
         self, txn: tuple[Any, ...], answer: Callable[[tuple[Any, ...]], None]
     ) -> tuple[Any, ...]:
-        """Return the transaction, addressed to the request of a kept connection that it answers, if
-        any. Call `answer` for each sync before that request."""
+        """Return `txn`, readdressed to the request from before the election that it answers, if
+        any. Call `answer` for each sync that precedes that request."""
         session, cxid, _, _, kind = HEADER.unpack_from(txn[BODY])
         client = self._clients.sessions.get(session)
         kept = None if client is None else self.kept.get(client)
@@ -429,8 +422,8 @@ class Resumption:
         return addressed
 
     def claimed(self, tag: int, results: list[int]) -> None:
-        """Resume or close the connections of a CLAIM. By now all transactions of earlier roles are
-        applied."""
+        """Resume or close connections, given the peer's `results` of taking over their sessions.
+        All transactions of earlier roles are applied by now."""
         term, claim = self.term, self._claims.pop(tag, None)
         if term is None or claim is None:
             return
@@ -455,7 +448,7 @@ class Resumption:
             self._log.info("role.resumed", connections=resumed, waited_ms=waited_ms)
 
     def _obstacle(self, client: ClientConnection, term: TermMessage, result: int) -> str:
-        """Return why a claimed connection cannot be resumed, or "" if it can."""
+        """Return why a connection cannot continue in the new role `term`, or "" if it can."""
         kept = self.kept[client]
         if result < 0:
             return "session moved or expired"
@@ -467,8 +460,7 @@ class Resumption:
         return "a write may still be applied" if kept.writes_in_doubt and not fenced else ""
 
     def _is_present(self, client: ClientConnection, now: float) -> bool:
-        """Return whether the client still uses its connection. The kernel knows about the end of a
-        connection that is not being read."""
+        """Return whether the client still uses its connection, by TCP's state and its timeout."""
         retransmitting = False
         if not client.trusted:
             info = _tcp_info(client)

@@ -1,7 +1,4 @@
-"""A front-end's requests to the peer: batching, the request throttle, and the number in flight.
-
-The requests of one iteration of the event loop leave in one REQUESTS message, in their order.
-"""
+"""A front-end's requests to the peer: throttled, counted, and batched per event loop iteration."""
 
 from __future__ import annotations
 
@@ -19,7 +16,7 @@ from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 
 monotonic: Final = time.monotonic
 SEND_AT: Final = 32
-"""A batch of this many requests is sent at once, so that the peer works while more are read."""
+"""The number of requests at which a batch is sent early, so that the peer works meanwhile."""
 
 
 class ToPeer:
@@ -31,16 +28,16 @@ class ToPeer:
         self.peer: Outbox | None = None
         """The outbox to the present launch of the peer; None before the peer's first launch."""
         self.in_flight = 0
-        """The requests that were sent or wait for a role, and are neither answered nor applied."""
+        """The number of unanswered requests that were sent to the peer or wait for a new role."""
         self.throttle = Throttle(config, metrics)
         self._config = config
         self._launch = launch
         self._loop = loop
         self._batch: list[RequestItem] = []
         self._opening: set[int] = set()
-        """The numbers of the connections, also of closed ones, whose new session is in flight."""
+        """The numbers of the connections, open or closed, whose createSession is unanswered."""
         self._has_timer = False
-        """Whether a timer will check the throttle's queue, even if no request is answered."""
+        """Whether a timer is set to check the request throttle's queue."""
 
     def configure(self, config: Config) -> None:
         self.throttle.configure(config)
@@ -50,7 +47,7 @@ class ToPeer:
     # -- sending -------------------------------------------------------------------------------
 
     def ask(self, client: ClientConnection, xid: int, op: int, payload: Any) -> None:
-        """Send NEW_SESSION, REATTACH, IDENTITIES or GONE, behind all earlier requests."""
+        """Send the peer a NEW_SESSION, REATTACH, IDENTITIES or GONE, behind earlier requests."""
         if self.throttle.limit and self._throttles(client, xid, op, payload):
             return
         if op == NEW_SESSION:
@@ -58,7 +55,7 @@ class ToPeer:
         self._add(client, xid, op, payload, 0.0)
 
     def send_write(self, client: ClientConnection, xid: int, op: int, body: bytes) -> None:
-        """Send a write or a sync that the `WriteQueue` has let pass."""
+        """Send a write or a sync to the peer, or queue it in the request throttle."""
         if self.throttle.limit and self._throttles(client, xid, op, body):
             return
         self.in_flight += 1
@@ -69,8 +66,9 @@ class ToPeer:
     def _add(
         self, client: ClientConnection, xid: int, op: int, payload: Any, throttled_at: float
     ) -> None:
-        """Add a request to the batch. With throttled_op_wait_time, a request that has waited since
-        `throttled_at` is sent alone with that time, so that the peer can judge the wait."""
+        """Add a request to the next batch for the peer. If throttled_op_wait_time is set, a request
+        throttled since `throttled_at` is sent alone with that time, for the peer to judge the
+        wait."""
         if op == NEW_SESSION:
             self._opening.add(client.number)
         item = (client.number, xid, op, payload)
@@ -102,12 +100,12 @@ class ToPeer:
         return self.in_flight + len(self.throttle.queue)
 
     def add_in_flight(self, count: int) -> None:
-        """Count requests that wait for a role as in flight, or with a negative count no longer."""
+        """Adjust `in_flight` by `count`, for requests that begin or cease to await a new role."""
         self.in_flight = max(self.in_flight + count, 0)
 
     def count_answer(self, number: int, ends_request: bool) -> None:
-        """Count a transaction or an answer for the connection `number`. Any answer ends a request
-        for a new session, because a local session has no transaction."""
+        """Decrement `in_flight` for an answer to connection `number`, if it `ends_request`. Any
+        answer ends a createSession, because a local session has no transaction."""
         if self._opening and number in self._opening:
             self._opening.discard(number)
             ends_request = True
@@ -123,7 +121,7 @@ class ToPeer:
     # -- the throttle --------------------------------------------------------------------------
 
     def _throttles(self, client: ClientConnection, xid: int, op: int, payload: Any) -> bool:
-        """Put a request into the throttle's queue if it must wait. Return whether it must."""
+        """Queue a request if the request throttle delays it. Return whether it was queued."""
         if not self.throttle.holds(client, xid, op, payload, self.in_flight):
             return False
         if not self._has_timer:

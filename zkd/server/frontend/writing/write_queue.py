@@ -37,19 +37,19 @@ HEADER_BYTES: Final = 8
 LARGE_MULTI: Final = 4 << 10
 """The minimum size of a large multi, in bytes."""
 MULTIS_PERCENT: Final = 75
-"""Large multis wait when unflushed changes take this share of the front-end's part of
-`cache.bytes`. Other writes wait when the changes take all of it."""
+"""The percentage of a front-end's share of `cache.bytes` at which changes not yet in the tree file
+make large multis wait. Other writes wait at 100."""
 MULTIS_BYTES: Final = 64 << 10
-"""A connection's large multis do not wait for each other up to this total size."""
+"""The total bytes of large multis that one connection may have in flight without waiting."""
 MULTIS_UNANSWERED: Final = 3
-"""The maximum number of unanswered large multis of one connection, above MULTIS_BYTES."""
+"""A connection's maximum number of unanswered large multis, once they exceed MULTIS_BYTES."""
 BULKY: Final = 8 << 10
-"""The minimum size of a bulky write, in bytes."""
+"""The size in bytes from which a write is bulky: subject to the limits on bytes in flight."""
 BULKY_BYTES: Final = 2 << 20
-"""The limit on a server's bulky writes in flight. Each process of each member holds copies."""
+"""The maximum bytes of large writes in flight per server. Every member's processes hold copies."""
 BULKY_SHARE: Final = 4
-"""Bulky writes wait while unflushed changes take a fourth of `cache.bytes`: one flush that is
-running, and the next. The storage process holds their data too, and the peer does not count it."""
+"""Large writes wait while changes not yet in the tree file take 1/BULKY_SHARE of `cache.bytes`.
+That allows a running flush and the next; storage holds their data too, uncounted by the peer."""
 
 
 class QueuedWrite:
@@ -62,20 +62,20 @@ class QueuedWrite:
 
 
 class BulkyBudget:
-    """Limits the bytes of bulky writes that are in flight, or are not yet in the tree on disk."""
+    """Limits the bytes of large writes that are in flight, or are not yet in the tree file."""
 
     def __init__(self, in_flight_max: int, unflushed_max: int) -> None:
         self._in_flight_max = in_flight_max
         self._unflushed_max = unflushed_max
         self._sent = 0
-        """The number of all writes that were sent, bulky or not."""
+        """The number of writes of any size that have been sent to the peer."""
         self._writes: deque[tuple[int, int]] = deque()
-        """For each bulky write that may be in flight: its number in `_sent`, and its size."""
+        """For each large write that may be in flight: its position among all sent, and size."""
         self._in_flight = 0
         self._one_may_pass = False
 
     def count(self, size: int) -> None:
-        """Count a write of any size that is being sent."""
+        """Count a write of `size` bytes that is being sent to the peer, whether large or not."""
         self._sent += 1
         if size >= BULKY:
             self._writes.append((self._sent, size))
@@ -83,12 +83,11 @@ class BulkyBudget:
             self._one_may_pass = False
 
     def let_one_pass(self) -> None:
-        """Exempt the next bulky write from the limit on unflushed bytes, which smaller writes can
-        keep exceeded."""
+        """Exempt one large write from the limit on unflushed bytes, lest small writes starve it."""
         self._one_may_pass = True
 
     def is_exhausted(self, outstanding: int, unflushed_bytes: int) -> bool:
-        """Return whether a bulky write must wait, while `outstanding` requests are unanswered."""
+        """Return whether a large write must wait, while `outstanding` requests are unanswered."""
         writes = self._writes
         while writes and writes[0][0] <= self._sent - outstanding:  # answers come in order
             self._in_flight -= writes.popleft()[1]
@@ -98,15 +97,12 @@ class BulkyBudget:
 
 
 class LargeMultis:
-    """Limits the large multis that each connection has at the peer.
-
-    A multi of a thousand operations takes the peer ten milliseconds. With this limit, the write of
-    another client waits for one such multi, and not for all that an importing client sends ahead.
-    """
+    """Limits the large multis that each connection has at the peer, so that other clients' writes
+    wait for only one. A multi of a thousand operations takes the peer ten milliseconds."""
 
     def __init__(self, launch: int, at_peer_max: int) -> None:
         self.validated: dict[int, set[int]] = {}
-        """By connection number: the xids of the multis whose transactions the peer has sent."""
+        """By connection number, the xids of unanswered multis that the peer has validated."""
         self._launch = launch
         self._at_peer_max = at_peer_max
 
@@ -126,7 +122,7 @@ class LargeMultis:
         return at_peer < self._at_peer_max and len(sent) < MULTIS_UNANSWERED
 
     def note_txns(self, txns: list[tuple[Any, ...]]) -> None:
-        """Note the multis among transactions that the peer has sent."""
+        """Record in `validated` this front-end's multis among the peer's transactions `txns`."""
         if not self.validated:
             return
         for txn in txns:
@@ -153,9 +149,9 @@ class WriteQueue:
         self.in_flight_max = 1
         """This front-end's share of globalOutstandingLimit."""
         self.outlasts_roles = False
-        """Whether connections may wait for the next role, so that writes may be sent again."""
+        """Whether connections may stay open through an election, so that writes may be resent."""
         self.paused: set[ClientConnection] = set()
-        """The connections that are paused for the reason WRITES_WAIT."""
+        """The connections that are not read because of a queued write or too many requests."""
         self.large = LargeRequestBudget(config)
         # A member's peer sends only committed transactions, and would be idle until the commit.
         self.multis = LargeMultis(launch, 2 if config.distributed else 1)
@@ -166,11 +162,11 @@ class WriteQueue:
         self._queued: dict[ClientConnection, deque[QueuedWrite]] = {}
         """The unsent writes of each connection. The connection whose turn is next comes first."""
         self._had_last_write: set[ClientConnection] = set()
-        """The connections that have sent their one write since memory became full."""
+        """The connections that have sent the one write that is allowed while memory is full."""
         self._bytes_without_role = 0
-        """The size of the writes that have arrived since connections began to wait for a role."""
+        """The bytes of the writes that have arrived since connections began to wait for a role."""
         self._large_above = 1 << 62
-        """Requests with more bytes than this are charged to the budget `large`."""
+        """The size in bytes above which a request counts against the limit on large requests."""
         self._default_acls: DefaultAcls | None = None
         self._frame_max: int = config.jute_maxbuffer
         self._grant = grant
@@ -255,7 +251,7 @@ class WriteQueue:
     # -- which writes wait ---------------------------------------------------------------------
 
     def _must_wait(self, client: ClientConnection, xid: int, op: int, body: bytes) -> bool:
-        """Decide whether a new write is queued, and count the wait."""
+        """Return whether a new write must be queued instead of sent, and update the wait metric."""
         if client in self._queued:
             return True
         if _is_large_multi(op, body) and not self._multi_has_room(client, 1, body):
@@ -279,12 +275,12 @@ class WriteQueue:
         return outstanding > self.in_flight_max and client.pending[0].xid != xid
 
     def _is_memory_full(self) -> bool:
-        """Return whether this front-end or the peer holds too many unflushed changes."""
+        """Return whether this front-end or the peer holds too many changes not in the tree file."""
         replica = self._replica
         return self._grant.writes == HOLD or replica.pinned_bytes > replica.cache_bytes
 
     def _multi_has_room(self, client: ClientConnection, unsent: int, body: bytes) -> bool:
-        """Return whether a large multi may be sent. It leaves memory for the writes of others."""
+        """Return whether a large multi may be sent now and still leave memory for other writes."""
         replica = self._replica
         return (
             self._grant.writes not in (HOLD, HOLD_MULTIS)
@@ -304,7 +300,7 @@ class WriteQueue:
 
     def pause_if_overloaded(self, client: ClientConnection) -> None:
         """Stop reading a connection while too many requests are outstanding. A connection with a
-        single request is spared: its next request would wait for all that others have sent."""
+        single request is exempt: its next request would wait for all that others have sent."""
         limit, pending = self.in_flight_max, len(client.pending)
         if pending > 1 and (self._to_peer.outstanding() > limit or pending > limit):
             self._metrics.throttle_waits.value += 1
@@ -362,7 +358,7 @@ class WriteQueue:
     # -- from one role to the next (resumption.py) ---------------------------------------------
 
     def forget_unsent(self) -> None:
-        """Drop all requests that have not been sent to the peer. They stay pending."""
+        """Drop the requests not yet sent to the peer. Their connections keep them as pending."""
         self._to_peer.forget_unsent()
         self._queued.clear()
 
@@ -370,7 +366,7 @@ class WriteQueue:
         self._bytes_without_role = 0
 
     def send_again(self, client: ClientConnection) -> None:
-        """Send the forwarded requests of a connection that has waited for the present role."""
+        """Resend to the peer the unanswered writes and syncs of a connection after an election."""
         queue: deque[QueuedWrite] = deque()
         for request in client.forwarded():
             assert request.body is not None
