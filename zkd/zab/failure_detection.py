@@ -1,10 +1,8 @@
 """Early detection of a leader, or of followers, that have stopped answering.
 
-Apache ZooKeeper waits for syncLimit or initLimit. Servers that run zkd exchange heartbeats while
-they serve (`heartbeats.py`), and two kinds of `Doubt` messages on the election port, where no data
-delays them. No safety depends on either, because a server may leave its role at any time.
-
-The rules and their reasons: docs/development/zab.md, "A silent leader" and "The roll call".
+Apache ZooKeeper waits for syncLimit or initLimit. zkd also sends heartbeats, and liveness queries
+(`Doubt`) on the election port, where no data delays them. Safety depends on neither, because a
+server may leave its role at any time. See docs/development/zab.md, "A silent leader".
 """
 
 from __future__ import annotations
@@ -24,20 +22,20 @@ from zkd.zab.zxid import is_new_epoch
 
 REASON: Final = "a quorum of voters does not hear the leader"
 DOUBLINGS: Final = 6
-"""The maximum number of times that the roll call's minimum timeout doubles, up to syncLimit."""
+"""The limit on how often the minimum timeout of a liveness check doubles, up to syncLimit."""
 
 
 class Called:
-    """The answers of one server to the roll call of the present role."""
+    """One server's answers to this server's liveness checks (CALL) in the present role."""
 
     def __init__(self, silence: Heartbeats, now_ms: int) -> None:
         self.silence = silence
         """The measurement of the server's silence, in which each answer counts as a heartbeat."""
         self.answered = False
         self.absent = False
-        """The server has answered ABSENT to all calls of half a timeout."""
+        """The server has denied for half a timeout that it shares this server's leader."""
         self._since_ms = now_ms
-        """The time of the last answered call. Answers to earlier calls are ignored."""
+        """When the last answered CALL was sent. Answers to earlier CALLs are ignored."""
         self._absent_ms: int | None = None
 
     def present(self, now_ms: int) -> None:
@@ -45,8 +43,8 @@ class Called:
         self.answered, self.absent, self._absent_ms = True, False, None
 
     def take(self, answer: Doubt, now_ms: int, span_ms: int) -> None:
-        """Take PRESENT or ABSENT. The server is absent once it has denied the calls of `span_ms`.
-        The times of the calls count, so the delay of the line does not matter."""
+        """Record a PRESENT or ABSENT answer. The server becomes `absent` after `span_ms` of ABSENT
+        answers, measured by when the CALLs were sent, so that network delay does not matter."""
         if not self._since_ms <= answer.asked_ms <= now_ms:
             return
         self._since_ms = answer.asked_ms
@@ -61,19 +59,19 @@ class Called:
 
 
 class RollCall:
-    """Signs of life between a leader and its learners while they have no heartbeats.
+    """Liveness checks between a leader and its learners while they exchange no heartbeats.
 
-    With each tick, a role sends CALL to the servers that it needs and whose heartbeats are missing.
-    The answer is PRESENT if the called server has the caller's leader, and otherwise ABSENT. A slow
-    disk or a long transfer does not delay it. Only servers whose notifications announce the roll
-    call are called. Writes to `state.out`."""
+    On each timer tick, a server sends CALL to the servers that its role needs, if they support it.
+    The answer is PRESENT if both servers have the same leader, and otherwise ABSENT. A slow disk or
+    a long transfer does not delay the answer. Outputs go to `state.out`.
+    """
 
     def __init__(self, state: PeerState, election: Election) -> None:
         self._state = state
         self._election = election
         self._called: dict[int, Called] = {}
         self._heard_ms = 0
-        """The learner's `heard_ms` at the last tick."""
+        """When this learner had last received data from its leader, as of the last `tick`."""
         self._failures = 0
         """The number of consecutive roles that have ended with a silent or absent server."""
 
@@ -84,14 +82,14 @@ class RollCall:
         return min(settings.heartbeat_timeout_ms << doublings, settings.sync_ms)
 
     def role_over(self, *, silent: bool) -> None:
-        """Forget the calls of the role that has ended. If roles keep ending like this, the servers
-        may merely be slow, so the timeout grows. `silent`: the role's leader was overdue."""
+        """Reset the checks at the end of a role. Repeated failures lengthen the timeout, because
+        the servers may merely be slow. `silent`: the role's leader had stopped answering."""
         if silent or any(called.absent for called in self._called.values()):
             self._failures += 1
         self._called = {}
 
     def tick(self, role: Leader | Learner) -> None:
-        """Send the calls, and perhaps end the role. Call this after the role's own tick."""
+        """Send the liveness checks, and end `role` if they fail. Call this after `role.tick`."""
         if not self._state.settings.heartbeat_timeout_ms or role.over is not None:
             return
         for called in self._called.values():
@@ -136,8 +134,7 @@ class RollCall:
             self._called = {}
 
     def silence(self) -> Heartbeats | None:
-        """The measurement of the leader's silence if its answers to this learner are overdue; else
-        None."""
+        """The timer of the leader's silence if its answers to CALL are overdue; otherwise None."""
         for called in self._called.values():
             if called.silence.overdue(self._state.now_ms):
                 return called.silence
@@ -146,7 +143,7 @@ class RollCall:
     # ---- a leader
 
     def _call_voters(self, role: Leader) -> None:
-        """Call the voters, and end the role if only the absent voters would complete its quorum."""
+        """Send CALL to the voters; step down if a quorum needs voters that follow no longer."""
         state, stated, now_ms = self._state, self._election.identities, self._state.now_ms
         handlers = {handler.sid: handler for handler in role.handlers.values()}
         awaits_all = role.phase is LeaderPhase.DISCOVERY
@@ -187,7 +184,8 @@ class RollCall:
     def received(
         self, sid: int, doubt: Doubt, role: Leader | Learner | None, appointed: int | None
     ) -> None:
-        """Take CALL or an answer. `appointed`: the next leader, if the last one has named it."""
+        """Answer a liveness check (CALL) of server `sid`, or record its answer. `appointed`: the
+        successor that the last leader has named, if any."""
         state = self._state
         if doubt.kind == CALL:
             kind = self._answer(sid, doubt, role, appointed)
@@ -199,8 +197,8 @@ class RollCall:
     def _answer(
         self, sid: int, call: Doubt, role: Leader | Learner | None, appointed: int | None
     ) -> int | None:
-        """The answer to a CALL: PRESENT or ABSENT. None if this server could not help to elect
-        another leader."""
+        """Answer a liveness check: PRESENT if this server has or expects the caller's leader, else
+        ABSENT. None in place of ABSENT if this server has no role and cannot vote."""
         election = self._election
         if isinstance(role, Leader):
             broken = call.epoch and sid in role.learners.departed  # only this end has got a reset
@@ -213,16 +211,14 @@ class RollCall:
 
 
 class Suspicion:
-    """The agreement of the voters that a leader is silent; writes to `state.out`.
+    """The protocol by which the voters agree that a leader is silent. Outputs go to `state.out`.
 
-    A learner leaves before syncLimit only if a quorum of voters does not hear the leader. While the
-    leader's heartbeats are overdue, the learner keeps its role and sends QUESTION to the voters
-    with each tick. Until heartbeats begin, the answers to the roll call replace them. Before
-    LEADERINFO the learner's epoch is 0.
-
-    A voter answers SILENT if it does not hear that leader either, OVER if it serves in a later
-    epoch, and otherwise nothing. A voter that learns of the end of its epoch repeats OVER to all
-    members, once. Only servers that have stated an identity get these messages."""
+    A learner leaves before syncLimit only if a quorum does not hear the leader. While the leader's
+    heartbeats or answers to CALL are overdue, the learner keeps its role and repeats QUESTION to
+    the voters, with epoch 0 before LEADERINFO. A voter answers SILENT if it does not hear that
+    leader either, and OVER if it serves in a later epoch. A voter that learns of the end of its
+    epoch sends OVER to all members, once. Only servers that run zkd get these messages.
+    """
 
     def __init__(
         self,
@@ -231,7 +227,7 @@ class Suspicion:
         roll_call: RollCall,
         notify: Callable[[int], None],
     ) -> None:
-        """`notify` sends a server this server's notification, which states its identity."""
+        """`notify(sid)` sends `sid` this server's notification, which has its ensemble ID."""
         self._state = state
         self._election = election
         self._roll_call = roll_call
@@ -239,7 +235,7 @@ class Suspicion:
         self._since_ms: int | None = None
         """When this server began to suspect its leader; None if it does not."""
         self._agreed: dict[int, int] = {}
-        """The voters that have answered SILENT, each with the time of the question."""
+        """The voters that do not hear the leader either, each with the time when it was asked."""
         self._announced = 0
         """The last epoch whose end this server has announced since it began to serve."""
 
@@ -249,8 +245,8 @@ class Suspicion:
         self._announced = 0
 
     def tick(self, role: Leader | Learner | None) -> None:
-        """Question the voters, or end a cut-off leader's role. Call this after the role's own
-        tick."""
+        """Ask the voters about a silent leader, or end the role of a leader that hears no quorum.
+        Call this after `role.tick`."""
         state = self._state
         if isinstance(role, Leader) and role.over is None and role.broadcast.is_cut_off():
             self._end(role, state.sid, "a quorum of voters has stopped sending heartbeats")
@@ -267,20 +263,20 @@ class Suspicion:
             self._since_ms = None
 
     def _silence(self, role: Learner) -> Heartbeats | None:
-        """The measurement by which the leader is overdue; None if the leader is heard."""
+        """The timer of the leader's silence if the leader is overdue; otherwise None."""
         if role.heartbeats is None:
             return self._roll_call.silence() if role.over is None else None
         return role.heartbeats if role.suspects() else None
 
     def _introduce(self) -> None:
-        """State this server's identity to the voters. A reconfiguration adds members without an
-        election, so they may not know each other's identities."""
+        """Send this server's ensemble ID to the voters. Members that a reconfiguration has added
+        without an election may not know each other's IDs."""
         if not is_new_epoch(self._state.last_seen.version):
             for sid in sorted(self._election.electorate.voters - {self._state.sid}):
                 self._notify(sid)
 
     def received(self, sid: int, doubt: Doubt, role: Leader | Learner | None, serves: bool) -> None:
-        """Take a message of another server. `serves`: this server serves in `role`."""
+        """Handle QUESTION, SILENT or OVER from `sid`. `serves`: this server serves in `role`."""
         if not self._state.settings.heartbeat_timeout_ms or not self._runs_zkd(sid):
             return
         if doubt.kind == QUESTION:
@@ -311,8 +307,8 @@ class Suspicion:
             self._send((sid,), Doubt(OVER, doubt.leader, doubt.epoch, doubt.asked_ms))
 
     def _count(self, sid: int, asked_ms: int, role: Learner) -> None:
-        """Count a SILENT, and leave if a quorum agrees. An answer counts for one timeout, and only
-        during the silence in which it was asked for."""
+        """Record that voter `sid` does not hear the leader either, and leave if a quorum agrees. An
+        answer counts for one heartbeat timeout, and only while the same silence lasts."""
         state, since_ms, silence = self._state, self._since_ms, self._silence(role)
         if since_ms is None or not since_ms <= asked_ms <= state.now_ms or silence is None:
             return
@@ -329,8 +325,8 @@ class Suspicion:
         role.abandon(reason)
 
     def _announce(self, leader: int, epoch: int) -> None:
-        """Send OVER to all members, once for each epoch. It precedes this server's first vote, so
-        the others do not ignore that vote."""
+        """Announce the end of `epoch` to all members (OVER), once. The message precedes this
+        server's first vote, so that the others do not ignore that vote."""
         election = self._election
         if epoch not in (0, self._announced) and self._state.sid in election.electorate.voters:
             self._announced = epoch

@@ -1,4 +1,4 @@
-"""The errors of the core, by the party at fault."""
+"""The exceptions of the Zab state machine, by the party at fault."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ class PeerFault(Exception):
 
 
 class DriverFault(AssertionError):
-    """The driver has violated its duties (docs/development/zab.md). The process must end."""
+    """The caller of the Zab state machine has broken its contract. The process must end."""
 
 
 class Diverged(PeerFault):
-    """The leader's history cannot continue this server's data. The core halts (`Halt`)."""
+    """The leader's history conflicts with this server's data. The state machine stops (`Halt`)."""

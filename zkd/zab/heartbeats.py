@@ -1,14 +1,10 @@
 """Heartbeats between a leader and one learner, and their adaptive timeout.
 
-    timeout = max(the configured minimum, MARGIN x the longest recent gap or round trip)
-    timeout <= syncLimit
+    timeout = min(syncLimit, max(configured minimum, MARGIN x longest recent silence or round trip))
 
-Both ends send BEAT on the side connection, each by its own clock. Its zxid is the sender's time.
-Its data are the other end's last time plus the time since it arrived, which gives the round trip,
-and whether the sender is busy. Any other packet also ends a silence.
-
-The times here count only while this process runs: a tick that comes late adds one period.
-The rules and their reasons: docs/development/zab.md, "A silent leader".
+Both ends send BEAT on their second (side) connection, with the sender's time as its zxid and an
+echo of the other end's time, which gives the round trip. Any other packet also ends a silence. A
+pause of this process counts as at most one period. See docs/development/zab.md, "A silent leader".
 """
 
 from __future__ import annotations
@@ -22,30 +18,28 @@ from zkd.zab.settings import ZabSettings
 MARGIN: Final = 4
 """The timeout as a multiple of the longest recent gap or round trip."""
 REMEMBERED_MS: Final = 30_000
-"""The length of a window of measurements. A measurement counts in its window and in the next
-one."""
+"""The length in ms of a window of measured delays. The last two windows set the timeout."""
 TIME_MAX: Final = 1 << 61
-"""The limit for the time in a BEAT. A later time might overflow a long when it is echoed."""
+"""The upper limit in ms for the time in a heartbeat, so that its echo cannot overflow a long."""
 OPENING: Final[Packet] = (Kind.BEAT, 0, None, None)
 """The packet by which a learner asks for heartbeats. A leader without heartbeats ignores it."""
 
 
 class Heartbeats:
-    """One end of the heartbeats: it measures the other end's silence, and makes the BEAT
-    packets."""
+    """One end of a heartbeat exchange: builds BEAT packets and times the other end's silence."""
 
     def __init__(self, settings: ZabSettings, now_ms: int) -> None:
         self._settings = settings
         self._period_ms = settings.period_ms
         self._ticked_ms = now_ms
         self._ran_ms = 0
-        """The running time at the last tick."""
+        """The time for which this process had run at the last `tick`, excluding pauses."""
         self._heard_ms = 0
         self._longest_ms = self._earlier_ms = self._period_ms
-        """The longest gap or round trip of this window, and of the window before."""
+        """The longest silence or round trip in this measuring window, and in the last one."""
         self._window_ms = REMEMBERED_MS
         self._offset_ms: int | None = None
-        """The other end's last time, minus `now_ms` at its arrival."""
+        """The time in the other end's last heartbeat, minus the local time of its arrival."""
         self.busy = False
         """The other end has announced long work, so its silence is not suspicious."""
 
@@ -59,7 +53,6 @@ class Heartbeats:
             self._earlier_ms, self._longest_ms = self._longest_ms, self._period_ms
 
     def packet(self, now_ms: int, *, busy: bool = False) -> Packet:
-        """The next BEAT for the other end."""
         echo_ms = -1 if self._offset_ms is None else now_ms + self._offset_ms
         return (Kind.BEAT, self._running_ms(now_ms), beat(echo_ms, busy), None)
 
@@ -70,7 +63,7 @@ class Heartbeats:
         self._heard_ms = running_ms
 
     def received(self, packet: Packet, now_ms: int) -> None:
-        """Take a BEAT. Raises Malformed."""
+        """Record a heartbeat (BEAT) and its round-trip time. Raises Malformed."""
         self.heard(now_ms)
         _, sent_ms, data, _ = packet
         if data is None:
@@ -83,8 +76,8 @@ class Heartbeats:
         self._offset_ms, self.busy = sent_ms - now_ms, busy
 
     def _measured(self, took_ms: int) -> None:
-        """Record a gap or a round trip. One measurement at most doubles the timeout, because an
-        outage says little about the line."""
+        """Adapt the heartbeat timeout to a measured silence or round trip. One measurement at most
+        doubles the timeout, because an outage says little about the normal delay."""
         if took_ms > self._longest_ms and not self.busy:
             self._longest_ms = max(self._longest_ms, min(took_ms, 2 * self.timeout_ms // MARGIN))
 
@@ -96,9 +89,9 @@ class Heartbeats:
         return min(max(settings.heartbeat_timeout_ms, measured_ms), settings.sync_ms)
 
     def silent_ms(self, now_ms: int) -> int:
-        """The running time since data last arrived from the other end."""
+        """The time since data last arrived from the other end, excluding this process's pauses."""
         return self._running_ms(now_ms) - self._heard_ms
 
     def overdue(self, now_ms: int, timeouts: int = 1) -> bool:
-        """Whether the other end has been silent for this many timeouts, without announcing it."""
+        """Whether the other end has been silent for `timeouts` timeouts without being `busy`."""
         return not self.busy and self.silent_ms(now_ms) >= timeouts * self.timeout_ms

@@ -45,7 +45,7 @@ class LoggedHistory(Protocol):
 
 
 class Positions:
-    """The four positions of one server's log."""
+    """A log's last zxids: received, durable, committed, and visible to clients (`delivered`)."""
 
     __slots__ = ("committed", "delivered", "logged", "received")
 
@@ -83,7 +83,7 @@ class Positions:
         self.received = self.logged = self.committed = self.delivered = zxid
 
     def deliver(self) -> bool:
-        """Bring `delivered` up to date; True if it moved."""
+        """Advance `delivered` to the last zxid that is committed and durable; True if it moved."""
         upto = min(self.committed, self.logged)
         if upto <= self.delivered:
             return False

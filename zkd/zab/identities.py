@@ -1,11 +1,9 @@
-"""How the servers of an ensemble agree on its identity, and keep other ensembles out.
+"""How the servers of an ensemble agree on an ensemble ID, and keep other ensembles out.
 
-    a leader proposes the best ID that a quorum holds, or a new ID, and marks it with its epoch
-    an ID is settled when a quorum of servers that know identities has stored it in that epoch
-    so every later leader finds a settled ID, and an ensemble has only one
-
-Apache ZooKeeper servers and earlier releases state no identity, and are never excluded. Under
-such a leader the other servers agree on a provisional ID by their notifications.
+A leader proposes the best ID that a quorum holds, or a new ID, stamped with its epoch. The ID is
+final (*settled*) once a quorum has stored it in that epoch, so every later leader finds it. Apache
+ZooKeeper and earlier releases send no ID, and are never excluded. Under such a leader the other
+servers agree on a provisional ID through their notifications.
 """
 
 from __future__ import annotations
@@ -22,9 +20,9 @@ from zkd.zab.quorum import Verifier
 from zkd.zab.zxid import LOWEST
 
 NO_SHARED_ZXID: Final = -1
-"""The zxid of IDENTITY if the leader's log does not reach back to the end of the learner's log."""
+"""The zxid in an IDENTITY packet if the leader's log begins after the learner's log ends."""
 ADOPTED_ID: Final = -2
-"""The same as NO_SHARED_ZXID, from a leader that has taken its ID from a learner."""
+"""Replaces NO_SHARED_ZXID (the logs do not overlap) if the leader took its ID from a learner."""
 
 _MARK: Final = "#ensemble "
 _ROLL_CALL: Final = "roll_call"
@@ -32,15 +30,14 @@ _NONE: Final = EnsembleIdentity()
 
 
 def best(identities: Iterable[EnsembleIdentity]) -> EnsembleIdentity:
-    """The identity of the highest `rank`, with the highest floor of all. The identities must not
-    exclude each other."""
+    """The ensemble identity that ranks highest, with the highest `floor` (epoch bound) of all. The
+    identities must not belong to different ensembles."""
     candidates = list(identities)
     return replace(max(candidates, key=rank), floor=max(identity.floor for identity in candidates))
 
 
 def rank(identity: EnsembleIdentity) -> tuple[bool, int, str, int]:
-    """The sort key of identities: a settled ID wins, then the ID that the latest leader
-    proposed."""
+    """The sort key of ensemble IDs: a final (`settled`) ID wins, then the latest leader's ID."""
     return identity.settled, identity.epoch, identity.id, identity.floor
 
 
@@ -50,23 +47,22 @@ class StatedIdentities:
     def __init__(self) -> None:
         self._said: dict[int, Notification] = {}
         self._outnumbered = False
-        """`exclude` has seen a quorum of another ensemble, and strangers are still present."""
+        """A quorum of another ensemble has been seen, and some of its servers are still known."""
 
     def hear(self, sid: int, said: Notification) -> None:
         self._said[sid] = said
 
     def keep(self, sids: frozenset[int]) -> None:
-        """Forget all servers except `sids`: any host that reaches the election port can state an
-        identity."""
+        """Forget all servers except `sids`, because any host can send a notification."""
         self._said = {sid: said for sid, said in self._said.items() if sid in sids}
 
     def of(self, sid: int) -> EnsembleIdentity | None:
-        """The identity of a server; None if it has stated none."""
+        """The ensemble identity in the last notification of server `sid`, if any."""
         said = self._said.get(sid)
         return None if said is None else said.identity
 
     def takes_calls(self, sid: int) -> bool:
-        """Whether a server has announced that it answers the roll call."""
+        """Whether server `sid` has announced that it answers liveness checks (CALL)."""
         said = self._said.get(sid)
         return said is not None and said.roll_call
 
@@ -80,20 +76,19 @@ class StatedIdentities:
         }
 
     def successor(self, own: EnsembleIdentity) -> int | None:
-        """A server of an ensemble that has replaced `own` by a recovery and has a leader; None if
-        no such server is known."""
+        """A server that has a leader, in an ensemble that a recovery made from `own`; or None."""
         for sid, theirs in self.strangers(own).items():
             if own.id in theirs.former and self._said[sid].state is not ServerState.LOOKING:
                 return sid
         return None
 
     def exclude(self, own: EnsembleIdentity, verifier: Verifier) -> bool:
-        """Whether this server's data is foreign to the ensemble, so that it must not vote.
+        """Whether this server's data belongs to another ensemble, so that it must not vote.
 
-        That is so if a `successor` has a leader. It is also so if a quorum that includes a
-        stranger, and no server with this server's settled ID, has had a leader. The second
-        condition lasts while any stranger is left, because servers that know no identities would
-        elect this server when that leader stops."""
+        True if a `successor` exists. Also true if a quorum has had a leader, and that quorum has a
+        server of another ensemble and no server with this server's final ID. That result lasts
+        while any such foreign server is known, because servers without IDs might elect this server.
+        """
         strangers = self.strangers(own)
         led: dict[tuple[int, int], set[int]] = {}
         for sid, said in self._said.items() if strangers else ():
@@ -121,7 +116,7 @@ class StatedIdentities:
         )
 
     def under(self, leader: int, own: EnsembleIdentity) -> dict[int, EnsembleIdentity]:
-        """The identities of the servers that follow or vote for `leader`, except strangers."""
+        """The ensemble identities of the servers that back `leader`, except foreign ensembles."""
         stated = {sid: said.identity for sid, said in self._said.items() if said.leader == leader}
         return {
             sid: theirs
@@ -131,12 +126,13 @@ class StatedIdentities:
 
 
 class Abstention:
-    """Abstention from elections by a server whose data seems to belong to another ensemble.
+    """Keeps a server out of elections while its data seems to belong to another ensemble.
 
-    If a server or its leader has no identity, one sign is left: the server's current epoch is above
-    the epoch of a leader with a quorum. Such a server would win the next election and replace the
-    data of the others. A deposed leader gives the same sign, but only briefly. So one refusal
-    counts for initLimit, and lasting refusals count until the server serves or restarts."""
+    Without ensemble IDs, the only sign is that the server's current epoch is above a leader's
+    epoch. The server would win the next election and replace the others' data. A deposed leader
+    gives the same sign, but briefly. So one refusal by a leader counts for initLimit, and lasting
+    refusals count until the server serves or restarts.
+    """
 
     def __init__(self, init_ms: int, sync_ms: int) -> None:
         self._lapse_ms = init_ms
@@ -157,7 +153,7 @@ class Abstention:
         return self._by is not None and (self._is_proven or now_ms < self._last_ms + self._lapse_ms)
 
     def end(self) -> None:
-        """Forget the refusals, because this server serves."""
+        """Let this server vote again, because it has begun to serve."""
         self._by = None
 
     @property
@@ -177,8 +173,8 @@ def read_identity(data: bytes | None) -> EnsembleIdentity:
 
 
 def before(config: str, identity: EnsembleIdentity | None, *, roll_call: bool = False) -> str:
-    """Put the sender's identity before the configuration of a notification, as a comment line.
-    Servers that know no identities skip the line, and release 1.0.0 skips `roll_call`."""
+    """Prefix a notification's configuration text with a comment line that has `identity`. Servers
+    without ensemble IDs skip the line, and release 1.0.0 skips `roll_call`."""
     if identity is None:
         return config
     fields = identity.fields() | ({_ROLL_CALL: True} if roll_call else {})
@@ -186,18 +182,18 @@ def before(config: str, identity: EnsembleIdentity | None, *, roll_call: bool = 
 
 
 def announces_roll_call(text: str) -> bool:
-    """Whether the sender of a configuration answers the roll call. `split` must accept `text`."""
+    """Whether a notification's valid configuration text announces support for liveness checks."""
     line = text.partition("\n")[0]
     return is_stated(line) and json.loads(line.removeprefix(_MARK)).get(_ROLL_CALL) is True
 
 
 def is_stated(text: str) -> bool:
-    """Whether the configuration of a notification begins with an identity."""
+    """Whether a notification's configuration text begins with an ensemble identity."""
     return text.startswith(_MARK)
 
 
 def split(text: str) -> tuple[str, EnsembleIdentity | None]:
-    """Separate the configuration and the identity that `before` has joined. Raises ValueError."""
+    """Split a notification's text into configuration and ensemble identity. Raises ValueError."""
     if not is_stated(text):
         return text, None
     line, _, config = text.partition("\n")

@@ -1,10 +1,8 @@
-"""The inputs from the driver to the core. Each goes through `QuorumPeer.step(input, now_ms)`.
+"""The inputs of the Zab state machine (`QuorumPeer.step`), from the driver that does its I/O.
 
-`conn` is a number that the driver gives to each quorum connection, incoming or outgoing, and never
-uses again. The core ignores inputs for a connection that it has closed, or that belonged to an
-earlier role, because they may have been under way.
-
-The classes that every write uses have their own `__init__`: a generated one is not compiled.
+`conn` is the driver's unique number for a quorum connection. Late inputs for a closed connection or
+an earlier role are ignored. The classes that every write uses have their own `__init__`, because a
+generated one is not compiled.
 """
 
 from __future__ import annotations
@@ -18,14 +16,12 @@ from zkd.base.jute.quorum import Packet
 from zkd.zab.electing.votes import Notification
 
 Txn = tuple[int, bytes]
-"""A zxid and the data of its PROPOSAL: TxnHeader, record and optional digest. A tuple, because it
-is made for every transaction."""
+"""A transaction: its zxid and the data of its PROPOSAL. A plain tuple, for speed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """Time has passed. Due every `ZabSettings.period_ms`, and at `QuorumPeer.deadline_ms`.
-
+    """The timer input, due every `ZabSettings.period_ms` and at `QuorumPeer.deadline_ms`.
     `delivered`: the queue of notifications to at least one server is empty."""
 
     delivered: bool = True
@@ -44,7 +40,7 @@ class Notified:
 
 @dataclass(frozen=True, slots=True)
 class Doubted:
-    """A message of `failure_detection.py` has arrived on the election port."""
+    """A query or answer about a server's liveness has arrived on the election port."""
 
     from_sid: int
     doubt: Doubt
@@ -59,7 +55,7 @@ class Connected:
 
 @dataclass(frozen=True, slots=True)
 class ConnectFailed:
-    """`Connect` or `ConnectSide` has failed after all attempts. Ignored after a change of role."""
+    """All attempts to open a requested connection to the leader or a relay have failed."""
 
     reason: str
 
@@ -94,7 +90,7 @@ class Receiving:
 
 @dataclass(frozen=True, slots=True)
 class Disconnected:
-    """A quorum connection has ended that the core did not close."""
+    """A quorum connection has failed, or the other server has closed it."""
 
     conn: int
     reason: str = ""
@@ -105,7 +101,7 @@ class Disconnected:
 
 @dataclass(init=False, slots=True)
 class Appended:
-    """The rows of all `Append` outputs up to zxid `upto` are durable."""
+    """The transactions of all `Append` outputs up to zxid `upto` are durable."""
 
     upto: int
 
@@ -123,29 +119,28 @@ class EpochsSaved:
 
 @dataclass(frozen=True, slots=True)
 class Truncated:
-    """`Truncate` is done: the log ends at this zxid."""
+    """The log is truncated as `Truncate` asked, and now ends at `zxid`."""
 
     zxid: int
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotReceived:
-    """The snapshot of `ReceiveSnapshot` is complete, valid and durable. The log and the tree are
-    still unchanged."""
+    """The leader's snapshot is received, valid and durable, but not yet installed."""
 
     zxid: int
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotFailed:
-    """The stream of `ReceiveSnapshot` broke off or was not a valid snapshot."""
+    """The leader's snapshot broke off during the transfer, or was invalid."""
 
     reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotInstalled:
-    """`InstallSnapshot` is done: its tree, rows and epochs are durable."""
+    """The leader's snapshot has durably replaced this server's tree, log and epochs."""
 
     zxid: int
 
@@ -155,8 +150,7 @@ class SnapshotInstalled:
 
 @dataclass(init=False, slots=True)
 class Propose:
-    """Propose prepared transactions. Their zxids must be consecutive from
-    `QuorumPeer.next_zxid`."""
+    """Propose prepared transactions, whose zxids must be consecutive from `next_zxid`."""
 
     txns: Sequence[Txn]
 
@@ -173,8 +167,8 @@ class Busy:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotStarted:
-    """The driver has queued SNAP and the stream that `SendSnapshot` asked for. `zxid` must be
-    delivered here, and the log must still hold every row above it."""
+    """SNAP and the snapshot at `zxid` are queued for a learner. `zxid` must be committed and
+    durable here, and the log must still hold every later transaction."""
 
     conn: int
     zxid: int
@@ -182,23 +176,21 @@ class SnapshotStarted:
 
 @dataclass(frozen=True, slots=True)
 class AllSent:
-    """All data queued on the connection is written, so the time for the learner's answer begins.
-    Required after `SendSnapshot` and after `SendHistory`."""
+    """The snapshot or history for a learner is fully written, so its time to answer begins."""
 
     conn: int
 
 
 @dataclass(frozen=True, slots=True)
 class LearnerSync:
-    """A learner's sync (`LearnerRequest`) has reached its turn: all earlier requests are
-    proposed."""
+    """A learner's sync request has reached its turn: all earlier requests are proposed."""
 
     conn: int
 
 
 @dataclass(frozen=True, slots=True)
 class RevalidateAnswer:
-    """The answer to `RevalidateAsked`."""
+    """The session tracker's answer to a learner's question whether `session` is valid."""
 
     conn: int
     session: int
@@ -244,9 +236,8 @@ class Sync:
 
 @dataclass(frozen=True, slots=True)
 class ReportSessions:
-    """Ask the leader to confirm the sessions that were touched at this server until now;
-    `Confirmed(tag)` answers. The touches must be in the touch table, or in the tracker if this
-    server leads."""
+    """Ask the leader to confirm that it knows of the session activity here so far; `Confirmed(tag)`
+    answers. The activity must already be in the touch table, or in the leader's tracker."""
 
     tag: int
 
@@ -255,8 +246,9 @@ class ReportSessions:
 class HandOver:
     """Transfer the leadership to server `to`, or to any other server if `to` is None.
 
-    At the leader, `HandOverRefused` or a change of role follows. A learner passes the request on,
-    and gets no answer. `stays`: the leader will follow its successor; False if it is stopping."""
+    At the leader, `HandOverRefused` or a change of role follows. A learner forwards the request and
+    gets no answer. `stays`: the leader will follow its successor instead of stopping.
+    """
 
     to: int | None = None
     stays: bool = True
@@ -272,8 +264,7 @@ class NeighborAsks:
 
 @dataclass(frozen=True, slots=True)
 class NeighborAnswered:
-    """The answer to an `AskNeighbor` of the present role. `status` is None if the question
-    failed."""
+    """Server `sid` has answered `AskNeighbor` with its status; None if the query failed."""
 
     sid: int
     status: Status | None

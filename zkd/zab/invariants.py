@@ -18,8 +18,8 @@ from zkd.zab.zxid import start_of
 
 
 def check(state: PeerState, role: Leader | Learner | None, accepted: int, current: int) -> None:
-    """Raise AssertionError if an invariant is broken; the process must then end. `accepted` and
-    `current`: the epochs before the step."""
+    """Raise a fatal AssertionError if an invariant of the server's state is broken. `accepted` and
+    `current` are the epochs before the last input."""
     positions = state.positions
     assert positions.logged <= positions.received, "logged <= received"
     assert positions.committed <= positions.received, "committed <= received"

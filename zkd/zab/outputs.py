@@ -1,11 +1,9 @@
-"""The outputs from the core to its driver, which carries them out in order.
+"""The outputs of the Zab state machine, which the driver that does its I/O carries out in order.
 
-Outputs for the disk go to one writer, and are answered in order by the input that each names. The
-core itself waits for the disk where the protocol requires it, so every `Send...` may leave at once.
-Outputs for a connection are queued in order, behind a history or a snapshot that is still being
-sent. Outputs for a connection that has ended are dropped.
-
-The classes that every write uses have their own `__init__`: a generated one is not compiled.
+Disk outputs are answered in order, by the input that each names. The state machine itself waits for
+the disk where necessary, so every `Send...` may leave at once. Outputs for a connection queue
+behind a history or snapshot in transfer, and are dropped if the connection has ended. The classes
+that every write uses have their own `__init__`, because a generated one is not compiled.
 """
 
 from __future__ import annotations
@@ -27,7 +25,7 @@ from zkd.zab.inputs import Txn
 
 @dataclass(init=False, slots=True)
 class Append:
-    """Write rows to the log, and answer with `Appended`."""
+    """Write transactions to the log, and answer with `Appended`."""
 
     txns: Sequence[Txn]
 
@@ -37,7 +35,7 @@ class Append:
 
 @dataclass(frozen=True, slots=True)
 class SaveEpochs:
-    """Write both epochs after all appended rows, and answer with `EpochsSaved`."""
+    """Store acceptedEpoch and currentEpoch after all earlier appends; answer `EpochsSaved`."""
 
     accepted: int
     current: int
@@ -45,18 +43,18 @@ class SaveEpochs:
 
 @dataclass(frozen=True, slots=True)
 class Truncate:
-    """Drop the rows above `zxid`, and answer with `Truncated`."""
+    """Drop the logged transactions above `zxid`, and answer with `Truncated`."""
 
     zxid: int
 
 
 @dataclass(frozen=True, slots=True)
 class ReceiveSnapshot:
-    """Read the stream that follows SNAP on the connection, and store it beside the log and the
-    tree.
+    """Read the snapshot that follows SNAP on `conn`, and store it without installing it.
 
     Answer exactly once, with `SnapshotReceived` or `SnapshotFailed`, even if the connection has
-    ended. At `RoleChanged`, drop a snapshot that is not installed."""
+    ended. At `RoleChanged`, drop a snapshot that is not installed.
+    """
 
     conn: int
     zxid: int
@@ -64,14 +62,12 @@ class ReceiveSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class InstallSnapshot:
-    """Replace the tree by the received snapshot and the whole log by `txns`, write the epochs, and
-    answer with `SnapshotInstalled`.
+    """Install the received snapshot, `txns` as the log, and the epochs; answer `SnapshotInstalled`.
 
-    The step must be atomic: acknowledged rows may be above the snapshot's zxid, and would be lost
-    with the snapshot alone.
-
-    Apache ZooKeeper writes a snapshot while its tree changes. So the znodes may include the changes
-    of any transaction up to `fuzzy_upto`, the last commit before NEWLEADER."""
+    The step must be atomic, or acknowledged transactions above `zxid` could be lost. A snapshot of
+    Apache ZooKeeper is fuzzy: it may include changes up to `fuzzy_upto`, the last commit before
+    NEWLEADER.
+    """
 
     zxid: int
     txns: Sequence[Txn]
@@ -82,15 +78,14 @@ class InstallSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class SaveLists:
-    """Replace the stored member lists, durably before the next output. They are the argument
-    `served` of the next `QuorumPeer`."""
+    """Store the member lists that recent leaders used, durably before the next output."""
 
     lists: tuple[Served, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class SaveIdentity:
-    """Store the identity, durably before the next output. It is the next `StoredState.identity`."""
+    """Store this server's ensemble identity, durably before the next output."""
 
     identity: EnsembleIdentity
 
@@ -117,8 +112,8 @@ class Notify:
 
 @dataclass(frozen=True, slots=True)
 class SendDoubt:
-    """Send on the election port, beside the notifications. Without a connection the message is
-    dropped, and a connection is opened for the next one."""
+    """Send a liveness query or answer on the election port. Without a connection the message is
+    dropped, and a connection is opened for the next message."""
 
     to_sid: int
     doubt: Doubt
@@ -131,19 +126,18 @@ class ConnectAll:
 
 @dataclass(frozen=True, slots=True)
 class Connect:
-    """Connect to the quorum port of server `sid`, and answer with `Connected` or
-    `ConnectFailed`."""
+    """Connect to the quorum port of server `sid`; answer with `Connected` or `ConnectFailed`."""
 
     sid: int
     line: ServerLine | None = None
     """The server's address, if this server's own configuration does not name the server."""
     relay: bool = False
-    """The server is a relay. Otherwise it is the leader, and an observer master may stand in."""
+    """True if the server relays the leader's stream. False for the leader or an observer master."""
 
 
 @dataclass(frozen=True, slots=True)
 class OpenQuorumPort:
-    """Listen on the quorum port in any role, so that the `AskNeighbor` of others is answered."""
+    """Listen on the quorum port in any role, so that other members can ask for the status."""
 
     for_ms: int
     """The minimum time for which the port stays open."""
@@ -151,8 +145,8 @@ class OpenQuorumPort:
 
 @dataclass(frozen=True, slots=True)
 class AskNeighbor:
-    """Send this server's status to the quorum port of a member of its region, or of the successor
-    in a handover. Answer with exactly one `NeighborAnswered`."""
+    """Ask member `sid` for its status on its quorum port, to choose a relay or to test a successor.
+    The query carries this server's `status`. Answer with exactly one `NeighborAnswered`."""
 
     sid: int
     status: Status
@@ -168,8 +162,7 @@ class AnswerNeighbor:
 
 @dataclass(frozen=True, slots=True)
 class Moved:
-    """A relay has refused a forwarded request, because its session has moved to a neighbor. Answer
-    the client with SESSIONMOVED."""
+    """Answer a request with SESSIONMOVED: its session is now at another server of the region."""
 
     session: int
     cxid: int
@@ -177,8 +170,7 @@ class Moved:
 
 @dataclass(frozen=True, slots=True)
 class ConnectSide:
-    """Open a second connection to the server of `conn`, and answer with `Connected` or
-    `ConnectFailed`."""
+    """Open a second connection to the server of `conn`; answer `Connected` or `ConnectFailed`."""
 
     conn: int
 
@@ -190,8 +182,7 @@ class Close:
     conn: int
     reason: str
     dead: bool = False
-    """The other server is taken for dead. Reset the connection, so that unsent data never
-    arrives."""
+    """The other server is presumed dead: reset the connection, so that unsent data is dropped."""
 
 
 @dataclass(init=False, slots=True)
@@ -260,8 +251,7 @@ class SendAcks:
 
 @dataclass(frozen=True, slots=True)
 class SendHistory:
-    """Queue PROPOSAL and COMMIT of every row of the log above `after` up to `upto`. Answer with
-    `AllSent` when they are written."""
+    """Queue PROPOSAL and COMMIT of the logged zxids in (`after`, `upto`]; answer `AllSent`."""
 
     conn: int
     after: int
@@ -270,15 +260,14 @@ class SendHistory:
 
 @dataclass(frozen=True, slots=True)
 class SendSnapshot:
-    """Queue SNAP and a snapshot's stream. Answer with `SnapshotStarted`, and with `AllSent` at the
-    end of the stream."""
+    """Queue SNAP and a snapshot; answer `SnapshotStarted`, and `AllSent` when it is written."""
 
     conn: int
 
 
 @dataclass(frozen=True, slots=True)
 class SendPing:
-    """Send PING of the zxid with the touch table, and begin a new table."""
+    """Send the leader a PING with the sessions touched since the last PING (the touch table)."""
 
     conn: int
     zxid: int
@@ -289,10 +278,8 @@ class SendPing:
 
 @dataclass(frozen=True, slots=True)
 class RoleChanged:
-    """A role has begun or ended. No client may be served before `Serving`.
-
-    At LOOKING, close all quorum connections; unanswered requests are lost. At LEADING, accept
-    learners."""
+    """This server's role has changed. No client may be served before `Serving`. At LOOKING, close
+    all quorum connections, which loses unanswered requests. At LEADING, accept learners."""
 
     role: ServerState
     leader: int | None = None
@@ -300,8 +287,7 @@ class RoleChanged:
 
 @dataclass(frozen=True, slots=True)
 class Serving:
-    """The epoch is established: serve clients. A leader may propose from `QuorumPeer.next_zxid`
-    on."""
+    """The epoch is established: serve clients. A leader may now propose transactions."""
 
     role: ServerState
     epoch: int
@@ -321,8 +307,7 @@ class Committed:
 
 @dataclass(init=False, slots=True)
 class LearnerRequest:
-    """A learner has forwarded a client's request. Prepare it, or pass a sync in as
-    `LearnerSync`."""
+    """A learner has forwarded a request: prepare it, or answer a sync with `LearnerSync`."""
 
     conn: int
     sid: int
@@ -356,8 +341,7 @@ class RevalidateAsked:
 
 @dataclass(frozen=True, slots=True)
 class Touched:
-    """A learner's clients have shown signs of life. `sessions`: each session ID and its timeout in
-    ms."""
+    """A learner reports its active sessions, as pairs of session ID and timeout in ms."""
 
     conn: int
     sessions: Sequence[tuple[int, int]]
@@ -365,8 +349,8 @@ class Touched:
 
 @dataclass(frozen=True, slots=True)
 class Synced:
-    """Answer `Sync(tag)`: all transactions committed before it, up to `zxid`, are delivered. The
-    client's later writes have higher zxids, although the same step may deliver them."""
+    """The sync `tag` is complete: all commits before it, up to `zxid`, are visible here. The
+    client's later writes have higher zxids, even if the same step commits them."""
 
     tag: int
     zxid: int
@@ -374,16 +358,16 @@ class Synced:
 
 @dataclass(frozen=True, slots=True)
 class Confirmed:
-    """The leader has the touches of `ReportSessions(tag)`, and a quorum has followed it since."""
+    """The leader knows the session activity reported as `tag`, and has had a quorum since."""
 
     tag: int
     late_ms: int = 0
-    """The leader is only known to have the reports that are at least this much older."""
+    """The confirmation covers only activity reported at least this many ms before report `tag`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Revalidated:
-    """The leader's answer to `Revalidate`."""
+    """The leader's answer to whether a reconnecting client's session is valid."""
 
     session: int
     valid: bool
@@ -391,8 +375,7 @@ class Revalidated:
 
 @dataclass(frozen=True, slots=True)
 class ConfigurationSeen:
-    """Store a configuration that is proposed and not committed, or that the leader has seen last
-    (`.dynamic.next`). It is the argument `last_seen` of the next `QuorumPeer`."""
+    """Store the last seen configuration, which is not yet committed (`.dynamic.next`)."""
 
     membership: Membership
 
@@ -414,8 +397,7 @@ class ReconfigCommitted:
 
 @dataclass(frozen=True, slots=True)
 class Warned:
-    """Log a warning about another server's mistake, or about a problem that the core has
-    handled."""
+    """Log a warning about another server's mistake, or about a problem that was handled."""
 
     text: str
     role_over: str | None = None
@@ -424,7 +406,7 @@ class Warned:
 
 @dataclass(frozen=True, slots=True)
 class Suspected:
-    """The leader's heartbeats are overdue, and this server has begun to ask the voters."""
+    """The leader has been silent for too long; this server asks whether the voters hear it."""
 
     leader: int
     silent_ms: int
@@ -439,7 +421,7 @@ class LeaderBelow:
     epoch: int
     accepted: int
     current: int
-    """The epoch that this server has served in last."""
+    """This server's current epoch: the last epoch in which it has served."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -460,15 +442,15 @@ class HandOverAsked:
 
 @dataclass(frozen=True, slots=True)
 class HandOverRefused:
-    """A `HandOver` has failed, and the roles are unchanged. Success is shown by `RoleChanged`."""
+    """A transfer of the leadership has failed, and the roles are unchanged."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class Halt:
-    """The core has stopped. The driver must make a new core with `trusted=False`, or with
-    `sound=False` if `log_is_good`, so that a snapshot of the leader replaces this server's data."""
+    """The state machine has stopped, because a snapshot must replace this server's data. Create a
+    new `QuorumPeer` with `sound=False` if `log_is_good`, and otherwise with `trusted=False`."""
 
     reason: str
     log_is_good: bool = False

@@ -50,12 +50,12 @@ from zkd.zab.state import DISK_STALLED, DiskWatch, PeerState
 
 SPREAD_BY_SID: Final = 0.6180339887
 SPREAD_BY_PAUSE: Final = 0.4142135624
-"""The fractional parts of the multiples of these two numbers are spread evenly over 0 to 1."""
+"""Irrational factors that spread the observers' pauses before an election evenly."""
 RETIRES_EVERY_MS: Final = 60_000
-"""The minimum time between two handovers of a leader that its own list does not name. Servers that
-have missed the handover may elect that leader again."""
+"""The minimum interval in ms between handovers by a leader that is not in its own member list.
+Servers that have missed the handover may elect that leader again."""
 ASKED_WITHIN_MS: Final = 2000
-"""An observer that has asked for the leader this recently is sent the result of an election."""
+"""The maximum age in ms of an observer's query that is answered when an election ends."""
 
 
 class QuorumPeer:
@@ -70,22 +70,22 @@ class QuorumPeer:
         last_seen: Membership | None = None,
         served: Sequence[Served] = (),
     ) -> None:
-        """`committed`: the configuration in the files. `last_seen`: the last `ConfigurationSeen`.
-        `served`: the lists of the last `SaveLists`."""
+        """`committed` is the configuration in the files. `last_seen` and `served` are what the
+        outputs `ConfigurationSeen` and `SaveLists` have stored last."""
         state = self.state = PeerState(stored, settings, history, committed, last_seen, served)
         self.election = Election(
             stored.sid, committed, state.last_seen, settings.election, state.lists
         )
         self.role: Leader | Learner | None = None
-        """None while this server looks for a leader."""
+        """The active role; None while this server looks for a leader."""
         self.halted: str | None = None
-        """The reason of `Halt`, after which all inputs are ignored; None before that."""
+        """Why the state machine has stopped and ignores all inputs; None while it runs."""
         self.disk = DiskWatch()
         self._roll_call = RollCall(state, self.election)
         self._suspicion = Suspicion(state, self.election, self._roll_call, self._notify)
         self._neighbor_failures = NeighborFailures()
         self._configured = state.configured
-        """`state.configured` when the election last got the configurations."""
+        """The count of configuration changes when the election was last updated."""
         self._was_serving = False
         """This server was serving at the end of the last step."""
 
@@ -95,15 +95,15 @@ class QuorumPeer:
         self._appointed: Vote | None = None
         """The vote for the next leader, if the last leader has named one."""
         self._outvoted: Leader | None = None
-        """The last role, if a quorum has contradicted its tree."""
+        """The leader role that has ended because a quorum's tree differs from its tree, if any."""
         self._abstained = False
-        """The present search began without a vote."""
+        """This server takes part in the present election without voting."""
         self._asked_ms: dict[int, int] = {}
         """When each observer has last asked for the leader."""
         self._search_at_ms = 0
         self._pauses = 0
         self._retires_at_ms = 0
-        """The earliest time for a handover because this server's own list does not name it."""
+        """The earliest time for the next handover by a leader that is not in its member list."""
 
     # ---- for the driver
 
@@ -147,7 +147,7 @@ class QuorumPeer:
         return self.election.deadline_ms
 
     def abstains(self) -> bool:
-        """Whether this server's data must not take part in an election."""
+        """Whether this server must not vote, because its data seems to be of another ensemble."""
         state = self.state
         if state.identity is None:
             return False
@@ -155,8 +155,7 @@ class QuorumPeer:
         return excluded or state.abstention.holds(state.now_ms)
 
     def step(self, event: i.Input, now_ms: int) -> list[Output]:
-        """Take one input, and return the outputs to carry out. A `now_ms` that is lower than an
-        earlier one is replaced by the earlier one."""
+        """Process one input, and return the outputs. A `now_ms` that runs backward is ignored."""
         if self.halted is not None:
             return []
         state = self.state
@@ -216,7 +215,7 @@ class QuorumPeer:
             raise DriverFault("a request while this server looks for a leader")
 
     def _dispatch_disk(self, event: i.Input) -> bool:
-        """Take an answer of the disk. False if `event` is not such an answer."""
+        """Handle an input that reports a disk operation's result; False for any other input."""
         role, state = self.role, self.state
         if isinstance(event, i.EpochsSaved):
             state.epochs_saved(event.accepted, event.current)
@@ -366,17 +365,17 @@ class QuorumPeer:
             self._asked_ms[sid] = state.now_ms
 
     def _own_appointment(self) -> Vote | None:
-        """The vote by which this server leads as soon as its disk has answered, if it has one."""
+        """The vote by which the last leader has named this server its successor, if any."""
         vote = self._appointed
         return vote if vote is not None and vote.leader == self.state.sid else None
 
     def _notify(self, sid: int) -> None:
-        """Send server `sid` this server's notification, which also states its identity."""
+        """Send server `sid` this server's notification, which includes its ensemble identity."""
         self._elect(self.election.fle.answer_non_voter(sid))
 
     def _agree_among_learners(self) -> None:
-        """Under a leader that knows no identities, take the best identity of its learners, and send
-        it to the learners that have a worse identity."""
+        """Agree on an ensemble identity under a leader that has no such feature: adopt the best
+        identity among its learners, and send it to the learners that have a worse one."""
         state, role, own = self.state, self.role, self.state.identity
         if own is None or not isinstance(role, Learner):
             return
@@ -427,7 +426,7 @@ class QuorumPeer:
     # ---- from one role to the next
 
     def _change_role(self) -> None:
-        """Finish a step: leave a role that is over, and find the next role once the disk allows."""
+        """Leave a role that has ended, and find the next role once all disk writes are done."""
         state, role = self.state, self.role
         if role is not None and role.over is not None:
             state.forget_unreceived()
@@ -481,8 +480,8 @@ class QuorumPeer:
         self.state.out.append(Halt(reason, log_is_good))
 
     def _leave_outvoted(self, role: Leader) -> None:
-        """Truncate the proposal that a quorum has refused, then halt. With that proposal this
-        server would be ahead of every other leader, and be refused where a quorum needs it."""
+        """Truncate this former leader's proposal that a quorum has refused, then halt. With that
+        proposal the server would be ahead of every later leader, which would refuse it."""
         state = self.state
         if not state.settled:
             return
@@ -494,14 +493,14 @@ class QuorumPeer:
             self._halt(role.halt, log_is_good=True)
 
     def _observer_pause_ms(self) -> int:
-        """The next pause before a search. It varies with the server ID and from pause to pause, so
-        that the observers of a lost leader do not all return at once."""
+        """The time for which an observer waits before it looks for a new leader. It varies with the
+        server ID and from call to call, so that the observers do not all return at once."""
         self._pauses += 1
         share = (self.state.sid * SPREAD_BY_SID + self._pauses * SPREAD_BY_PAUSE) % 1.0
         return int(self.state.settings.observer_delay_ms * share)
 
     def _find_leader(self) -> None:
-        """Take the role that an appointment implies, or else begin an election."""
+        """Lead or follow as the last leader has directed; if it named no successor, elect one."""
         vote, self._appointed = self._appointed, None
         self.disk.answered()
         if vote is None:

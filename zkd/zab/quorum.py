@@ -44,11 +44,8 @@ class Verifier(Protocol):
     def contains_quorum(self, acked: AbstractSet[int]) -> bool: ...
 
     def quorum_point(self, acked: Mapping[int, int]) -> int:
-        """The greatest zxid that a quorum has acknowledged; `LOWEST` if there is none.
-
-        `acked`: the last zxid that each server has acknowledged. Servers that are no voters, and
-        voters that are missing, do not count.
-        """
+        """The greatest zxid that a quorum has acknowledged, or `LOWEST`. `acked` has each server's
+        last acknowledged zxid; only voters count."""
         ...
 
 
@@ -107,7 +104,7 @@ class OracleMajority:
 
     @property
     def refuses(self) -> bool:
-        """Whether the oracle requires this server to follow any server that leads."""
+        """Whether the oracle denies this server the right to continue alone."""
         return self.needed and not self.said.startswith("1")
 
     def weight(self, sid: int) -> int:
@@ -151,8 +148,7 @@ class Hierarchical:
         return LOWEST if last is None else acked[last]
 
     def _last_of_quorum(self, voters: Iterable[int]) -> int | None:
-        """The voter that completes a quorum if `voters` are counted in order; None without a
-        quorum."""
+        """The voter that completes a quorum if `voters` are counted in order, or None."""
         won, gathered = 0, dict.fromkeys(self.totals, 0)
         for sid in voters:
             group = self.group_of[sid]
@@ -221,7 +217,7 @@ def _counted(verifier: Verifier) -> object:
 
 
 def tracked(committed: Verifier, last_seen: Verifier | None = None) -> tuple[Verifier, ...]:
-    """The verifiers that all need their quorum: `committed`, and `last_seen` if it is newer."""
+    """The verifiers that each need a quorum: `committed`, and `last_seen` if it is newer."""
     if last_seen is not None and last_seen.version > committed.version:
         return committed, last_seen
     return (committed,)

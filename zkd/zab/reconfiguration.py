@@ -27,8 +27,7 @@ _RECONFIG: Final = Op.RECONFIG.to_bytes(4, "big")
 
 
 def last_configuration(txns: Sequence[Txn]) -> Membership | None:
-    """The configuration that the last reconfiguration among the transactions makes; None if there
-    is no reconfiguration. Raises PeerFault if it cannot be read."""
+    """The configuration set by the last reconfig in `txns`, or None. Raises PeerFault."""
     for zxid, body in reversed(txns):
         if body.startswith(_RECONFIG, _TYPE):
             return _configuration(zxid, body)

@@ -1,7 +1,4 @@
-"""The core's initial input: configuration values and this server's state at startup.
-
-Limits count in ticks, as in zoo.cfg; the properties give them in ms.
-"""
+"""The initial input of the Zab state machine: its settings and the state on disk."""
 
 from __future__ import annotations
 
@@ -11,7 +8,7 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.zab.leading.synchronize import DiffLimits
 
 BEAT_MS = 200
-"""The period of heartbeats, unless a quarter of tickTime is shorter."""
+"""The interval between heartbeats in ms, unless a quarter of tickTime is shorter."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,20 +16,20 @@ class ElectionSettings:
     """The times and options of the leader election."""
 
     min_interval_ms: int = 200
-    """The interval of the first poll. It doubles after each poll without a decision."""
+    """The first wait for notifications before the vote is sent again. Each timeout doubles it."""
     max_interval_ms: int = 60_000
     finalize_ms: int = 200
     """The time to wait for a better vote after a quorum has agreed."""
     brief_ms: int | None = None
-    """`finalize_ms` if no better vote is expected. None turns all shortcuts off."""
+    """The shorter wait after a quorum agrees, if no better vote is expected. None: no shortcuts."""
     reconfig_enabled: bool = False
     founding_ms: int = 0
-    """The time after its start for which an empty server waits for voters that it has not heard."""
+    """How long after its start a server without data waits to hear from all voters."""
 
 
 @dataclass(frozen=True, slots=True)
 class ZabSettings:
-    """The configuration values that the core uses."""
+    """The configuration values that the Zab state machine uses."""
 
     tick_ms: int = 2000
     init_limit: int = 10
@@ -48,8 +45,8 @@ class ZabSettings:
     """The number of concurrent DIFF or TRUNC transfers at which observers are refused
     (`zookeeper.leader.maxConcurrentDiffSyncs`)."""
     epoch_wait_ms: int | None = None
-    """The time in DISCOVERY after which a leader gives up if it sees a looking voter
-    (`zookeeper.leader.maxTimeToWaitForEpoch`). None: it waits for initLimit."""
+    """How long a new leader waits for its epoch before a looking voter makes it give up
+    (`zookeeper.leader.maxTimeToWaitForEpoch`). None: initLimit."""
     force_snapshot: bool = False
     """Send every learner a snapshot (`zookeeper.forceSnapshotSync`)."""
     observer_master: bool = False
@@ -59,10 +56,9 @@ class ZabSettings:
     region: frozenset[int] = frozenset()
     """The servers of this server's region, itself included; empty if it has no region."""
     side_connections: bool = False
-    """Offer and open side connections (`leading/learners.py`). The driver must support
-    `ConnectSide`."""
+    """Use a second connection between leader and learner, on which no proposals delay pings."""
     heartbeat_timeout_ms: int = 0
-    """The shortest silence that is suspicious (`heartbeats.py`); 0: no heartbeats."""
+    """The minimum silence after which another server is suspected to be dead; 0: no heartbeats."""
     observer_delay_ms: int = 0
     """The maximum pause of an observer that has lost its leader, before it looks for another leader
     (`zookeeper.observer.election.DelayMs`)."""
@@ -85,7 +81,7 @@ class ZabSettings:
 
 @dataclass(frozen=True, slots=True)
 class StoredState:
-    """The state of this server's disk when the core starts."""
+    """The state of this server's disk at startup."""
 
     sid: int
     accepted_epoch: int
@@ -95,13 +91,13 @@ class StoredState:
     committed: int
     """The zxid of the tree. The rows above it are not known to be committed."""
     trusted: bool = True
-    """False if the end of the log or the tree is lost. The server then does not vote, and asks for
-    a snapshot."""
+    """False if the log's end or the tree is lost: the server must not vote, and needs a
+    snapshot."""
     sound: bool = True
     """False if the log is complete, but the tree differs from the tree of a quorum. The server then
     votes only for others, and asks for a snapshot."""
     doubts: int | None = None
-    """The leader whose tree differed from this server's tree, if any. If that leader is followed
+    """The ID of a leader whose tree differed from this server's tree, if any. If that server leads
     again, a quorum has agreed with it, so this server asks it for a snapshot."""
     identity: EnsembleIdentity | None = None
     """The ensemble to which the data belongs. With None the server behaves like Apache ZooKeeper,

@@ -1,11 +1,8 @@
 """The state that all roles of a server share: epochs, log, configurations and outputs.
 
-    current <= accepted; neither epoch decreases
-    `accepted` and `current` are durable; `wanted` is the pair that was handed to the disk last
-
-Every write of a role goes through `PeerState`, so the outstanding writes are known. A server looks
-for a leader only when the disk has answered all of them (`settled`), because its vote must name
-durable data. `DiskWatch` notices a disk that does not answer.
+The durable epochs never decrease, and current <= accepted. Every disk write goes through
+`PeerState`, so that a server can wait for all of them before it votes: a vote must name durable
+data. `DiskWatch` notices a disk that hangs.
 """
 
 from __future__ import annotations
@@ -40,7 +37,7 @@ from zkd.zab.zxid import epoch_of, is_new_epoch
 
 
 class PeerState:
-    """The state of one server that outlasts its roles. `StoredState` explains the stored fields."""
+    """The state that outlasts a server's roles: epochs, log positions and configurations."""
 
     def __init__(
         self,
@@ -61,8 +58,8 @@ class PeerState:
         self.current = stored.current_epoch
         self.wanted = (self.accepted, self.current)
         self._saving = False
-        """`wanted` is being written. It is written even if unchanged, because the answer shows that
-        the rows appended before are durable."""
+        """The epochs are being written. Even unchanged epochs are written, because the completion
+        shows that the transactions appended before are durable."""
         self.trusted = stored.trusted
         self.sound = stored.sound
         self.doubts = stored.doubts
@@ -72,14 +69,13 @@ class PeerState:
         self.freshness = Freshness()
         self.now_ms = 0
         self.side_stalls = 0
-        """The number of consecutive roles that have ended with a silent side connection."""
+        """How many roles in a row have ended because the second (side) connection was silent."""
         self.disloyal = 0
-        """The number of times that this server has stopped leading because a voter looked
-        elsewhere."""
+        """How often this server has stopped leading because a voter sought another leader."""
         self.oracle: str | None = None
         """The last content of the oracle's file; None if `oraclePath` is not set."""
         self.out: list[Output] = []
-        """The outputs of the present step."""
+        """The outputs for the input that is being processed."""
         self.installing: int | None = None
         """The zxid of the snapshot that is being installed, if any."""
         self.receiving: int | None = None
@@ -87,17 +83,17 @@ class PeerState:
         self._installed_upto = 0
         self.truncating: int | None = None
         self.lists = tuple(served)
-        """The kept lists: the member lists by which the last leaders counted majorities."""
+        """The member lists that recent leaders used for quorums. Each still needs its majority."""
         self.configured = 0
-        """The number of calls of `configure`, by which a change is noticed."""
+        """A counter of configuration changes, by which callers notice a change."""
         self.configure(committed, last_seen if self._counts(committed, last_seen) else None)
 
     def _counts(self, committed: Membership, last_seen: Membership | None) -> bool:
-        """Whether the stored `last_seen` counts after a restart.
+        """Whether the stored `last_seen` configuration is still valid after a restart.
 
-        It was stored before its transaction was logged, and a crash may have come in between. A
-        configuration without a transaction yields to a list that an operator has written since; its
-        quorum is among the kept lists."""
+        It is stored before its transaction, which a crash may have lost. If it stems from
+        NEWLEADER, a member list edited since overrides it; `lists` preserves its quorum.
+        """
         if last_seen is None or not is_new_epoch(last_seen.version):
             return last_seen is not None and self.history.has(last_seen.version)
         first = self.lists[0].membership if self.lists else committed
@@ -113,14 +109,12 @@ class PeerState:
         self.committed_verifier: Verifier = verifier_of(committed)
         both = tracked(self.committed_verifier, verifier_of(self.last_seen))
         self.verifiers: tuple[Verifier, ...] = (*both, *others(both, self.lists))
-        """The verifiers that all need their quorum: committed, last seen if newer, and kept
-        lists."""
+        """The verifiers that each need a quorum: committed, last seen, and earlier lists."""
         self.edited = any(kept.version == committed.version for kept in self.verifiers[len(both) :])
-        """An operator has edited the list in the files, and no epoch is established by it yet."""
+        """An operator has edited the member list, and no epoch is established with it yet."""
 
     def see(self, membership: Membership) -> None:
-        """Record a proposed configuration, or the leader's last seen configuration, as
-        `last_seen`."""
+        """Make `membership` the last seen configuration, and store it."""
         if membership.version != self.last_seen.version:
             dropped = self._is_reconfiguring() and membership.version <= self.committed.version
             self.configure(self.committed, membership)
@@ -128,8 +122,8 @@ class PeerState:
                 self.out.append(ConfigurationSeen(membership))
 
     def see_next(self, membership: Membership) -> None:
-        """Like `see`, for a history that continues this server's log. A leader proposes one
-        reconfiguration at a time, so a later one proves that the previous one is committed."""
+        """Record the next configuration in the log as last seen. A leader proposes one
+        reconfiguration at a time, so a pending earlier one is thereby committed."""
         later = membership.version > self.last_seen.version and not is_new_epoch(membership.version)
         if later and self._is_reconfiguring():
             self.activate()
@@ -140,8 +134,8 @@ class PeerState:
         return seen > self.committed.version and not is_new_epoch(seen)
 
     def forget_unreceived(self) -> None:
-        """Forget a `last_seen` whose transaction is not in the log; call this when a role ends.
-        NEWLEADER may have named such a configuration. As after a restart, it does not count."""
+        """Drop a last seen configuration whose transaction never reached the log, as a restart
+        would. NEWLEADER may have named such a configuration. Call this when a role ends."""
         seen = self.last_seen.version
         if seen > max(self.positions.received, self.committed.version) and not is_new_epoch(seen):
             self.configure(self.committed, None)
@@ -155,14 +149,14 @@ class PeerState:
     # ---- the identity
 
     def identify(self, identity: EnsembleIdentity) -> None:
-        """Adopt and store an identity, unless this server's identity is already settled."""
+        """Adopt and store an ensemble identity, unless this server's identity is final."""
         own = self.identity
         if own is not None and not own.settled and identity != own:
             self.identity = identity
             self.out.append(SaveIdentity(identity))
 
     def forget_identity(self) -> None:
-        """Drop the identity, because the data of another ensemble is about to replace this data."""
+        """Drop the ensemble identity, because another ensemble's data will replace this data."""
         self.identity = EnsembleIdentity()
         self.out.append(SaveIdentity(self.identity))
 
@@ -174,29 +168,27 @@ class PeerState:
     # ---- the kept lists (`electing/lists.py`)
 
     def begin_by(self, membership: Membership, epoch: int, lists: Sequence[Served]) -> None:
-        """Keep `lists` and `membership`, by which `epoch` begins. Call this before saving the
-        epoch."""
+        """Store the member list of a new `epoch` with the earlier `lists`, before its epoch."""
         self.keep(begun(lists, self._as_here(membership), epoch))
 
     def serve_by(self, membership: Membership, epoch: int) -> None:
-        """Keep only `membership`, by which `epoch` is established."""
+        """Store `membership` as the only member list, because `epoch` is established with it."""
         self.keep(established(self.lists, self._as_here(membership), epoch))
 
     def take_over(self, membership: Membership, lists: Sequence[Served]) -> None:
-        """Adopt the newer committed configuration of another server, and the lists that it
-        keeps."""
+        """Adopt another server's newer committed configuration, and its earlier member lists."""
         epoch = epoch_of(membership.version)
         self.keep(tuple(lists) or (Served(membership, epoch),))
         self.configure(membership, self.last_seen)
 
     def _as_here(self, membership: Membership) -> Membership:
-        """`last_seen` if it has the same quorums as `membership`, because it has the addresses that
-        this server knows. Otherwise `membership`."""
+        """`last_seen`, for its locally known addresses, if it has the same quorums as `membership`.
+        Otherwise `membership`."""
         own = self.last_seen
         return own if counts_alike(verifier_of(own), verifier_of(membership)) else membership
 
     def keep(self, lists: tuple[Served, ...]) -> None:
-        """Store `lists` as the kept lists, and count by them in addition to the configurations."""
+        """Store the member lists whose quorums are required besides the configurations'."""
         if [kept.membership.text() for kept in lists] != [
             kept.membership.text() for kept in self.lists
         ]:
@@ -205,8 +197,7 @@ class PeerState:
             self.configure(self.committed, self.last_seen)
 
     def list_to_send(self) -> str:
-        """The text for NEWLEADER: the list by which the leader counts, and the earlier kept
-        lists."""
+        """The configuration text for NEWLEADER: the leader's member list and the earlier ones."""
         seen = self.last_seen
         if self.lists and self.lists[-1].membership.version == seen.version:
             seen = self.lists[-1].membership
@@ -220,7 +211,7 @@ class PeerState:
 
     @property
     def settled(self) -> bool:
-        """Whether the disk has answered every write."""
+        """Whether all disk operations of this server have completed."""
         positions = self.positions
         return (
             positions.logged == positions.received
@@ -242,8 +233,7 @@ class PeerState:
         self.out.append(Append(txns))
 
     def see_in(self, txns: Sequence[Txn]) -> None:
-        """Record the reconfigurations among `txns`. A configuration is stored before its
-        transaction."""
+        """Record the configurations that reconfigs in `txns` set. Call this before logging them."""
         membership = last_configuration(txns)
         if membership is not None and membership.version > self.last_seen.version:
             before = last_configuration([txn for txn in txns if txn[0] < membership.version])
@@ -283,7 +273,7 @@ class PeerState:
         self.out.append(ReceiveSnapshot(conn, zxid))
 
     def snapshot_received(self, zxid: int | None) -> None:
-        """Take the answer to `ReceiveSnapshot`. `zxid` is None if the transfer has failed."""
+        """Record the end of a snapshot's transfer. `zxid` is None if the transfer has failed."""
         if self.receiving is None or zxid not in (None, self.receiving):
             raise DriverFault("a snapshot that nobody asked for")
         self.receiving = None
@@ -317,7 +307,7 @@ class PeerState:
         self.deliver()
 
     def mark(self, zxid: int, at_ms: int) -> None:
-        """Record that the leader had committed nothing above `zxid` at `at_ms` (`Freshness`)."""
+        """Record the leader's last committed `zxid` as of `at_ms`, to track the data's age."""
         self.freshness.mark(0 if is_new_epoch(zxid) else zxid, at_ms, self.positions.delivered)
 
     def deliver(self) -> None:
@@ -329,23 +319,22 @@ DISK_STALLED = "a write has waited for the disk of this server for longer than s
 
 
 class DiskWatch:
-    """Detection of a stalled local disk.
+    """Detects that a commit or a change of role has waited for the disk longer than syncLimit.
 
-    The disk is *stalled* if a committed transaction, or the server's role, has waited for it for
-    longer than syncLimit. A quorum can commit without this disk; the server would then show old
-    data, and hold the unwritten rows in memory. One transaction is timed at a time, so a disk that
-    hangs is noticed after syncLimit, and a disk that falls ever further behind after at most twice
-    that time. A time in which the process did not run counts as one tickTime."""
+    A quorum can commit without this disk; the server would then show old data and accumulate
+    transactions in memory. One transaction is timed at a time, so a disk that falls ever further
+    behind is noticed within twice syncLimit. A pause of the process counts as one tickTime.
+    """
 
     def __init__(self) -> None:
         self.stalled = False
         self._timed: int | None = None
-        """The committed zxid when the wait began; None if the server does not wait."""
+        """The committed zxid when the wait for the disk began; None if nothing waits."""
         self._waited_ms = 0
         self._ticked_ms = 0
 
     def tick(self, state: PeerState, *, blocked: bool) -> None:
-        """Update `stalled`. `blocked`: the server does not serve, and waits only for its disk."""
+        """Check the disk for a stall. `blocked`: the server cannot serve until the disk is done."""
         positions, settings = state.positions, state.settings
         elapsed_ms = min(state.now_ms - self._ticked_ms, settings.tick_ms)
         self._ticked_ms = state.now_ms
@@ -359,7 +348,7 @@ class DiskWatch:
             self._timed = positions.committed
 
     def answered(self) -> None:
-        """End the wait, because the disk has answered."""
+        """Reset the stall timer, because the disk has completed its writes."""
         self.stalled = False
         self._timed = None
         self._waited_ms = 0

@@ -1,14 +1,8 @@
-"""Transaction IDs: the leader's epoch in the high bits and a counter in the low bits.
+"""Transaction IDs: `zxid = epoch << 32 | counter`, a signed 64-bit number as on the wire.
 
-    zxid = epoch << 32 | counter        both as on the wire: a zxid is a signed 64-bit number
-
-The epoch of a negative zxid is negative (arithmetic shift), as Java computes it: an observer's vote
-carries `LOWEST`, an empty database that must not vote carries -1. Counter 0 belongs to no
-transaction: it stands for the beginning of the epoch (NEWLEADER, and the leader's tree before its
-first proposal). `COUNTER_MAX` is never proposed: a leader that gets there steps down, and the next
-one begins a new epoch. So `zxid + 1` is the next zxid of the epoch wherever a transaction may be.
-
-Source: `ZxidUtils.java` of Apache ZooKeeper; docs/development/quorum-protocol.md 3 and 5.
+A negative zxid has a negative epoch, as in Java. Counter 0 stands for the beginning of an epoch,
+not for a transaction. `COUNTER_MAX` is never proposed, because the leader steps down first; so
+`zxid + 1` never leaves a transaction's epoch. Source: Apache ZooKeeper's `ZxidUtils.java`.
 """
 
 from __future__ import annotations

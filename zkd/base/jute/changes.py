@@ -1,8 +1,4 @@
-"""Reads a transaction as a list of changes. Pure.
-
-The history, `zkd log`, `zkd requests` and the commit observers all start from `changes`. Each of
-them selects the changes that it shows.
-"""
+"""Reads a transaction as a list of changes, for the history, `zkd log` and commit observers."""
 
 from __future__ import annotations
 
@@ -21,18 +17,15 @@ MULTI: Final = "multi"
 CLOSED: Final = "session closed"
 EXPIRED: Final = "session expired"
 REAPED: Final = "container or TTL"
-"""The values of `TxnChange.cause`."""
+"""The causes of a change that is not a client's request of its own (`TxnChange.cause`)."""
 
 _IN_MULTI: Final = ZNODE_WRITES | {Op.CHECK, Op.ERROR}
 
 
 @dataclass(slots=True)
 class TxnChange:
-    """One operation of a transaction.
-
-    `header` belongs to the whole transaction. `type` and `record` belong to this operation; the end
-    of a session and its deletions have no record. `path` is empty if no znode is concerned.
-    """
+    """One operation of a transaction. `header` belongs to the whole transaction. `record` is None
+    for the end of a session and its deletions. `path` is empty if no znode is concerned."""
 
     header: TxnHeader
     type: int
@@ -59,13 +52,12 @@ class TxnChange:
 
     @property
     def data(self) -> bytes | None:
-        """The data that was written; None for null, and for an operation without data. In a history
-        it may be a placeholder (zkd/base/omitted.py)."""
+        """The data written, or the history's placeholder for it; None for null or no data."""
         return getattr(self.record, "data", None)
 
     @property
     def omitted(self) -> bool:
-        """Whether the history has omitted the data."""
+        """Whether the recorded history holds only a placeholder instead of the data."""
         return is_omitted(self.data)
 
     @property
@@ -110,12 +102,8 @@ class TxnChange:
 
 
 def changes(transaction: DecodedTxn) -> list[TxnChange]:
-    """Return the operations of a transaction in their order. Raises Malformed.
-
-    A multi gives its parts. A multi that has failed has parts of the type error, and its other
-    parts had no effect. The end of a session gives a delete for each ephemeral znode that the
-    transaction names, and then closeSession.
-    """
+    """The operations of a transaction, in order. Raises Malformed. A failed multi has parts of type
+    error, and no effect. closeSession follows a delete for each ephemeral that it names."""
     header, record = transaction.header, transaction.record
     if header.type == Op.CLOSE_SESSION:
         paths = record.paths2Delete or () if isinstance(record, rec.CloseSessionTxn) else ()
@@ -135,8 +123,7 @@ def changes(transaction: DecodedTxn) -> list[TxnChange]:
 
 
 def refusal(operations: Iterable[TxnChange]) -> int:
-    """Return the code with which the transaction of these changes was refused, or 0. For a multi
-    this is the code of the part that has failed."""
+    """The error code of a failed transaction, or of the failed part of a multi; otherwise 0."""
     return next(
         (
             change.error

@@ -21,10 +21,10 @@ INT: Final = Struct(">i")
 LONG: Final = Struct(">q")
 
 NULL: Final = b"\xff\xff\xff\xff"
-"""A null string, buffer or vector."""
+"""The encoding of a null string, buffer or vector."""
 
 DEFAULT_LIMIT: Final = 2 * 0xFFFFF
-"""Longest string or buffer that other servers may send, unless `jute.maxbuffer` says otherwise."""
+"""The default limit in bytes for a string or buffer from another server (`jute.maxbuffer`)."""
 
 NO_LIMIT: Final = 0x7FFFFFFF
 """The longest string or buffer that the encoding can express."""
@@ -38,8 +38,7 @@ _SURROGATES: Final = re.compile(f"[{chr(0xD800)}-{chr(0xDFFF)}]").sub
 
 
 def text(raw: bytes) -> str:
-    """Decode UTF-8 as Java does: invalid bytes become U+FFFD, and an encoded surrogate becomes a
-    single U+FFFD."""
+    """Decode UTF-8 as Java does: invalid bytes, or an encoded surrogate, become U+FFFD."""
     try:
         return raw.decode()
     except UnicodeDecodeError:
@@ -51,8 +50,7 @@ def text(raw: bytes) -> str:
 
 
 def int_at(data: bytes, at: int) -> int:
-    """Read the signed 32-bit number at offset `at`. Compiled, this is fifty times as fast as a
-    Struct."""
+    """Read the signed 32-bit number at offset `at`. Compiled, this is far faster than a Struct."""
     if at < 0 or at + 4 > len(data):
         raise Malformed(f"expected an int at offset {at} of {len(data)} bytes")
     return read_i32_be(data, at)
@@ -66,13 +64,8 @@ def long_at(data: bytes, at: int) -> int:
 
 
 class Reader:
-    """Reads primitives one after the other.
-
-    `limit` is the longest string or buffer taken, in bytes. By default the buffer alone limits
-    them: the size of a client's request or of another server's packet is checked where it arrives,
-    against the configured `jute.maxbuffer`. Reading on past the end, a length that is negative
-    (other than -1, null) or above `limit` raise `Malformed`.
-    """
+    """Reads jute primitives from a buffer, in order. Reading past the end, a length below -1, or a
+    string or buffer longer than `limit` bytes raises `Malformed`."""
 
     __slots__ = ("buf", "end", "limit", "pos")
 
@@ -83,11 +76,10 @@ class Reader:
         self.limit = limit
 
     def remaining(self) -> int:
-        """Bytes not read yet."""
         return self.end - self.pos
 
     def raw(self, size: int) -> bytes:
-        """The next `size` bytes."""
+        """Read the next `size` bytes."""
         end = self.pos + size
         if size < 0 or end > self.end:
             raise Malformed(
@@ -98,7 +90,7 @@ class Reader:
         return data
 
     def int_(self) -> int:
-        """A signed 32-bit number."""
+        """Read a signed 32-bit number."""
         pos = self.pos
         if pos + 4 > self.end:
             raise Malformed(f"expected an int at offset {pos}, found {self.end - pos} bytes")
@@ -106,7 +98,7 @@ class Reader:
         return read_i32_be(self.buf, pos)
 
     def long(self) -> int:
-        """A signed 64-bit number."""
+        """Read a signed 64-bit number."""
         pos = self.pos
         if pos + 8 > self.end:
             raise Malformed(f"expected a long at offset {pos}, found {self.end - pos} bytes")
@@ -142,8 +134,7 @@ class Reader:
         return True
 
     def part(self) -> Reader:
-        """Pass over the next buffer and return a reader of it, without a copy. Null counts as
-        empty."""
+        """Skip the next buffer and return a reader of it, without a copy. Null counts as empty."""
         begin = self.pos + 4
         self.skip()
         part = Reader(self.buf, begin, self.limit)
@@ -151,16 +142,13 @@ class Reader:
         return part
 
     def string(self) -> str | None:
-        """A string; bytes that are not UTF-8 become replacement characters, as in Java."""
+        """Read a string; invalid UTF-8 becomes replacement characters, as in Java."""
         data = self.buffer()
         return None if data is None else text(data)
 
     def vector(self, item: Callable[[Reader], T]) -> list[T] | None:
-        """Read a count and that many items. The count -1 is null, and other negative counts are
-        empty.
-
-        Every item must take at least one byte.
-        """
+        """Read a count and that many items, each of at least one byte. The count -1 is null, and
+        other negative counts are empty."""
         count = self.int_()
         if count == -1:
             return None
@@ -170,26 +158,25 @@ class Reader:
 
 
 def int_(value: int) -> bytes:
-    """A signed 32-bit number."""
+    """Encode a signed 32-bit number."""
     out = BytesWriter()
     write_i32_be(out, value)
     return out.getvalue()
 
 
 def long(value: int) -> bytes:
-    """A signed 64-bit number."""
+    """Encode a signed 64-bit number."""
     out = BytesWriter()
     write_i64_be(out, value)
     return out.getvalue()
 
 
 def boolean(value: bool) -> bytes:
-    """One byte, 0 or 1."""
     return b"\1" if value else b"\0"
 
 
 def buffer(value: bytes | None) -> bytes:
-    """Bytes with their length in front."""
+    """Encode bytes with their length in front; None is null."""
     return NULL if value is None else int_(len(value)) + value
 
 
@@ -206,12 +193,12 @@ def utf8(value: str) -> bytes:
 
 
 def string(value: str | None) -> bytes:
-    """A string; lone surrogates, which no UTF-8 has, become `?`, as in Java."""
+    """Encode a string with its length in front. Lone surrogates become `?`, as in Java."""
     return NULL if value is None else buffer(value.encode("utf-8", "replace"))
 
 
 def vector(items: Iterable[bytes] | None) -> bytes:
-    """Encoded items with their number in front."""
+    """Join encoded items, with their count in front; None is null."""
     if items is None:
         return NULL
     encoded = list(items)
@@ -229,8 +216,7 @@ def wrap_long(value: int) -> int:
 
 
 def last_frame(data: bytes) -> int:
-    """Return the offset of the last frame, if `data` consists of whole frames with their lengths in
-    front; otherwise 0."""
+    """The offset of the last length-prefixed frame in `data`; 0 if a frame is incomplete."""
     at = 0
     size = len(data)
     while True:

@@ -25,12 +25,12 @@ from zkd.base.jute.codec import INT, LONG, Malformed, text
 ONE_ADDRESS: Final = -65536
 MANY_ADDRESSES: Final = -65535
 ANONYMOUS: Final = (1 << 63) - 1
-"""The sid of an observer that has none."""
+"""The server ID that an observer without an ID sends."""
 ADDRESSES_MAX: Final = 2048
 MESSAGE_MAX: Final = 512 * 1024
-"""Longest notification on the wire."""
+"""The maximum length of a notification in bytes."""
 MESSAGE_MIN: Final = 28
-"""Shortest notification. Shorter messages are zkd's own."""
+"""The minimum length of a notification in bytes. Shorter messages are zkd's extensions."""
 VERSION: Final = 0x2
 """The version of notifications that carry a configuration."""
 
@@ -45,23 +45,21 @@ OVER: Final = 3
 CALL: Final = 4
 PRESENT: Final = 5
 ABSENT: Final = 6
-"""The kinds of a `Doubt`."""
+"""The kinds of zkd's liveness queries and answers on the election port (`Doubt`)."""
 
 _DOUBT = Struct(">4sBqiq")
 _DOUBT_MARK = b"lead"
 _WILDCARDS = WILDCARDS | {""}
 _INITIAL = Struct(">qqi")
 _VOTE = Struct(">iqqqq")
-"""The fields state, leader, zxid, round, and the leader's epoch."""
+"""The layout of a vote: state, leader, zxid, round, and the leader's epoch."""
 _VOTE_BYTES = 40
-"""The length of a notification with a vote and a version. At this length the version counts as 0,
-whatever its four bytes say."""
+"""The length in bytes of a notification without a configuration; its version counts as 0."""
 _HEAD_BYTES = 44
 
 
 class Initial(NamedTuple):
-    """The first message of a connection: the sender's server ID and the addresses of its election
-    port, which may be missing."""
+    """The first message on the election port: the sender's server ID and addresses, if any."""
 
     sid: int
     addresses: tuple[tuple[str, int], ...] = ()
@@ -101,8 +99,7 @@ def read_initial(buf: bytes) -> tuple[Initial, int] | None:
 
 
 def _other_protocol(head: bytes) -> str:
-    """Name the protocol of eight bytes that would otherwise pass for a server ID without a version,
-    as servers before 3.5 send it. Return "" if they are not known."""
+    """Name the foreign protocol, such as TLS, that a connection's first bytes show; else ""."""
     if head.startswith((b"PROXY ", b"\r\n\r\n\0\r\nQ")):
         return "a PROXY protocol header"
     if head.startswith(b"\x16\x03"):
@@ -130,12 +127,11 @@ class WireNotification(NamedTuple):
     leader: int
     zxid: int
     round: int
-    """electionEpoch, the sender's logical clock."""
+    """The election round: electionEpoch, the sender's logical clock."""
     peer_epoch: int
     """The epoch of the proposed leader."""
     version: int = VERSION
-    """The version of the message. It is 0 from servers before 3.4.6, and fewer fields of such a
-    vote are compared."""
+    """The version of the message format; 0 from servers before 3.4.6."""
     config: str = ""
     """The sender's committed configuration as text; empty if the message has none."""
 
@@ -172,13 +168,13 @@ class WireNotification(NamedTuple):
 
 
 class Doubt(NamedTuple):
-    """zkd's message about a silent leader (`zkd/zab/failure_detection.py`). It is
-    shorter than any notification, so servers that do not know it drop it."""
+    """zkd's query or answer on the election port about whether a leader or a learner is alive. It
+    is shorter than any notification, so other servers drop it."""
 
     kind: int
     leader: int
     epoch: int
-    """In CALL and its answers: 1 if the caller is connected to the leader's quorum port."""
+    """The leader's epoch. In CALL and its answers: 1 if the caller is connected to the leader."""
     asked_ms: int
     """The time of the question by the asker's clock. The answer repeats it."""
 
@@ -188,7 +184,7 @@ class Doubt(NamedTuple):
 
     @classmethod
     def read(cls, data: bytes) -> Doubt | None:
-        """Decode a message without its length. Return None if it is not a `Doubt`."""
+        """Decode a message without its length prefix; None if it is of another type."""
         if len(data) != _DOUBT.size or not data.startswith(_DOUBT_MARK):
             return None
         return cls(*_DOUBT.unpack(data)[1:])
@@ -200,8 +196,7 @@ def frame(message: bytes) -> bytes:
 
 
 class MessageDecoder:
-    """Splits a stream that arrives in pieces of any size into messages of at most MESSAGE_MAX
-    bytes."""
+    """Splits the election port's stream into messages of at most MESSAGE_MAX bytes."""
 
     __slots__ = ("_buffer",)
 
@@ -209,7 +204,7 @@ class MessageDecoder:
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> list[bytes]:
-        """The messages that are complete with `data`. Raises Malformed for a bad length."""
+        """Add `data` to the stream, and return the complete messages. Raises Malformed."""
         buf = self._buffer
         buf += data
         messages: list[bytes] = []

@@ -23,20 +23,19 @@ from zkd.base.jute.election import Initial
 
 QUESTION_BYTES_MAX: Final = 256 << 10
 ANSWER_BYTES_MAX: Final = 8 << 20
-"""The maximum sizes of the packed bodies."""
+"""The limits in bytes for the body of a question and of an answer, after compression."""
 JSON_BYTES_MAX: Final = 32 << 20
-"""The maximum size of a body's JSON."""
+"""The limit in bytes for the uncompressed JSON of a question or an answer."""
 TIMEOUT_S_MAX: Final = 60.0
 COMPRESS_FROM_BYTES: Final = 4096
 TEXT_MAX: Final = 1000
-"""The maximum number of characters in the text of a `Silence`."""
+"""The maximum number of characters in the explanation of why a member gave no answer."""
 FRAMES_AT_ONCE_MAX: Final = 128
-"""The maximum number of frames in one read. A member has far fewer questions open, so more are a
-flood."""
+"""The maximum number of frames in one read from the socket; more count as a flood."""
 
 MARK: Final = b"\xffzkd-ask"
-"""The first bytes of a connection for questions, in the place of the election protocol's version.
-As a long they are negative, so they are no server ID."""
+"""The first bytes of a connection for questions between members. As a long they are negative, so
+the election port cannot mistake them for a server ID."""
 WELCOME: Final = 1
 QUESTION: Final = 2
 ANSWER: Final = 3
@@ -82,12 +81,12 @@ def pack_answer(answer: Any, *, compress: bool = True) -> bytes:
 
 
 def pack_silence(reason: Reason, text: str) -> bytes:
-    """Encode a `Silence` as the body of an ANSWER."""
+    """Encode the body of an ANSWER that says why a member has given no answer."""
     return _pack({"reason": reason, "text": text[:TEXT_MAX]}, ANSWER_BYTES_MAX, compress=False)
 
 
 def read_answer(body: bytes) -> Any:
-    """The answer in a body, or a `Silence`. Raises Malformed."""
+    """Decode an ANSWER's body: the answer, or a `Silence` that says why not. Raises Malformed."""
     content = _unpack(body)
     if "answer" in content:
         return content["answer"]
@@ -138,14 +137,13 @@ def encode_greeting(sid: int) -> bytes:
 
 
 def read_greeting(data: bytes) -> tuple[Initial, int] | None:
-    """Return the sender and the length of its greeting, or None if bytes are missing. `data` must
-    begin with MARK."""
+    """Decode a connection's greeting as (sender, length); None if bytes are missing."""
     end = len(MARK) + LONG.size
     return (Initial(*LONG.unpack_from(data, len(MARK))), end) if len(data) >= end else None
 
 
 class Frame(NamedTuple):
-    """One message. An ANSWER has the `number` of its QUESTION."""
+    """One message between members that ask each other. An ANSWER has its QUESTION's `number`."""
 
     kind: int
     number: int = 0
@@ -162,16 +160,16 @@ class Question(NamedTuple):
 
     receiver: int
     identity: bytes
-    """The asker's `EnsembleIdentity.text`."""
+    """The identity of the asker's ensemble, as JSON."""
     body: bytes
 
     def encode(self) -> bytes:
-        """Encode the question as `Frame.rest`."""
+        """Encode the question as the payload of a frame."""
         return _RECEIVER.pack(self.receiver, len(self.identity)) + self.identity + self.body
 
     @classmethod
     def read(cls, rest: bytes) -> Question:
-        """Decode `Frame.rest`. Raises Malformed."""
+        """Decode the payload of a QUESTION frame. Raises Malformed."""
         if len(rest) >= _RECEIVER.size:
             receiver, size = _RECEIVER.unpack_from(rest)
             end = _RECEIVER.size + size
@@ -188,7 +186,7 @@ class FrameDecoder:
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> list[Frame]:
-        """The frames that are complete with `data`. Raises Malformed."""
+        """Add `data` to the stream, and return the complete frames. Raises Malformed."""
         buffer = self._buffer
         buffer += data
         frames: list[Frame] = []

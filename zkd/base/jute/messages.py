@@ -42,8 +42,7 @@ REQUESTS: Final[dict[int, type[rec.Record]]] = {
     Op.GET_ALL_CHILDREN_NUMBER: rec.PathRequest,
     Op.GET_CHILDREN_PAGE: rec.GetChildrenPageRequest,
 }
-"""The record type of each request's body. ping, whoAmI and closeSession have no body, and multis
-have their own form."""
+"""The record type of each request's body, except for multis and requests without a body."""
 
 MULTI_READ_OPS: Final = frozenset({Op.GET_DATA, Op.GET_CHILDREN})
 """The operations that a multiRead may hold."""

@@ -66,6 +66,5 @@ _SPELLINGS: Final = {
 
 
 def op_name(spelling: str) -> str:
-    """Return the name of the operation that is spelled like setData, SETD or set_data, in any
-    letter case; UNKNOWN_NAME if there is no such operation."""
+    """The standard name for a spelling such as SETD or set_data, in any case; or UNKNOWN_NAME."""
     return _SPELLINGS.get(spelling.replace("_", "").lower(), UNKNOWN_NAME)

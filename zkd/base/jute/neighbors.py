@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from zkd.base.jute.codec import LONG, Malformed
 
 RELAYED_VERSION: Final = 0x17A40
-"""The protocol version in OBSERVERINFO to a relay."""
+"""The protocol version with which an observer asks for a relay, in OBSERVERINFO."""
 ANY_LEADER: Final = -1
 
 _STATUS = Struct(">qiqqqq??")
@@ -34,8 +34,7 @@ class Stage:
 
 
 class Status(NamedTuple):
-    """A member's state, as it reports it to the other members of its region
-    (docs/development/regions.md)."""
+    """A member's state, which it sends to its region so that the members can choose a relay."""
 
     sid: int
     stage: int = Stage.NONE
@@ -44,7 +43,7 @@ class Status(NamedTuple):
     zxid: int = 0
     """The last zxid in the member's log when its role began."""
     attempt: int = 0
-    """A number that differs for each role of the member."""
+    """A number that identifies the member's present attempt to follow or observe."""
     voter: bool = False
     steady: bool = False
     """Whether the member has served for syncLimit without hanging."""
@@ -60,24 +59,24 @@ class Status(NamedTuple):
 
 
 def feeds(sids: Iterable[int]) -> bytes:
-    """The data of FEEDS."""
+    """Encode the data of FEEDS: the IDs of the observers that a relay serves."""
     return b"".join(LONG.pack(sid) for sid in sids)
 
 
 def read_feeds(data: bytes | None) -> tuple[int, ...]:
-    """The server IDs in FEEDS."""
+    """Decode the data of FEEDS: the IDs of the observers that a relay serves."""
     if data is None or len(data) % LONG.size:
         raise Malformed("FEEDS without a list of server IDs")
     return tuple(sid for (sid,) in LONG.iter_unpack(data))
 
 
 def moved(session: int, cxid: int) -> bytes:
-    """The data of MOVED."""
+    """Encode the data of MOVED, by which a relay refuses a request of a session that has moved."""
     return _MOVED.pack(session, cxid)
 
 
 def read_moved(data: bytes | None) -> tuple[int, int]:
-    """The session and the cxid in MOVED."""
+    """Decode the data of MOVED as the session and the cxid of the refused request."""
     if data is None or len(data) < _MOVED.size:
         raise Malformed("MOVED without its request")
     session, cxid = _MOVED.unpack_from(data)
@@ -85,11 +84,11 @@ def read_moved(data: bytes | None) -> tuple[int, int]:
 
 
 def delay(ms: int) -> bytes | None:
-    """Encode the data of SYNC and COMMIT on a relay's side connection: their delay or age in ms."""
+    """Encode the age in ms of a commit announcement or a session confirmation; None for 0."""
     return LONG.pack(ms) if ms else None
 
 
 def read_delay(data: bytes | None) -> int:
-    """Decode the result of `delay`. The value is capped, so that a sum still fits into a long."""
+    """Decode the age in ms in a COMMIT or SYNC packet, capped so that sums fit into a long."""
     ms: int = LONG.unpack_from(data)[0] if data and len(data) >= LONG.size else 0
     return min(max(0, ms), 1 << 40)

@@ -47,8 +47,7 @@ class Op:
     GET_CHILDREN_PAGE: Final = 0x7A6B0001
     """An extension of zkd that lists children in pages (docs/clients.md)."""
     REWRITE: Final = 0x7A6B0002
-    """An extension of zkd for restores, used only between its processes and servers
-    (zkd/tree/rewrite.py)."""
+    """An opcode of zkd for restores, used only between its processes and servers."""
     CREATE_SESSION: Final = -10
     CLOSE_SESSION: Final = -11
 

@@ -22,10 +22,10 @@ from librt.strings import BytesWriter, read_i32_be, read_i64_be, write_i32_be, w
 from zkd.base.jute.codec import DEFAULT_LIMIT, INT, LONG, NULL, Malformed, string, text
 
 Authinfo = tuple[tuple[str, str], ...] | None
-"""(scheme, id) of a client."""
+"""The authenticated identities of a client, as (scheme, id) pairs."""
 
 Packet = tuple[int, int, bytes | None, Authinfo]
-"""type, zxid, data, authinfo."""
+"""A QuorumPacket as a tuple: type, zxid, data, authinfo."""
 
 
 class Kind:
@@ -68,14 +68,13 @@ class Kind:
 NAMES: Final[dict[int, str]] = {
     value: name.replace("_", "") for name, value in vars(Kind).items() if isinstance(value, int)
 }
-"""Names as Apache ZooKeeper's logs have them."""
+"""The name of each packet type, as in Apache ZooKeeper's logs."""
 
 PROTOCOL_VERSION: Final = 0x10000
 IDS_MAX: Final = 4096
-"""The maximum number of identities in one packet."""
+"""The maximum number of client identities (scheme and id) in one packet."""
 ENCODED_IDS: Final = 256
-"""The number of clients whose encoded identities are cached, because each of their requests carries
-them."""
+"""The size of the cache of encoded client identities, in entries."""
 
 _LEARNER_INFO = Struct(">qiq")
 _TOUCH = Struct(">qi")
@@ -97,12 +96,10 @@ def name(kind: int) -> str:
 
 
 def encode(kind: int, zxid: int, data: bytes | None = None, authinfo: Authinfo = None) -> bytes:
-    """One packet's bytes."""
     return encode_all([(kind, zxid, data, authinfo)])
 
 
 def encode_all(packets: Iterable[Packet]) -> bytes:
-    """The bytes of several packets."""
     out = BytesWriter()
     for kind, zxid, data, authinfo in packets:
         _write(out, kind, zxid, data, NULL if authinfo is None else _encoded_ids(authinfo))
@@ -130,7 +127,7 @@ def _encoded_ids(authinfo: tuple[tuple[str, str], ...]) -> bytes:
 
 
 def encode_proposals(txns: Iterable[tuple[int, bytes]], kind: int = Kind.PROPOSAL) -> bytes:
-    """A run of PROPOSAL (or INFORM) packets of (zxid, body)."""
+    """Encode a PROPOSAL packet, or one of `kind`, for each (zxid, body)."""
     out = BytesWriter()
     for zxid, body in txns:
         _write(out, kind, zxid, body, NULL)
@@ -147,12 +144,10 @@ def encode_history(txns: Iterable[tuple[int, bytes]]) -> bytes:
 
 
 def encode_commits(zxids: Iterable[int]) -> bytes:
-    """A run of COMMIT packets."""
     return _encode_bare(Kind.COMMIT, zxids)
 
 
 def encode_acks(zxids: Iterable[int]) -> bytes:
-    """A run of ACK packets: a learner acknowledges every proposal by itself."""
     return _encode_bare(Kind.ACK, zxids)
 
 
@@ -165,18 +160,14 @@ def _encode_bare(kind: int, zxids: Iterable[int]) -> bytes:
 
 
 class PacketDecoder:
-    """Finds packets in a stream that comes in pieces of any size.
-
-    Holds at most one packet that is not complete, and refuses a length above `limit` as soon as it
-    is read. Behind a SNAP other bytes follow than packets: there it stops, and holds what it has
-    until `take_rest` or `go_on`.
-    """
+    """Splits the quorum port's stream into packets, and refuses a length above `limit` at once. It
+    stops after SNAP, which a snapshot follows, until `take_rest` or `go_on` is called."""
 
     __slots__ = ("_buffer", "_ids", "_ids_bytes", "_need", "limit", "stopped")
 
     def __init__(self, limit: int = DEFAULT_LIMIT) -> None:
         self.limit = limit
-        """Longest data, and longest authinfo, in bytes: jute.maxbuffer and its extra size."""
+        """The limit in bytes for a packet's data, and for its authinfo (from jute.maxbuffer)."""
         self.stopped = False
         """Whether decoding has stopped behind a SNAP, whose following bytes are not packets."""
         self._buffer = bytearray()
@@ -202,8 +193,7 @@ class PacketDecoder:
         return packets
 
     def take_rest(self) -> bytes:
-        """Remove and return the bytes that are not part of a returned packet, and clear
-        `stopped`."""
+        """Remove and return the undecoded bytes, such as a snapshot's start; clear `stopped`."""
         rest = bytes(self._buffer)
         self._buffer.clear()
         self._need = 1
@@ -211,8 +201,7 @@ class PacketDecoder:
         return rest
 
     def go_on(self, data: bytes = b"") -> list[Packet]:
-        """Resume decoding after a SNAP: the held bytes and `data` are packets again. Return the
-        complete ones."""
+        """Resume decoding packets after a SNAP, with the buffered bytes and then `data`."""
         return self.feed(self.take_rest() + data)
 
     def _parse(self, buf: bytes, packets: list[Packet]) -> int:
@@ -256,8 +245,7 @@ class PacketDecoder:
                 return pos
 
     def _checked(self, buf: bytes, pos: int) -> int:
-        """Return the minimum length of the packet at `pos`. Raises Malformed if its data length is
-        invalid."""
+        """The minimum length of the packet at `pos`. Raises Malformed for an invalid length."""
         size: int = read_i32_be(buf, pos + 12)
         if size < -1 or size > self.limit:
             raise Malformed(
@@ -303,7 +291,7 @@ class LearnerInfo(NamedTuple):
     config_version: int = 0
     """The version of the configuration that the learner has committed."""
     identity: bytes = b""
-    """The identity of the learner's data, as JSON. Apache ZooKeeper sends and reads none."""
+    """The learner's ensemble identity, as JSON. Apache ZooKeeper sends and reads none."""
 
     def encode(self) -> bytes:
         """Encode the three numbers and the identity. `sid` must not be None."""
@@ -325,28 +313,27 @@ class LearnerInfo(NamedTuple):
 
 
 def read_int(data: bytes | None, what: str) -> int:
-    """Read the int of LEADERINFO (the protocol version) or of ACKEPOCH (the current epoch; -1 if
-    the new epoch was accepted before). `what` names the packet in an error."""
+    """Read the int that begins a packet's data. `what` names the packet in an error."""
     if data is None or len(data) < 4:
         raise Malformed(f"{what} without its number")
     return int(INT.unpack_from(data)[0])
 
 
 def read_long(data: bytes | None, what: str) -> int:
-    """The long that COMMITANDACTIVATE and INFORMANDACTIVATE begin with: the designated leader."""
+    """Read the long that begins a packet's data. `what` names the packet in an error."""
     if data is None or len(data) < 8:
         raise Malformed(f"{what} without its number")
     return int(LONG.unpack_from(data)[0])
 
 
 def beat(echo_ms: int, busy: bool) -> bytes:
-    """Encode the data of BEAT. `echo_ms` is the receiver's time as the sender knows it, or -1;
-    `busy` describes the sender."""
+    """Encode a heartbeat. `echo_ms`: the receiver's last time plus the time since it arrived, or
+    -1. `busy`: long work may delay the sender's next heartbeats."""
     return _BEAT.pack(echo_ms, busy)
 
 
 def read_beat(data: bytes) -> tuple[int, bool]:
-    """Decode the data of BEAT as (echo_ms, busy). Later releases may append fields."""
+    """Decode a heartbeat's data as (echo_ms, busy). Later releases may append fields."""
     if len(data) < _BEAT.size:
         raise Malformed(f"BEAT with {len(data)} bytes")
     echo_ms, busy = _BEAT.unpack_from(data)
@@ -354,8 +341,7 @@ def read_beat(data: bytes) -> tuple[int, bool]:
 
 
 def touches(table: Mapping[int, int]) -> bytes:
-    """Encode a learner's answer to PING from the timeouts in ms by session. It is never null, and
-    b"" without sessions."""
+    """Encode a learner's answer to PING: its touched sessions with their timeouts in ms."""
     return b"".join([_TOUCH.pack(session, timeout) for session, timeout in table.items()])
 
 
@@ -412,21 +398,19 @@ def read_revalidated(data: bytes | None) -> tuple[int, bool]:
 
 
 def differs(digest: int) -> bytes:
-    """Encode the data of DIFFERS: a follower's tree digest after the packet's zxid, which differs
-    from the leader's."""
+    """Encode the data of DIFFERS: a follower's tree digest that differs from the leader's."""
     return digest.to_bytes(8, "big")
 
 
 def read_differs(data: bytes | None) -> int:
-    """Decode the digest in DIFFERS."""
+    """Decode the data of DIFFERS: a follower's tree digest that differs from the leader's."""
     if data is None or len(data) != 8:
         raise Malformed("DIFFERS without a digest")
     return int.from_bytes(data, "big")
 
 
 def appoint(leader: int, zxid: int, round_: int, peer_epoch: int) -> bytes:
-    """Encode the data of HAND_OVER: the vote that the receivers adopt instead of holding an
-    election."""
+    """Encode the data of HAND_OVER: a vote for the next leader, which replaces an election."""
     return _VOTE.pack(leader, zxid, round_, peer_epoch)
 
 

@@ -65,11 +65,8 @@ def _codec_of(hint: Any) -> Codec:
 
 @dataclass_transform(frozen_default=True)
 class Record:
-    """The base class of records, which encodes, decodes and compares their declared fields.
-
-    They are values, as frozen dataclasses are, without the code that a dataclass makes for each
-    class: for fifty of them that took a tenth of a server's start.
-    """
+    """The base class of jute records: immutable values that encode their annotated fields. They are
+    not dataclasses, whose generated code would take a tenth of a server's start."""
 
     names: ClassVar[tuple[str, ...]] = ()
     """The names of the record's fields, in their order."""
@@ -111,7 +108,6 @@ class Record:
         return tuple((name, _codec_of(hints[name])) for name in cls.names)
 
     def encode(self) -> bytes:
-        """The record's bytes."""
         return b"".join([codec.write(getattr(self, name)) for name, codec in self._codecs()])
 
     @classmethod
@@ -194,14 +190,13 @@ class ConnectRequest(Record):
 
     @classmethod
     def decode(cls, reader: Reader) -> ConnectRequest:
-        """Read one; a missing `readOnly` is false. Raises Malformed."""
+        """Read the request; a missing `readOnly` is false. Raises Malformed."""
         head = (reader.int_(), reader.long(), reader.int_(), reader.long(), reader.buffer())
         return cls(*head, reader.remaining() > 0 and reader.boolean())
 
 
 class PathRequest(Record):
-    """The request of sync, getACL, deleteContainer and getAllChildrenNumber, and of getEphemerals,
-    whose path is a prefix."""
+    """The request of sync, getACL, deleteContainer, getAllChildrenNumber and getEphemerals."""
 
     path: UString
 
@@ -251,8 +246,7 @@ class CheckVersionRequest(Record):
 
 
 class WatchesRequest(Record):
-    """The request of checkWatches and removeWatches, with a `WatcherType`, and of addWatch, with a
-    mode."""
+    """The request of checkWatches, removeWatches and addWatch (whose `type` is its mode)."""
 
     path: UString
     type: Int
@@ -297,8 +291,7 @@ class SASLToken(Record):
 
 
 class ConnectResponse(Record):
-    """The answer to a handshake. If the client left `readOnly` out, the sender must cut off the
-    last byte."""
+    """The answer to a handshake. Its last byte must be cut off if the client sent no `readOnly`."""
 
     protocolVersion: Int
     timeOut: Int
@@ -308,7 +301,7 @@ class ConnectResponse(Record):
 
     @classmethod
     def decode(cls, reader: Reader) -> ConnectResponse:
-        """Read one; a missing `readOnly` is false. Raises Malformed."""
+        """Read the response; a missing `readOnly` is false. Raises Malformed."""
         head = (reader.int_(), reader.int_(), reader.long(), reader.buffer())
         return cls(*head, reader.remaining() > 0 and reader.boolean())
 
@@ -360,8 +353,7 @@ class GetChildrenPageRequest(Record):
 
 
 class IntResponse(Record):
-    """The response of getAllChildrenNumber, or the error code of addWatch or of a failed operation
-    in a multi."""
+    """The response of getAllChildrenNumber, or the error code of addWatch or of a multi's part."""
 
     value: Int
 

@@ -20,7 +20,7 @@ from zkd.base.jute.codec import NO_LIMIT, Malformed, Reader, long_at
 from zkd.base.jute.protocol import Op
 
 HEADER: Final = Struct(">qiqqi")
-"""clientId (session), cxid, zxid, time in ms, type."""
+"""The layout of a TxnHeader: clientId (session), cxid, zxid, time in ms, type."""
 
 HEADER_BYTES: Final = 32
 DIGEST: Final = Struct(">iQ")
@@ -43,7 +43,7 @@ RECORDS: Final[dict[int, type[rec.Record]]] = {
     Op.CREATE_SESSION: rec.CreateSessionTxn,
     Op.CLOSE_SESSION: rec.CloseSessionTxn,
 }
-"""The record of each type; `check` only inside a multi."""
+"""The record class of each transaction type. `check` occurs only inside a multi."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,12 +57,11 @@ class TxnHeader:
     type: int
 
     def encode(self) -> bytes:
-        """Return the HEADER_BYTES of the header."""
         return HEADER.pack(self.session, self.cxid, self.zxid, self.time_ms, self.type)
 
     @classmethod
     def decode(cls, body: bytes) -> TxnHeader:
-        """The header in front of `body`. Raises Malformed."""
+        """Decode the header at the start of a transaction. Raises Malformed."""
         if len(body) < HEADER_BYTES:
             raise Malformed(f"a transaction of {len(body)} bytes has no header")
         return cls(*HEADER.unpack_from(body))
@@ -84,10 +83,7 @@ def encode(header: TxnHeader, record: rec.Record | None, digest: int | None = No
 
 
 def decode(body: bytes, limit: int = NO_LIMIT) -> DecodedTxn:
-    """Decode a transaction. Raises Malformed, also for a type that does not occur in a log.
-
-    `limit`: as in `Reader`.
-    """
+    """Decode a transaction, with strings and buffers of at most `limit` bytes. Raises Malformed."""
     header = TxnHeader.decode(body)
     kind = RECORDS.get(header.type)
     if kind is None or header.type == Op.CHECK:
@@ -102,7 +98,7 @@ def decode(body: bytes, limit: int = NO_LIMIT) -> DecodedTxn:
 
 
 def decode_record(kind: int, reader: Reader) -> rec.Record:
-    """The record of a transaction, or of a part of a multi. Raises Malformed."""
+    """Decode the record of a transaction, or of a part of a multi. Raises Malformed."""
     start = reader.pos
     try:
         return RECORDS[kind].decode(reader)
@@ -129,7 +125,7 @@ def time_of(body: bytes) -> int:
 
 
 def has_paths(body: bytes) -> bool:
-    """Does this closeSession carry its paths?"""
+    """Whether a closeSession transaction lists the ephemeral znodes that it deletes."""
     rest = len(body) - HEADER_BYTES
     if rest == DIGEST_BYTES and body[HEADER_BYTES : HEADER_BYTES + 4] == b"\0\0\0\2":
         return False

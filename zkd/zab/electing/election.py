@@ -30,43 +30,40 @@ from zkd.zab.quorum import Tracker, verifier_of, voters_of
 from zkd.zab.settings import ElectionSettings
 
 ANSWERS_A_POLL: Final = 3
-"""The maximum number of answers to one server without a vote during one poll."""
+"""The maximum number of answers to one non-voter per notification timeout."""
 AWAITED_POLLS: Final = 3
-"""The number of polls after which a server reports the voters for which it waits."""
+"""The number of notification timeouts after which a server logs the voters that it waits for."""
 CUT_OFF_POLL: Final = 4
-"""The maximum poll interval of an observer or a cut-off voter, as a multiple of the first interval.
-These servers learn of a leader only from an answer."""
+"""The maximum notification timeout of an observer or of a voter that reaches no quorum, as a
+multiple of the first timeout. These servers learn of a leader only by asking."""
 YIELD_POLLS: Final = 2
-"""The number of polls after which a candidate may withdraw."""
+"""The number of notification timeouts after which a candidate may withdraw."""
 RETURN_POLLS: Final = 4
-"""The number of polls after which a server that has yielded to others is a candidate again."""
+"""The number of notification timeouts after which a withdrawn candidate stands again."""
 
 
 @dataclass(frozen=True, slots=True)
 class NewerConfiguration:
-    """A voter has sent a newer committed configuration. The caller must activate it.
-
-    `restart`: its content differs, so the search has ended, and the caller must `start` again.
-    """
+    """A voter has sent a newer committed configuration, which the caller must activate. `restart`:
+    its content differs, so the election has ended, and the caller must call `start` again."""
 
     text: str
     membership: Membership
     restart: bool
     lists: tuple[Served, ...] = ()
-    """The lists that the sender keeps; empty if it keeps only this configuration."""
+    """The member lists of the sender's recent leaders; empty if they used this configuration."""
 
 
 @dataclass(frozen=True, slots=True)
 class SupersededLists:
-    """Another voter knows that some kept lists are obsolete. The caller must keep only `lists`."""
+    """Some member lists of earlier leaders are obsolete. The caller must store only `lists`."""
 
     lists: tuple[Served, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class UnusableConfiguration:
-    """A notification carried a configuration that is invalid, or whose sender is not a voter. The
-    vote in the notification was treated as any other vote."""
+    """A notification's configuration was ignored, because it is invalid or from a non-voter."""
 
     from_sid: int
     why: str
@@ -74,7 +71,7 @@ class UnusableConfiguration:
 
 @dataclass(frozen=True, slots=True)
 class OtherList:
-    """A server counts majorities by another member list. Reported once for each server and list."""
+    """A warning, once per server and list, that `from_sid` uses another member list for quorums."""
 
     from_sid: int
     theirs: Membership
@@ -83,8 +80,8 @@ class OtherList:
 
 @dataclass(frozen=True, slots=True)
 class Awaited:
-    """The servers `agreed` are a majority of the configured list, but not of the kept list with
-    these `voters`. Reported once for each kept list."""
+    """A warning that the election waits for more servers: `agreed` is a majority of the configured
+    member list, but not of `voters`, the list that an earlier leader used."""
 
     agreed: frozenset[int]
     voters: frozenset[int]
@@ -113,10 +110,10 @@ Output = (
 
 
 class Election:
-    """The elections of server `sid`, for as long as its core runs.
+    """The leader elections of server `sid`: FastLeaderElection with zkd's additions.
 
-    Call `start`, and then `received` and `tick` until they return `Decided`. After that, `received`
-    answers the servers that still look. Carry out the returned outputs in their order.
+    Call `start`, then `received` and `tick` until they return `Decided`. After that, `received`
+    answers the servers that still look. Carry out the returned outputs in order.
     """
 
     def __init__(
@@ -132,7 +129,7 @@ class Election:
         self.electorate = Electorate(sid, committed, last_seen, tuple(lists))
         self.identities = StatedIdentities()
         self._has_strangers = False
-        """A voter has stated the identity of another ensemble."""
+        """A voter's notification shows that its data belongs to another ensemble."""
 
         # The arguments of `start`.
         self._current_epoch = 0
@@ -141,20 +138,20 @@ class Election:
         self._lost_leader: int | None = None
 
         self._polls = 0
-        """The number of polls that have ended in this search."""
+        """The number of notification timeouts in this election."""
         self._founds_at_ms: int | None = None
-        """The time from which an empty server founds an ensemble without hearing every voter."""
+        """When a server without data may found an ensemble without hearing from every voter."""
         self._ensemble_exists = False
-        """This server is empty, and has heard in this poll of an ensemble with a history and with
-        another member list. New servers that are a majority must not begin a second history."""
+        """This server has no data, and has just heard of a running ensemble with another member
+        list. New servers must then not found a second ensemble, even if they are a majority."""
         self._cut_off = False
         """This voter has reached other voters, but no quorum."""
         self._greeted: set[int] = set()
-        """The voters that were sent the proposal again after their first vote in this search."""
+        """The voters to which this server has repeated its vote in this election."""
         self._answers: dict[int, int] = {}
-        """The number of answers in this poll to each server without a vote."""
+        """The number of answers to each non-voter since the last notification timeout."""
         self._missed: set[frozenset[int]] = set()
-        """The voters of each kept list for which `Awaited` was reported."""
+        """The voters of each earlier member list whose missing majority has been logged."""
         self.fle = FastLeaderElection(sid, self.electorate, self)
 
     @property
@@ -167,7 +164,7 @@ class Election:
 
     @property
     def deadline_ms(self) -> int | None:
-        """The time at which `tick` is due; None unless searching."""
+        """When `tick` must be called next; None outside an election."""
         return self.fle.deadline_ms
 
     @property
@@ -177,13 +174,13 @@ class Election:
 
     @property
     def can_vote(self) -> bool:
-        """Whether this server searches, and its vote could help to elect a leader."""
+        """Whether this server is in an election, and its vote could help to elect a leader."""
         awaits_others = self._empty and self.identities.has_data(self.electorate.voters)
         return self.searching and not awaits_others and self.fle.last_zxid != MUST_NOT_VOTE
 
     def misses(self, leader: int) -> bool:
-        """Whether this server could help to replace `leader`, which has not claimed to lead for a
-        whole poll. A server that has just started has not had the time to hear that claim."""
+        """Whether this server can vote, and has waited in vain for `leader` to claim to lead. The
+        wait is one notification timeout, so that a server that has just started does not count."""
         vote = self.fle.settled_votes.get(leader)
         leads = vote is not None and vote.state is ServerState.LEADING
         return self.can_vote and self._polls > 0 and not leads
@@ -202,9 +199,9 @@ class Election:
     ) -> list[Output]:
         """Look for a leader, in a new round.
 
-        `candidate`: False for a server that must not lead; it supports the best vote that is not
-        behind its own log. `empty`: this server may have lost transactions that it acknowledged.
-        `lost`: the leader under which this server has served until now."""
+        `candidate`: False if this server must not lead. `empty`: it may have lost transactions that
+        it acknowledged. `lost`: the leader under which it has served until now.
+        """
         self._current_epoch, self._may_lead = current_epoch, candidate
         self._empty, self._lost_leader = empty, lost
         if self._founds_at_ms is None:
@@ -223,7 +220,7 @@ class Election:
         return outputs
 
     def received(self, from_sid: int, theirs: Notification, now_ms: int) -> list[Output]:
-        """Take a notification of another server, voter or not."""
+        """Process a notification of another server, voter or not."""
         assert from_sid != self.sid, "a message to oneself is counted when it is sent"
         fle = self.fle
         outputs = self._hear_lists(from_sid, theirs.config)
@@ -245,7 +242,7 @@ class Election:
         return outputs
 
     def _before_counting(self, sid: int, theirs: Notification, now_ms: int) -> list[Action]:
-        """Apply the additions to a voter's notification before the algorithm counts it."""
+        """Apply zkd's extra rules to a voter's notification before its vote is counted."""
         fle, looking = self.fle, theirs.state is ServerState.LOOKING
         actions: list[Action] = []
         fle.reach(sid)
@@ -264,7 +261,7 @@ class Election:
         return actions
 
     def tick(self, now_ms: int, delivered: bool) -> list[Output]:
-        """Act if `deadline_ms` has come. `delivered`: the queue to at least one server is empty."""
+        """Handle the election's timeout if it is due. `delivered`: some send queue is empty."""
         fle = self.fle
         if fle.deadline_ms is None or now_ms < fle.deadline_ms:
             return []
@@ -291,8 +288,8 @@ class Election:
     def hear_identity(
         self, from_sid: int, theirs: Notification, own: EnsembleIdentity
     ) -> dict[int, EnsembleIdentity]:
-        """Record the identity in a notification; call this before `received`. Returns the servers
-        of other ensembles."""
+        """Record the ensemble identity in a notification, and return the known servers of other
+        ensembles. Call this before `received`."""
         electorate = self.electorate
         self.identities.hear(from_sid, theirs)
         strangers = self.identities.strangers(own)
@@ -302,7 +299,7 @@ class Election:
         return strangers
 
     def hear_oracle(self, said: str | None) -> None:
-        """Take the content of the oracle's file; None if `oraclePath` is not set."""
+        """Record the content of the file at `oraclePath`; None if that key is not set."""
         self.electorate.hear_oracle(said)
         self.fle.recount()
 
@@ -312,8 +309,8 @@ class Election:
         last_seen: Membership | None = None,
         lists: Sequence[Served] = (),
     ) -> bool:
-        """Count by these configurations and kept lists from now on. True if the content of the
-        committed configuration has changed: a server that was searching must then `start` again."""
+        """Use these configurations and earlier member lists for quorums. True if the content of the
+        committed configuration has changed; a looking server must then call `start` again."""
         changed = self.electorate.configured(committed, last_seen, tuple(lists))
         self.fle.recount()
         if changed:
@@ -323,7 +320,7 @@ class Election:
     # ---- `Additions`: the algorithm calls these
 
     def may_answer(self, sid: int) -> bool:
-        """Count an answer. Two servers that ignore each other's votes would answer for ever."""
+        """Count an answer to non-voter `sid`; False beyond the limit that stops endless replies."""
         self._answers[sid] = self._answers.get(sid, 0) + 1
         return self._answers[sid] <= ANSWERS_A_POLL
 
@@ -339,19 +336,19 @@ class Election:
         return None
 
     def may_elect(self, proposal: Vote) -> bool:
-        """Keep empty servers from electing each other while a server with data exists."""
+        """Whether `proposal` may win. Servers without data must not outvote a server with data."""
         has_data = self._empty and self.identities.has_data(self.electorate.voters)
         if _is_blank(proposal) and (has_data or self._ensemble_exists):
             return False
         return not self._empty or self._best_vote() == proposal
 
     def trusts_leader(self, sid: int) -> bool:
-        """A cut-off voter cannot see a leader's quorum, so it believes the leader."""
+        """Whether to follow `sid` on its word alone, because this voter reaches no quorum."""
         return self._cut_off and not self._has_strangers and not self.electorate.unlike(sid)
 
     def finalize_ms(self) -> int:
-        """The wait is brief if no better vote is expected: all voters agree, except perhaps the
-        lost leader, which has not been heard since."""
+        """The time to wait for a better vote: brief if all voters run zkd and agree. The previous
+        leader is left out if it has not been heard since."""
         settings, lost = self.settings, self._lost_leader
         if settings.brief_ms is None or lost is None:
             return settings.finalize_ms
@@ -369,7 +366,7 @@ class Election:
     # ---- member lists
 
     def _hear_lists(self, sid: int, text: str) -> list[Output]:
-        """Record the member lists by which another server counts."""
+        """Record the member lists in the notification of server `sid`, and recount the votes."""
         fle, electorate = self.fle, self.electorate
         if not electorate.is_news(sid, text):
             return []
@@ -387,8 +384,8 @@ class Election:
         return outputs
 
     def _forget_superseded(self) -> list[Output]:
-        """Drop the kept lists that other voters know to be obsolete. Call this only for a search:
-        at other times the leader decides which lists are kept."""
+        """Drop the member lists of earlier leaders that other voters know to be obsolete. Call this
+        only in an election; at other times the leader decides."""
         electorate = self.electorate
         lists = electorate.needed()
         if lists == electorate.lists:
@@ -399,8 +396,8 @@ class Election:
     def _configuration_in(
         self, sid: int, theirs: Notification
     ) -> NewerConfiguration | UnusableConfiguration | None:
-        """Take over the sender's configuration if it is newer, as Apache ZooKeeper does. In zkd the
-        sender must be a voter, because any host that reaches the election port can send one."""
+        """Adopt the configuration in a notification if it is newer. Unlike in Apache ZooKeeper the
+        sender must be a voter, because any host can send a notification."""
         known = not theirs.config or theirs.config == self.electorate.text
         if known or not self.settings.reconfig_enabled:
             return None
@@ -423,8 +420,8 @@ class Election:
         return NewerConfiguration(theirs.config, newer, restart, lists)
 
     def _is_to_change_candidature(self) -> bool:
-        """Whether to yield to other candidates for a while, or to be a candidate again. The
-        supporters may be too few for this server's lists, and enough for another server's lists."""
+        """Whether to withdraw as a candidate, or to stand again. A candidate withdraws for a while
+        if its supporters are too few by its member lists, but enough by another server's lists."""
         fle = self.fle
         if not fle.candidate:
             return self._polls >= RETURN_POLLS
@@ -442,7 +439,7 @@ class Election:
         return outputs
 
     def missed_lists(self) -> frozenset[int]:
-        """The voters of the kept lists whose majority this search is known to wait for."""
+        """The voters of the earlier member lists whose majority this election still lacks."""
         agreed = self.fle.supporters().acked
         reported = [kept for kept in self.electorate.kept if kept.voters in self._missed]
         return voters_of([kept for kept in reported if not kept.contains_quorum(agreed)])
@@ -450,7 +447,8 @@ class Election:
     # ---- empty voters
 
     def _count_as_empty(self, sid: int, theirs: Notification) -> list[Action]:
-        """Count a vote, but support the best vote only if no absent voter can have a better log."""
+        """Count a vote at a server that has no data. That server supports the best vote only if no
+        absent voter can have a better log."""
         fle = self.fle
         actions = fle.enter_round(theirs.round, fle.own_vote) if theirs.round > fle.round else []
         fle.votes[sid] = Vote(theirs.leader, theirs.zxid, theirs.round, theirs.peer_epoch)
@@ -465,7 +463,7 @@ class Election:
         return best
 
     def awaited(self) -> frozenset[int]:
-        """The absent voters for which the empty voters of this round wait."""
+        """The absent voters that must be awaited, because some present voters have no data."""
         best, votes = self._best_vote(), self.fle.votes
         if best.peer_epoch <= 0:  # no ensemble has begun
             return frozenset()
@@ -475,7 +473,7 @@ class Election:
         return awaited_voters(lists, present, empty)
 
     def _notice_ensemble(self, sid: int, theirs: Notification) -> None:
-        """Set `_ensemble_exists` if the notification shows it."""
+        """Record it if this server has no data and `sid` serves with another member list."""
         empty = _is_blank(self.fle.own_vote) and not self.electorate.lists
         settled = theirs.state is not ServerState.LOOKING and theirs.peer_epoch > 0
         if empty and settled and self.electorate.unlike(sid):
@@ -483,8 +481,8 @@ class Election:
             self.fle.recount()
 
     def _is_early_to_found(self, now_ms: int) -> bool:
-        """Whether empty servers should still wait for a voter that they have not heard. Of servers
-        that start together, the server with the data tends to be the last."""
+        """Whether servers without data should delay founding an ensemble for an unheard voter. Of
+        servers that start together, the one with data tends to be the last."""
         founds = self._empty and _is_blank(self.fle.proposal)
         early = self._founds_at_ms is not None and now_ms < self._founds_at_ms
         others = self.electorate.voters - {self.sid}
@@ -496,8 +494,8 @@ class Election:
         return self.electorate.verifier.contains_quorum(self.fle.reached)
 
     def _becomes_cut_off(self) -> bool:
-        """Whether this voter finds now that it reaches other voters, but no quorum. One of those
-        may reach a quorum, and would pass on a vote for this server for ever."""
+        """Whether this voter now finds that it reaches other voters, but no quorum. It must then
+        withdraw, or a voter that reaches a quorum would pass on the vote for it forever."""
         if self._cut_off or self._polls < YIELD_POLLS or self.sid not in self.electorate.voters:
             return False
         others = self.fle.reached - {self.sid}
@@ -505,7 +503,7 @@ class Election:
         return bool(others) and alike and not self._reaches_quorum()
 
     def _stand_down(self, now_ms: int) -> list[Action]:
-        """Withdraw as a candidate. Withdrawing a proposal for this server takes a new round."""
+        """Withdraw as a candidate. If this server has voted for itself, begin a new round."""
         fle = self.fle
         self._cut_off = True
         fle.set_candidate(False)
@@ -525,7 +523,7 @@ class Election:
     # ---- shortcuts
 
     def takes_shortcuts(self, sid: int) -> bool:
-        """Whether shortcuts apply to server `sid`. Apache ZooKeeper states no identity."""
+        """Whether the election may use shorter waits with server `sid`, which must run zkd."""
         return self.settings.brief_ms is not None and self.identities.of(sid) is not None
 
     def has_left(self, sid: int, theirs: Notification, vote: Vote) -> bool:
@@ -534,8 +532,8 @@ class Election:
         return later and sid in self.electorate.known and self.takes_shortcuts(sid)
 
     def _greet(self, sid: int) -> list[Action]:
-        """Repeat the proposal to a voter that has just begun to search. If it noticed the end of
-        the leader later than this server, it has dropped the first notification."""
+        """Repeat this server's vote, once, to a voter that has just begun to look. That voter has
+        dropped the first notification if it still had a leader then."""
         votes = self.sid in self.electorate.voters
         if sid in self._greeted or not votes or not self.takes_shortcuts(sid):
             return []
@@ -543,8 +541,8 @@ class Election:
         return [self.fle.send_proposal(sid)]
 
     def _hear_while_finalizing(self, sid: int, theirs: Notification, now_ms: int) -> None:
-        """Count a late supporter, which may shorten the wait. Stop finalizing if the sender has
-        moved to a later round: a supporter that began to wait earlier gives up on a late leader."""
+        """Handle a notification during the final wait for a better vote. A late supporter may
+        shorten the wait; a voter in a later round has given up, and cancels the decision."""
         fle, shortcuts = self.fle, self.takes_shortcuts(sid)
         vote = Vote(theirs.leader, theirs.zxid, theirs.round, theirs.peer_epoch, theirs.state)
         if shortcuts and theirs.state is not ServerState.OBSERVING and same(vote, fle.proposal):

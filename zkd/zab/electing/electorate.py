@@ -1,15 +1,9 @@
 """The voters and candidates that a server knows of while it looks for a leader.
 
-While an ensemble changes, majorities are counted by more than one member list:
-
-    the committed configuration, which is the list in the server's files
-    the next configuration, if a reconfiguration to it is in the server's log
-    the kept lists, by which the server's last leaders counted (`lists.py`)
-
-A server leads only with a majority of each (`verifiers`). It also counts votes for a server outside
-these lists, if a voter has reported a list that names that server (`ReportedLists`).
-
-A pair of servers may have an oracle, whose answer replaces the vote of the other server.
+To lead, a server needs a majority of each of these member lists: the committed configuration, the
+next configuration if a reconfig is in its log, and the lists that its last leaders used (the *kept*
+lists). It also counts votes for a server that only another voter's list names. In a pair of
+servers, an oracle may replace the vote of the other server.
 """
 
 from __future__ import annotations
@@ -42,42 +36,38 @@ from zkd.zab.quorum import (
 )
 
 REPORTS_MAX: Final = 100
-"""The maximum number of differing lists that are logged. Any host can send one to the election
-port."""
+"""The maximum number of warnings about differing member lists, which any host can send."""
 
 
 @dataclass(frozen=True, slots=True)
 class Heard:
-    """The member lists in one server's notification: first the list in its files, then its kept
-    lists."""
+    """The member lists in a notification: the sender's configured list, then its earlier lists."""
 
     text: str
     memberships: tuple[Membership, ...] = ()
     verifiers: tuple[Verifier, ...] = ()
     kept: tuple[Served, ...] = ()
     proposed: Membership | None = None
-    """The configuration of a reconfiguration that the server has logged and does not know to be
-    committed. The server also needs a majority of it."""
+    """The configuration of a reconfig that the sender has logged but not seen committed."""
 
 
 class ReportedLists:
-    """The member lists by which other servers count majorities, according to their notifications.
-
-    Only lists of this server's version are recorded; they differ because operators have edited
-    them. Other versions come from reconfigurations, which the election handles."""
+    """The member lists that other servers use for quorums, according to their notifications. Only
+    lists of this server's configuration version are recorded; they differ if operators edit
+    them."""
 
     def __init__(self) -> None:
         self._heard: dict[int, Heard] = {}
         self._warned: set[tuple[int, str]] = set()
 
     def is_news(self, sid: int, text: str, own: str) -> bool:
-        """Whether `text` differs from the last text of server `sid`, or at first from `own`."""
+        """Whether `sid` has sent a new configuration text. Its first is compared with `own`."""
         before = self._heard.get(sid)
         return bool(text) and text != (own if before is None else before.text)
 
     def hear(self, sid: int, text: str, ours: Membership, known: AbstractSet[int]) -> bool:
-        """Record the lists of server `sid` if it is among the `known`. True if the list in its
-        files differs from `ours`, and that difference has not been logged before."""
+        """Record the member lists of server `sid` if it is in `known`. True if its configured list
+        differs from `ours`, and that difference is yet to be logged."""
         if sid not in known and len(self._warned) >= REPORTS_MAX:
             return False
         heard = _read(text, ours.version)
@@ -96,12 +86,12 @@ class ReportedLists:
         self._heard.clear()
 
     def of(self, sid: int) -> tuple[Verifier, ...]:
-        """The verifiers by which server `sid` counts; empty if it has reported none."""
+        """The quorum verifiers of server `sid`; empty if it has reported no member list."""
         heard = self._heard.get(sid)
         return heard.verifiers if heard is not None else ()
 
     def kept_by(self, sid: int) -> tuple[Served, ...]:
-        """The kept lists of server `sid`; empty if it has reported none."""
+        """The member lists that the last leaders of server `sid` used; empty if not reported."""
         heard = self._heard.get(sid)
         return heard.kept if heard is not None else ()
 
@@ -111,15 +101,14 @@ class ReportedLists:
         return [verifier_of(membership) for membership in proposed if membership is not None]
 
     def of_all(self, sids: Iterable[int]) -> list[Verifier]:
-        """The verifiers by which any of these servers counts."""
+        """The quorum verifiers of all member lists that these servers have reported."""
         return [verifier for sid in sids for verifier in self.of(sid)]
 
     def sids(self) -> AbstractSet[int]:
-        """The servers that have reported lists."""
+        """The servers whose notifications have named member lists."""
         return self._heard.keys()
 
     def memberships(self) -> Iterator[Membership]:
-        """All reported lists."""
         for heard in self._heard.values():
             yield from heard.memberships
             if heard.proposed is not None:
@@ -140,8 +129,7 @@ def _read(text: str, version: int) -> Heard:
 
 
 class Electorate:
-    """The members as server `sid` knows them: from its own configurations (`configured`), from the
-    lists of others (`hear`), and from the oracle."""
+    """The voters and candidates known to server `sid`, from its own and others' member lists."""
 
     def __init__(
         self,
@@ -160,7 +148,7 @@ class Electorate:
     def configured(
         self, committed: Membership, last_seen: Membership | None, lists: tuple[Served, ...]
     ) -> bool:
-        """Count by these configurations and kept lists from now on. True if the content of the
+        """Use these configurations and earlier member lists for quorums. True if the content of the
         committed configuration has changed."""
         changed = not same_configuration(committed, self.committed)
         if committed.version != self.committed.version:
@@ -169,17 +157,16 @@ class Electorate:
         return changed
 
     def hear_oracle(self, said: str | None) -> None:
-        """Take the content of the oracle's file; None if `oraclePath` is not set."""
+        """Record the content of the file at `oraclePath`; None if that key is not set."""
         self._oracle = said
         self._use(self.committed, self.last_seen, self.lists)
 
     def is_news(self, from_sid: int, text: str) -> bool:
-        """Whether a server reports other lists than it did before."""
+        """Whether the member lists in `text` differ from those that `from_sid` sent before."""
         return self._reported.is_news(from_sid, text, self.text)
 
     def hear(self, from_sid: int, text: str) -> Membership | None:
-        """Record the lists by which a server counts. Returns the list in its files if that list
-        differs from this server's list and is to be logged."""
+        """Record a server's member lists. Returns its configured list if that needs a warning."""
         reported = self._reported.hear(from_sid, text, self.committed, self.known)
         self._find_known()
         return parse_membership(text) if reported else None
@@ -195,9 +182,9 @@ class Electorate:
         seen = self._verifier_of(last_seen) if last_seen is not None else None
         both = tracked(self.verifier, seen)
         self._next: tuple[Verifier, ...] = () if counts_alike(both[0], both[-1]) else both[1:]
-        """The verifier of the next configuration, if its quorums differ."""
+        """The verifier of an uncommitted configuration, if its quorums differ from the present."""
         self.kept = others(both, lists)
-        """The verifiers of the kept lists whose quorums differ."""
+        """The verifiers of earlier leaders' member lists, where their quorums differ."""
         self.verifiers: tuple[Verifier, ...] = (*both, *self.kept)
         """All verifiers whose quorums this server needs before it leads."""
         self.voters = voters_of(self.verifiers)
@@ -210,15 +197,15 @@ class Electorate:
         return verifier
 
     def _find_known(self) -> None:
-        """Compute who votes and who can lead: by this server's lists, by the lists of their voters,
-        and so on. A server that has not logged a reconfiguration must know its new voters too,
-        because one of them may be the only server with the whole log."""
+        """Compute who votes and who can lead, by the member lists of this server and, transitively,
+        of its voters. A reconfig's new voters count too: one may be alone in having the whole
+        log."""
         differ = any(self.unlike(sid) for sid in self.voters)
         named = self.lists if self.kept or differ else ()
         own = others((self.verifier,), named)  # as others hear them, so that all rank votes alike
         known: frozenset[int] = frozenset()
         self.known = self.voters
-        """The servers whose votes are counted, and for which votes are counted."""
+        """The servers that may vote or be voted for, by any known member list."""
         while known != self.known:
             known = self.known
             lists = (*own, *self._reported.of_all(known))
@@ -227,11 +214,10 @@ class Electorate:
         self._can_lead = _electable(lists)
         self._can_lead_next = _electable(upcoming)
         self.text = text_with(self.committed, named, self.last_seen if self._next else None)
-        """The configuration for this server's notifications. If lists differ between servers, it
-        also names the kept lists, even one that equals the list in the files."""
+        """The configuration text for notifications, with the earlier member lists if any differ."""
 
     def needed(self) -> tuple[Served, ...]:
-        """The kept lists, without those that other voters know to be obsolete."""
+        """The member lists of earlier leaders, except those that another voter shows obsolete."""
         lists = self.lists
         for sid in self.voters:
             lists = without_superseded(lists, self._reported.kept_by(sid))
@@ -241,20 +227,17 @@ class Electorate:
 
     @property
     def observes(self) -> bool:
-        """Whether this server is an observer. A server in no configuration is a participant without
-        a vote. An observer already votes if an uncommitted reconfiguration makes it a voter."""
+        """Whether this server is an observer, and not a voter by any pending or earlier list."""
         return self.sid in self.verifier.observers and self.sid not in self.voters
 
     def is_to_vote_for(self, leader: int) -> bool:
-        """Whether this server votes by the files or by the next configuration of `leader`, which
-        may then need its acks."""
+        """Whether this server is a voter in the configured or next member list of `leader`."""
         lists = (*self._reported.of(leader)[:1], *self._reported.next_of([leader]))
         return self.sid in voters_of(lists)
 
     def heirs(self) -> frozenset[int]:
-        """The servers to which this server can hand over for good: they can lead by its files and,
-        as far as known, by their own. If some of them vote by the files of all servers, only
-        those."""
+        """The suitable successors of this leader: servers that can lead by its configuration and by
+        their own. Those that are voters in every server's configuration are preferred."""
         files = {
             sid: lists[:1] for sid in self._reported.sids() if (lists := self._reported.of(sid))
         }
@@ -263,19 +246,19 @@ class Electorate:
         return able.intersection(*(verifier.voters for (verifier,) in files.values())) or able
 
     def is_eligible(self, sid: int) -> bool:
-        """Whether server `sid` can lead by any list by which this server counts."""
+        """Whether `sid` is a voter of nonzero weight in any member list that this server uses."""
         return any(
             sid in verifier.voters and verifier.weight(sid) > 0 for verifier in self.verifiers
         )
 
     def can_lead(self, sid: int) -> bool:
-        """Whether server `sid` can lead by any list that this server has, or has heard of."""
+        """Whether server `sid` can lead by any member list that this server has or has heard of."""
         weighs = sid in self.known and self.verifier.weight(sid) > 0
         return weighs or sid in self._can_lead or sid in self._can_lead_next
 
     def line_of(self, sid: int) -> ServerLine | None:
-        """The address of a server that only a kept or reported list names; None for other
-        servers."""
+        """The address of a server outside the committed configuration, from any other known member
+        list. None if the server is unknown or is in that configuration."""
         if sid in self.committed.servers:
             return None
         kept = (served.membership for served in self.lists)
@@ -292,16 +275,16 @@ class Electorate:
         return is_better(one, other, self.verifier, self._can_lead, self._can_lead_next)
 
     def supporters(self, votes: Mapping[int, Vote], vote: Vote) -> Tracker:
-        """The voters whose vote equals `vote`, counted by this server's lists and by the lists of
-        the proposed leader, which would not lead without their majorities."""
+        """The voters whose vote equals `vote`, counted by the member lists of this server and of
+        the proposed leader, which needs those majorities too."""
         return tally(votes, vote, (*self.verifiers, *self.unlike(vote.leader)))
 
     def followers(self, votes: Mapping[int, Vote], vote: Vote) -> Tracker | None:
-        """The servers that lead or follow by `vote`; None if they are not a majority.
+        """The servers that lead or follow according to `vote`; None if they are not a majority.
 
-        Joining an ensemble decides nothing, so a majority of any list of this server or of the
-        leader is enough. The next configuration does not count, because it may have been lost. If
-        the others follow this very server, it needs a majority of all its lists."""
+        Joining a leader decides nothing, so a majority of any member list of this server or of the
+        leader suffices, except an uncommitted one. To lead, this server needs all its lists.
+        """
         if vote.leader == self.sid:
             return _sufficient(tally(votes, vote, (self.verifier, *self.kept)))
         for verifier in (self.verifier, *self.kept, *self._reported.of(vote.leader)):
@@ -311,16 +294,16 @@ class Electorate:
         return None
 
     def could_lead_instead(self, votes: Mapping[int, Vote], vote: Vote) -> bool:
-        """Whether the supporters of `vote` would be a majority by the lists of some other voter."""
+        """Whether the supporters of `vote` are a majority by another voter's member lists."""
         lists = [
             self._reported.of(sid) for sid in votes if sid in voters_of(self._reported.of(sid))
         ]
         return any(tally(votes, vote, verifiers).has_all_quorums() for verifiers in lists)
 
     def served_by(self, leader: int, *, heard: bool) -> list[Verifier]:
-        """The verifiers by which transactions after the history of candidate `leader` may have been
-        committed. `heard`: the candidate has voted, so without a report its lists are this
-        server's."""
+        """The verifiers whose quorums may have committed transactions that candidate `leader`
+        lacks. `heard`: the candidate has voted, so it has this server's lists unless it reported
+        others."""
         if leader != self.sid and leader in self._reported.sids():
             kept, upcoming = self._reported.kept_by(leader), self._reported.next_of([leader])
         elif heard:
@@ -333,7 +316,7 @@ class Electorate:
         return verifiers + upcoming
 
     def unlike(self, sid: int) -> tuple[Verifier, ...]:
-        """The verifiers by which server `sid` counts, and this server does not."""
+        """The quorum verifiers that server `sid` uses and this server does not."""
         theirs = (*self._reported.of(sid), *self._reported.next_of([sid]))
         return tuple(
             verifier

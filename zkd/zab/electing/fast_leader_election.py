@@ -36,12 +36,12 @@ from zkd.zab.zxid import LOWEST
 MUST_NOT_VOTE: Final = -1
 """The zxid of a server that has lost its database: it neither counts votes nor is counted."""
 POLL_INTERVALS_MAX: Final = 2
-"""The maximum length of a poll that arriving votes extend, in intervals."""
+"""The limit to which arriving votes extend a notification timeout, as a multiple of it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Decided:
-    """The search is over. `supporters`: the voters seen to agree; empty without a quorum."""
+    """The result of an election. `supporters`: the voters seen to agree; empty without a quorum."""
 
     vote: Vote
     state: ServerState
@@ -52,7 +52,7 @@ Action = Notify | ConnectAll | Decided
 
 
 class Additions(Protocol):
-    """The six points at which zkd departs from the algorithm. `Election` implements them."""
+    """The hooks at which zkd departs from FastLeaderElection. `Election` implements them."""
 
     def may_answer(self, sid: int) -> bool:
         """Whether to answer a looking server that is not a voter. Apache: always."""
@@ -75,12 +75,12 @@ class Additions(Protocol):
         ...
 
     def longest_poll_ms(self) -> int:
-        """The upper bound of the next poll's interval. Apache: maxNotificationInterval."""
+        """The upper limit of the next notification timeout. Apache: maxNotificationInterval."""
         ...
 
 
 class FastLeaderElection:
-    """The part of server `sid` in the election. The caller carries out the returned actions."""
+    """Apache ZooKeeper's election algorithm for server `sid`; the caller executes its actions."""
 
     def __init__(self, sid: int, electorate: Electorate, additions: Additions) -> None:
         self._sid = sid
@@ -89,9 +89,9 @@ class FastLeaderElection:
         self.state = ServerState.LOOKING
         self.searching = False
         self.round = 0
-        """The number of the present search, which all voters come to share (logicalclock)."""
+        """The number of the present election, which all voters come to share (logicalclock)."""
         self.current_vote: Vote | None = None
-        """The answer to looking servers between searches: the result of the last election."""
+        """The result of the last election, with which this server answers looking servers."""
 
         self.last_zxid = LOWEST
         self._current_epoch = LOWEST
@@ -106,14 +106,14 @@ class FastLeaderElection:
         self.settled_votes: dict[int, Vote] = {}
         """The votes of servers that lead or follow, of any round (outofelection)."""
         self.reached: set[int] = set()
-        """The voters heard in the last two rounds of this search. Only the additions read this."""
+        """The voters heard in the last two rounds of this election."""
         self._reached_in_round: set[int] = set()
 
         self.finalizing = False
         self.deadline_ms: int | None = None
-        """When the poll or the finalizing ends; None unless searching."""
+        """When the wait for notifications or for a better vote ends; None outside an election."""
         self.interval_ms = 0
-        """The interval of the present poll (notTimeout)."""
+        """The present timeout of the wait for notifications (notTimeout)."""
         self._poll_limit_ms = 0
 
     # ---- the search (lookForLeader)
@@ -121,7 +121,7 @@ class FastLeaderElection:
     def start(
         self, last_zxid: int, current_epoch: int, now_ms: int, interval_ms: int, *, candidate: bool
     ) -> list[Action]:
-        """Begin a search in a new round. `interval_ms`: the interval of the first poll."""
+        """Begin an election in a new round. `interval_ms`: the first notification timeout."""
         self.stop()
         self.state = ServerState.LOOKING
         self.searching = True
@@ -137,8 +137,7 @@ class FastLeaderElection:
         return actions
 
     def set_candidate(self, candidate: bool) -> None:
-        """Compute `own_vote` (getInitId). It is for NOBODY unless this server can lead, and an
-        observer also hides its zxid and epoch."""
+        """Set whether this server stands for election, and compute its initial vote (getInitId)."""
         self.candidate = candidate
         leader = self._sid if candidate and self._electorate.is_eligible(self._sid) else NOBODY
         if self._electorate.observes:
@@ -147,7 +146,7 @@ class FastLeaderElection:
             self.own_vote = Vote(leader, self.last_zxid, self.round, self._current_epoch)
 
     def received(self, sid: int, theirs: Notification, now_ms: int) -> list[Action]:
-        """Take a notification of another server, in any state (WorkerReceiver)."""
+        """Process a notification of another server, in any state (WorkerReceiver)."""
         actions: list[Action] = []
         looking = theirs.state is ServerState.LOOKING
         if sid not in self._electorate.known:
@@ -233,43 +232,42 @@ class FastLeaderElection:
         return self.propose(vote)
 
     def propose(self, vote: Vote) -> list[Action]:
-        """Make `vote` the proposal, and send it to all voters (updateProposal)."""
+        """Adopt `vote` as this server's vote, and send it to all voters (updateProposal)."""
         self.finalizing = False
         self.proposal = Vote(vote.leader, vote.zxid, self.round, vote.peer_epoch)
         return self._send_to_voters()
 
     def reach(self, sid: int) -> None:
-        """Add a voter to `reached`."""
         self.reached.add(sid)
         self._reached_in_round.add(sid)
 
     # ---- the quorum
 
     def supporters(self) -> Tracker:
-        """The voters that vote for the proposal in this round (getVoteTracker)."""
+        """The voters that agree with this server's vote in this round (getVoteTracker)."""
         return self._electorate.supporters(self.votes, self.proposal)
 
     def has_quorum(self) -> bool:
-        """Whether the supporters are enough to elect the proposal."""
+        """Whether this server's vote has enough supporters to elect its candidate."""
         if self.proposal.zxid == MUST_NOT_VOTE or not self._additions.may_elect(self.proposal):
             return False
         return self.supporters().has_all_quorums()
 
     def check_quorum(self, now_ms: int) -> None:
-        """Begin to finalize if the proposal has a quorum."""
+        """Begin the final wait for a better vote if a quorum agrees with this server's vote."""
         if not self.finalizing and self.has_quorum():
             self.finalizing = True
             self.deadline_ms = now_ms + self._additions.finalize_ms()
 
     def recount(self) -> None:
-        """Stop finalizing if the quorum is gone. Call this when the rules for counting change."""
+        """Cancel the pending decision if its quorum is gone. Call this when quorum rules change."""
         self.finalizing = self.finalizing and self.has_quorum()
 
     # ---- time
 
     def time_out(self, now_ms: int, delivered: bool) -> list[Action]:
-        """End the finalizing or the poll; call this at `deadline_ms`. `delivered`: the queue to at
-        least one server is empty (haveDelivered)."""
+        """Handle `deadline_ms`: decide if a quorum agrees, or else repeat the vote. `delivered`:
+        the queue to at least one server is empty (haveDelivered)."""
         if self.finalizing:
             return [self._decide(self.proposal, self.supporters().acked)]
         actions: list[Action] = self._send_to_voters() if delivered else [ConnectAll()]
@@ -298,7 +296,7 @@ class FastLeaderElection:
         return Decided(result, state, supporters)
 
     def settle(self, vote: Vote, state: ServerState) -> None:
-        """Lead, follow or observe by `vote` (setPeerState, leaveInstance)."""
+        """End the election with `vote` as its result and `state` as the role (leaveInstance)."""
         assert state is not ServerState.LOOKING, "to look for a leader, start"
         self.stop()
         self.state = state
@@ -306,7 +304,7 @@ class FastLeaderElection:
         self.current_vote = vote
 
     def established(self, epoch: int) -> None:
-        """Put the established epoch into the answers (updateElectionVote)."""
+        """Put the established epoch into the vote that looking servers get (updateElectionVote)."""
         assert self.state is not ServerState.LOOKING, "no leader, no epoch"
         assert self.current_vote is not None
         self.current_vote = dataclasses.replace(self.current_vote, peer_epoch=epoch)
@@ -318,8 +316,8 @@ class FastLeaderElection:
         self.settled_votes.clear()
 
     def reset(self) -> None:
-        """Return to round 0 for another configuration, and end any search (restartLeaderElection).
-        A looking server must call `start` again."""
+        """Reset the election to round 0 after a change of configuration (restartLeaderElection). A
+        looking server must call `start` again."""
         self.round = 0
         if self.state is ServerState.LOOKING:
             self.current_vote = None
@@ -328,7 +326,7 @@ class FastLeaderElection:
     # ---- notifications
 
     def _send_to_voters(self) -> list[Action]:
-        """Send the proposal to all other voters, and count it as this server's vote."""
+        """Send this server's vote to all other voters, and count it locally."""
         known = self._electorate.known
         counts = self.proposal.leader in known and self.own_vote.zxid != MUST_NOT_VOTE
         if counts and self._sid in self._electorate.voters:
@@ -339,7 +337,7 @@ class FastLeaderElection:
         return self._notify(sid, self.proposal, self.round)
 
     def answer_non_voter(self, sid: int) -> list[Action]:
-        """Send the proposal, or the result of the last election, to a server that has no vote."""
+        """Send this server's present vote, or the last election's result, to a non-voter."""
         if self.searching:
             return [self.send_proposal(sid)] if self._additions.may_answer(sid) else []
         if self.current_vote is None:

@@ -1,20 +1,12 @@
-"""The member lists that were last used for majorities, and their exchange between servers.
+"""The member lists that recent leaders used for quorums, and their exchange between servers.
 
-An operator may change an ensemble by editing its files and restarting the members one by one. Until
-all members have the new list, they count majorities by different lists. So every server *keeps* the
-list by which its last leader counted, whatever its own files say. Before it leads by another list,
-it also needs a majority of the kept list:
+While an operator edits the servers' files and restarts them one by one, the servers count by
+different lists. So every server that stores an epoch *keeps* the list of that epoch's leader. To
+lead by another list, it also needs a majority of each kept list, which refuses a leader with an
+older history. Once that epoch is established, only the new list is kept.
 
-    an epoch has begun by a list => every server that stores the epoch keeps the list
-    the epoch is established by a majority of every kept list => only the epoch's list is kept
-
-A leader whose history is older than that of a majority of a kept list is refused by that majority.
-So no list is forgotten while a majority may still count by it.
-
-Other servers read a configuration as a Java properties file, and skip comments. The kept lists
-follow the configuration as comments: each begins with `#served` and its epoch, and each of its
-lines begins with `#`. The configuration of a logged and perhaps uncommitted reconfiguration
-precedes them in the same form, and begins with `#proposed`.
+The lists travel as comments after a configuration's text, which other servers skip: first an
+uncommitted reconfiguration after `#proposed`, then each kept list after `#served` and its epoch.
 """
 
 from __future__ import annotations
@@ -40,15 +32,14 @@ class Served:
 
 
 def begun(lists: Sequence[Served], membership: Membership, epoch: int) -> tuple[Served, ...]:
-    """The lists to keep when `epoch` begins by `membership`, which becomes the last of them."""
+    """The member lists to store when `epoch` begins: the earlier `lists`, then `membership`."""
     verifier = verifier_of(membership)
     before = [kept for kept in lists if not counts_alike(verifier, verifier_of(kept.membership))]
     return (*before, *established(lists, membership, epoch))
 
 
 def established(lists: Sequence[Served], membership: Membership, epoch: int) -> tuple[Served, ...]:
-    """The lists to keep when `epoch` is established by `membership`: only that list, with the first
-    epoch that used it."""
+    """The member lists to store once `epoch` is established: only `membership`."""
     if len(lists) == 1:
         (before,) = lists
         if counts_alike(verifier_of(membership), verifier_of(before.membership)):
@@ -57,9 +48,8 @@ def established(lists: Sequence[Served], membership: Membership, epoch: int) -> 
 
 
 def without_superseded(lists: tuple[Served, ...], theirs: Sequence[Served]) -> tuple[Served, ...]:
-    """`lists` without the obsolete lists. If another server keeps only one list (`theirs`), and
-    this server keeps it too, the older lists are obsolete. A server that has missed their end would
-    wait for majorities that are no longer needed."""
+    """Drop the member lists that another server's lists (`theirs`) prove obsolete. If that server
+    has only one list, and `lists` contains it, the older lists need no majority any more."""
     if len(theirs) != 1:
         return lists
     verifier, epoch = verifier_of(theirs[0].membership), theirs[0].epoch
@@ -71,8 +61,7 @@ def without_superseded(lists: tuple[Served, ...], theirs: Sequence[Served]) -> t
 
 
 def others(verifiers: Sequence[Verifier], lists: Iterable[Served]) -> tuple[Verifier, ...]:
-    """The verifiers of the kept `lists` whose quorums differ from the quorums of all
-    `verifiers`."""
+    """The verifiers of those member `lists` whose quorums differ from all `verifiers`."""
     differing: tuple[Verifier, ...] = ()
     for kept in lists:
         verifier = verifier_of(kept.membership)
@@ -82,7 +71,7 @@ def others(verifiers: Sequence[Verifier], lists: Iterable[Served]) -> tuple[Veri
 
 
 def moved(sid: int, membership: Membership, lists: Iterable[Served]) -> bool:
-    """Whether voter `sid` of a kept list is on another machine according to `membership`."""
+    """Whether voter `sid` has another address in `membership` than in an earlier list."""
     line = membership.servers.get(sid)
     here = _places(line)
     for kept in lists:
@@ -100,8 +89,7 @@ def share_a_server(sid: int, one: Membership, other: Membership) -> bool:
 
 
 def _places(line: ServerLine | None) -> frozenset[tuple[str, int]]:
-    """The hosts and quorum ports of a server. Empty if a host is a wildcard, as it may be in a
-    server's own line."""
+    """The hosts and quorum ports of a server; empty if one of its hosts is a wildcard address."""
     places = [(a.host, a.quorum_port) for a in line.addresses] if line is not None else []
     return frozenset() if any(host in WILDCARDS for host, _ in places) else frozenset(places)
 
@@ -112,7 +100,7 @@ def _places(line: ServerLine | None) -> frozenset[tuple[str, int]]:
 def text_with(
     membership: Membership, lists: Iterable[Served], proposed: Membership | None = None
 ) -> str:
-    """The text of a configuration, followed by `proposed` and the kept `lists` as comments."""
+    """The text of a configuration, followed by `proposed` and the earlier `lists` as comments."""
     lines = [membership.text()]
     if proposed is not None:
         lines += [_PROPOSED, *_commented(proposed)]
@@ -126,7 +114,7 @@ def _commented(membership: Membership) -> list[str]:
 
 
 def _uncommented(lines: Iterable[str]) -> Membership:
-    """Parse a list from its comment lines. Raises ValueError if it defines no quorums."""
+    """Parse a member list that is written as comment lines. Raises ValueError without quorums."""
     membership = parse_membership("\n".join(line.removeprefix("#") for line in lines))
     if not membership.voters():
         raise ValueError("a member list without a participant")
@@ -135,13 +123,13 @@ def _uncommented(lines: Iterable[str]) -> Membership:
 
 
 def proposed_in(text: str) -> Membership | None:
-    """The proposed configuration in a text of `text_with`, if any. Raises ValueError."""
+    """Parse the uncommitted configuration in a configuration text's comments. Raises ValueError."""
     _, mark, proposed = text.split(_MARK)[0].partition(_PROPOSED)
     return _uncommented(proposed.strip("\n").split("\n")) if mark else None
 
 
 def lists_in(text: str) -> tuple[Served, ...]:
-    """The kept lists in a text of `text_with`. Raises ValueError."""
+    """Parse the earlier member lists in a configuration text's comments. Raises ValueError."""
     lists: list[Served] = []
     for part in text.split(_MARK)[1:]:
         epoch, *lines = part.split("\n")

@@ -41,8 +41,7 @@ class ServerState(enum.IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Vote:
-    """One server's choice of a leader. `==` compares all fields; `same` is the protocol's
-    equality."""
+    """One server's choice of a leader. The election compares votes with `same`, not with `==`."""
 
     leader: int
     zxid: int
@@ -51,12 +50,12 @@ class Vote:
     state: ServerState = ServerState.LOOKING
     """The state of the server that has sent the vote."""
     version: int = 0
-    """The version of the notification that brought the vote, where `same` needs it."""
+    """The format version of the notification that carried the vote; 0 where it is ignored."""
 
 
 @dataclass(frozen=True, slots=True)
 class Notification:
-    """The message of the election. `config`: the text of the sender's committed configuration."""
+    """The message by which a server announces its state and its vote in a leader election."""
 
     state: ServerState
     leader: int
@@ -64,12 +63,12 @@ class Notification:
     round: int
     peer_epoch: int
     config: str = ""
-    """Empty before version 2."""
+    """The text of the sender's committed configuration; empty before format version 2."""
     version: int = VERSION
     identity: EnsembleIdentity | None = None
-    """None if the sender knows no identities."""
+    """The identity of the sender's ensemble; None if the sender has no such feature."""
     roll_call: bool = False
-    """The sender answers CALL (`failure_detection.py`). It states this with its identity."""
+    """The sender answers liveness checks (CALL) on the election port."""
 
     def vote(self) -> Vote:
         return Vote(self.leader, self.zxid, self.round, self.peer_epoch, self.state, self.version)
@@ -83,9 +82,7 @@ def is_better(
     proposed: AbstractSet[int] = frozenset(),
 ) -> bool:
     """Whether vote `one` wins over `other` (totalOrderPredicate). A leader of weight 0 never wins.
-
-    `lists`: the servers that can lead by another list of the same version, which an operator has
-    edited. `proposed`: the servers that can lead by an uncommitted reconfiguration."""
+    Servers can also lead by an edited member list (`lists`) or a pending reconfig (`proposed`)."""
     if verifier.weight(one.leader) == 0 and one.leader not in lists | proposed:
         return False
     without_weight = {sid for sid in proposed - lists if verifier.weight(sid) == 0}
@@ -124,10 +121,9 @@ def awaited_voters(
 ) -> frozenset[int]:
     """The absent voters that may hold committed transactions which no present voter has.
 
-    A write is safe because any two quorums share a server that has it. An empty voter may have lost
-    what it acknowledged, and breaks that argument if it is the shared server. So a quorum with
-    empty voters counts only if the empty and the absent voters together are no quorum, or if no
-    voter is absent. `verifiers`: the lists by which transactions may have been committed."""
+    Two quorums share a server, but an `empty` voter may have lost what it acknowledged. So absent
+    voters are awaited if they and the empty voters together are a quorum of one of `verifiers`.
+    """
     awaited: frozenset[int] = frozenset()
     for verifier in verifiers:
         absent = verifier.voters - present

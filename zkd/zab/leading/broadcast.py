@@ -1,16 +1,12 @@
-"""The broadcast phase of a leader: proposals, acks, commits, syncs and signs of life.
+"""The broadcast phase of a leader: proposals, acks, commits, syncs and pings.
 
-    committed <= proposed
-    a zxid is committed when it is durable at a quorum of every configuration
-    the leader acknowledges a proposal by making it durable on its own disk
-    the body of a proposal stays in memory until the proposal is delivered here
-
-Acks arrive in batches. A batch costs one search for the quorum's zxid and one COMMIT output.
+A zxid is committed when it is durable at a quorum of every configuration; the leader's own disk
+counts as an ack. A proposal stays in memory until it is committed and durable here.
 
 A leader may have been replaced without knowing it, so it answers a sync only after a quorum has
 followed it since the sync arrived. The proof is the commit of a later proposal, or the answers to a
-numbered *question*: QUESTION on a side connection, otherwise PING, which Apache's learners answer
-in order. A report of sessions is confirmed by the same question, and waits for no commit.
+numbered quorum check (a *question*): QUESTION, or else PING, which Apache's learners answer in
+order. A report of session activity needs the same check, but waits for no commit.
 
 Source: `Leader.java`; docs/development/quorum-protocol.md 8.
 """
@@ -40,20 +36,20 @@ CUT_OFF_TIMEOUTS: Final = 2
 
 
 class AwaitingQuorum:
-    """A sync or a report of sessions that waits for the proof that a quorum still follows."""
+    """A sync or a lease renewal that waits for proof that a quorum still follows the leader."""
 
     def __init__(self, zxid: int, question: int, conn: int | None, tag: int) -> None:
         self.zxid = zxid
         """The last proposal when the request arrived. A sync also waits for its commit."""
         self.question = question
-        """The first question whose answers are a proof."""
+        """The number of the first quorum check that is sent after the request arrived."""
         self.conn = conn
-        """The connection for the answer; None if this server has asked."""
+        """The connection of the learner that has asked; None if this server has asked."""
         self.tag = tag
 
 
 class Broadcast:
-    """The transactions of one leader's epoch; writes to `state.out`."""
+    """A leader's broadcast phase: proposals, commits, syncs and pings. Writes to `state.out`."""
 
     def __init__(self, state: PeerState, learners: Learners) -> None:
         self._state = state
@@ -61,23 +57,23 @@ class Broadcast:
         self._epoch = 0
         self.proposed = self.committed = state.positions.logged
         self.bodies: dict[int, bytes] = {}
-        """The proposals that are not delivered here, and so cannot be read from the log."""
+        """The proposals that are not yet both committed and durable here, by zxid."""
 
         self.syncs: list[AwaitingQuorum] = []
         self._reports: deque[AwaitingQuorum] = deque()
         self._question = 0
-        """The number of the last question."""
+        """The number of the last check whether a quorum still follows this leader."""
         self._followed = 0
-        """The last zxid that a quorum has acknowledged: it has followed since that proposal."""
+        """The last zxid that a quorum has acknowledged in this epoch."""
 
         self._next_ping_ms = 0
         self._busy = False
-        """Long work has been announced since the last tick."""
+        """Heartbeats warn of a delay by a large transaction, until the next timer tick."""
         self._long_zxid = 0
-        """The last transaction that was announced as long work. Followers are slow to apply it."""
+        """The zxid of the last large transaction, which followers are slow to apply."""
 
     def begin_epoch(self, epoch: int) -> None:
-        """Continue the zxids in the epoch that the leader has accepted."""
+        """Move the proposed and committed zxids to the start of the leader's new `epoch`."""
         self._epoch = epoch
         self.proposed = self.committed = max(self.proposed, start_of(epoch))
 
@@ -122,7 +118,7 @@ class Broadcast:
         return not exhausted
 
     def acknowledge(self, sid: int, zxid: int) -> bool:
-        """Record the ack of the leader or of a follower in LIVE. True if `commit` is due."""
+        """Record an ack of the leader or of a serving follower. True if `commit` must be called."""
         acks = self._learners.acks
         if zxid <= acks[sid]:
             return False
@@ -130,10 +126,8 @@ class Broadcast:
         return True
 
     def commit(self) -> Vote | None:
-        """Commit all that a quorum has acknowledged.
-
-        Returns the vote for the next leader if a reconfiguration has replaced this leader. The
-        caller must then end the role."""
+        """Commit all that a quorum has acknowledged. If a reconfiguration replaces this leader,
+        returns the vote for the next leader, and the caller must end the role."""
         state, learners = self._state, self._learners
         point = joint_point(learners.with_oracle(state.verifiers), learners.acks)
         point = min(point, self.proposed)
@@ -175,7 +169,7 @@ class Broadcast:
             self._answer_syncs()
 
     def _commit_reconfiguration(self, zxid: int) -> Vote | None:
-        """Commit and activate a configuration. Returns the same as `commit`."""
+        """Commit the reconfig at `zxid`. Returns the vote for the next leader, if it changes."""
         state, learners = self._state, self._learners
         before, after = state.committed, state.last_seen
         leader = next_leader(state.sid, before, after, learners.acks)
@@ -194,7 +188,7 @@ class Broadcast:
         return Vote(leader, zxid, 0, self._epoch)
 
     def deliver(self) -> None:
-        """Deliver the transactions that are committed and durable here, and answer their syncs."""
+        """Report the transactions that are committed and durable here, and answer their syncs."""
         self._state.deliver()
         delivered, bodies = self._state.positions.delivered, self.bodies
         if delivered >= self.proposed:
@@ -213,13 +207,13 @@ class Broadcast:
         self.ask_quorum()
 
     def report(self, side: int | None, tag: int) -> None:
-        """Confirm a report of sessions when a quorum still follows."""
+        """Confirm a server's report of session activity once a quorum proves to follow still."""
         self._reports.append(AwaitingQuorum(self.proposed, self._question + 1, side, tag))
         self.ask_quorum()
 
     def ask_quorum(self) -> None:
-        """Answer the syncs and reports that have their proof, and ask a question for the others.
-        One question is open at a time, so requests that arrive meanwhile share the next one."""
+        """Answer the syncs and session reports for which a quorum has proved that it still follows,
+        and start a quorum check for the rest. Only one check runs at a time."""
         if not self.syncs and not self._reports:
             return
         wanted = self.syncs[-1].question if self.syncs else 0
@@ -241,7 +235,7 @@ class Broadcast:
             self._confirm_reports(self._quorum_answered())
 
     def _quorum_answered(self) -> int:
-        """The number of the last question that a quorum has answered."""
+        """The number of the last quorum check (QUESTION or PING) that a quorum has answered."""
         learners = self._learners
         answers = {
             handler.sid: min(handler.answered, self._question)
@@ -296,7 +290,7 @@ class Broadcast:
             self._learners.beat(busy=True)
 
     def has_long_work(self) -> bool:
-        """Whether the followers may be silent because they apply an announced transaction."""
+        """Whether a large transaction is uncommitted, which may explain the followers' silence."""
         return self.committed < self._long_zxid
 
     def is_cut_off(self) -> bool:
@@ -326,7 +320,7 @@ class Broadcast:
         return joint_point(learners.with_oracle(state.verifiers), heard)
 
     def tick_pings(self) -> None:
-        """Update the age of this server's data. Twice a tick, send PING and the last commit."""
+        """Update the age of the local data; twice per tickTime, send PING and the last commit."""
         state, now_ms = self._state, self._state.now_ms
         heard_ms = self.quorum_heard_ms()
         if heard_ms + state.settings.sync_ms >= now_ms:

@@ -28,19 +28,19 @@ from zkd.zab.outputs import AskNeighbor
 from zkd.zab.state import PeerState
 
 PROBES: Final = 1
-"""The zxid in a follower's answer to HAND_OVER if the follower knows REACH."""
+"""The zxid in a follower's answer to HAND_OVER if it can test the successor's port (REACH)."""
 PROBE_MS: Final = 2000
-"""The minimum time for a quorum to reach the successor. It has a tickTime if that is longer."""
+"""The time limit in ms for a quorum to connect to the successor, unless tickTime is longer."""
 MOVE_WITHIN_MS: Final = 1000
-"""The minimum time for the followers to answer HAND_OVER. They have a tickTime if it is longer."""
+"""The time limit in ms for the followers to answer HAND_OVER, unless tickTime is longer."""
 STOP_WITHIN_MS: Final = 500
-"""The maximum time that a stopping leader waits for a successor, unless probes are under way."""
+"""The time limit in ms for a stopping leader to find a successor. Connection tests extend it."""
 PROBE_ROUND_TRIPS: Final = 8
-"""The number of round trips for a probe with TLS and SASL, and for the packets around it."""
+"""The number of round trips allowed for a test connection to the successor, with TLS and SASL."""
 
 
 def probe_ms(state: PeerState) -> int:
-    """The time for all probes of one handover."""
+    """The time limit in ms for testing the connections to the successor in a handover."""
     return max(state.settings.tick_ms, PROBE_MS)
 
 
@@ -51,7 +51,7 @@ def is_electable(state: PeerState, sid: int | None) -> bool:
 
 
 class SuccessorProbe:
-    """One server's attempts to get an answer from the quorum port of successor `sid`."""
+    """Tests whether this server can connect to the quorum port of the next leader, `sid`."""
 
     def __init__(self, state: PeerState, sid: int) -> None:
         self._state = state
@@ -68,17 +68,17 @@ class SuccessorProbe:
             state.out.append(AskNeighbor(self._sid, Status(state.sid)))
 
     def succeeds(self, sid: int, status: Status | None) -> bool:
-        """Take a `NeighborAnswered`. True if it is an answer of the successor."""
+        """Record the result of a status query to `sid`. True if the successor has answered."""
         if sid == self._sid and status is None:
             self._asking = False
         return sid == self._sid and status is not None
 
 
 class LeadershipTransfer:
-    """One handover, from the request until the vote; writes to `state.out`.
+    """One transfer of the leadership to a follower, without an election.
 
-    The methods that take an answer return the successor as soon as it is certain, and None before
-    that. The leader then calls `appoint` and ends its role.
+    The methods that record an answer return the successor once it is certain, and None before. The
+    leader then calls `appoint` and ends its role. Outputs go to `state.out`.
     """
 
     def __init__(
@@ -97,28 +97,28 @@ class LeadershipTransfer:
         self.to = to
         """The requested successor; None if any follower will do."""
         self._round = round_
-        """The election round for the vote. The ensemble has not had this round."""
+        """A new election round, for the vote that names the successor."""
         self.stays = stays
         """The leader will follow its successor; False if the leader is stopping."""
         self._heirs = heirs
-        """The preferred successors (`Electorate.heirs`)."""
+        """The preferred successors: servers that the known member lists allow to lead."""
         self._strict = strict
-        """Only an heir may succeed."""
+        """Only one of the preferred successors (`_heirs`) may become the leader."""
         tick_ms = state.settings.tick_ms
         within_ms = max(tick_ms, MOVE_WITHIN_MS) if stays else min(tick_ms, STOP_WITHIN_MS)
         self.deadline_ms = state.now_ms + within_ms
 
         self._willing: dict[int, int] = {}
-        """The followers that have answered, each with its last ack at that time."""
+        """The followers that have agreed to the handover, each with its last ack at that time."""
         self._can_probe: set[int] = set()
-        """The willing followers that know REACH."""
+        """The agreeing followers that can test their connection to the successor (REACH)."""
         self._candidate: int | None = None
-        """The successor whose quorum port is being probed."""
+        """The intended successor, whose quorum port is being tested."""
         self._candidate_asked_ms = 0
         self._asked: set[int] = set()
-        """The servers that were asked to open or to probe that port."""
+        """The servers that were asked to open or to test the successor's quorum port."""
         self._reached: set[int] = set()
-        """The asked servers that have succeeded."""
+        """The servers that have opened the successor's quorum port or connected to it."""
         self._own_probe: SuccessorProbe | None = None
 
     def is_quorum(self, followers: AbstractSet[int]) -> bool:
@@ -129,12 +129,12 @@ class LeadershipTransfer:
     # ---- 1. willing followers
 
     def ask(self, handler: LearnerHandler) -> None:
-        """Ask a learner in LIVE whether it is willing, if it could lead."""
+        """Ask a serving learner to take part in the handover, if it is a voter that could lead."""
         if is_electable(self._state, handler.sid):
             handler.send((Kind.HAND_OVER, 0, None, None))
 
     def answered(self, handler: LearnerHandler, zxid: int) -> int | None:
-        """Take a follower's answer to HAND_OVER."""
+        """Record that a follower agrees to the handover. Returns the successor if certain."""
         if handler.sid is None or not is_electable(self._state, handler.sid):
             return None
         self._willing[handler.sid] = handler.acked
@@ -143,7 +143,7 @@ class LeadershipTransfer:
         return self._advance()
 
     def _choose(self) -> int | None:
-        """The best willing successor; None if it or its quorum has not answered yet."""
+        """The best successor among the followers that agree; None until it and a quorum have."""
         willing = self._willing
         for sid in list(willing):
             if sid not in self._learners.acks or not is_electable(self._state, sid):
@@ -176,7 +176,7 @@ class LeadershipTransfer:
     # ---- 2. probes
 
     def _ask_to_reach(self, candidate: int) -> None:
-        """Ask the candidate to open its port. Once it has done so, ask the others to probe it."""
+        """Ask the intended successor to open its quorum port, and then the others to connect."""
         listens = candidate in self._reached
         wanted = (self._can_probe if listens else {candidate}) - self._asked
         for handler in self._learners.in_phase(HandlerPhase.LIVE):
@@ -188,7 +188,7 @@ class LeadershipTransfer:
             self._own_probe = SuccessorProbe(self._state, candidate)
 
     def reached(self, sid: int | None, candidate: int) -> int | None:
-        """Take the answer of server `sid` to REACH."""
+        """Record that `sid` has reached the port of `candidate`. Returns the successor, if any."""
         if sid is None or sid not in self._asked or candidate != self._candidate:
             return None
         self._reached.add(sid)
@@ -200,7 +200,7 @@ class LeadershipTransfer:
         return self._advance()
 
     def probed(self, sid: int, status: Status | None) -> int | None:
-        """Take the outcome of the leader's own probe."""
+        """Record the leader's own test of the successor's port. Returns the successor, if any."""
         if self._own_probe is not None and self._own_probe.succeeds(sid, status):
             return self.reached(self._state.sid, sid)
         return None
@@ -227,12 +227,12 @@ class LeadershipTransfer:
         return Vote(successor, proposed, self._round, epoch)
 
     def unproven_successor(self) -> int | None:
-        """The successor for a leader that must leave at the deadline; None if no probes have begun.
-        The probes may only be slow, and an election would prove nothing either."""
+        """The successor for a leader that must leave before the connection tests finish, since they
+        may only be slow. None if no test has begun, or if a certain server was requested."""
         return self._choose() if self.to is None and self._candidate is not None else None
 
     def failure(self) -> str:
-        """The reason why the deadline has passed, for the operator."""
+        """The message for the operator that explains why the handover has timed out."""
         candidate = self._candidate
         if self.to is not None and self.to not in self._willing:
             return f"server {self.to} does not respond; check that it runs zkd and is up to date"

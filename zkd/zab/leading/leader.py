@@ -81,16 +81,15 @@ _AWAITING_QUORUM: Final = (
 )
 _EPOCH_MAX: Final = 0x7FFFFFFF
 APPOINTED_WAIT_MS: Final = 400
-"""`epoch_wait_ms` of a leader that a handover has appointed. Followers that know of the handover
-connect at once, so a voter that is still looking after this time has missed it."""
+"""How long in ms a leader named by a handover waits for its epoch before a looking voter makes it
+give up. Followers that know of the handover connect at once."""
 
 
 class Leader:
-    """This server's role as leader of one epoch; writes to `state.out`."""
+    """This server's role as the leader of one epoch. Outputs go to `state.out`."""
 
     def __init__(self, state: PeerState, *, appointed: bool = False) -> None:
-        """`appointed`: the last leader has named this one. No quorum has voted, so the leader
-        waits for a quorum for a shorter time."""
+        """`appointed`: the last leader has named this one, which then waits less for a quorum."""
         assert state.settled, "a leader knows what its log holds"
         self.state = state
         self.phase = LeaderPhase.DISCOVERY
@@ -112,13 +111,13 @@ class Leader:
         self.over: str | None = None
         """The reason why the role has ended; None while it lasts."""
         self.halt: str | None = None
-        """The reason why this server cannot continue with its own tree, if a quorum has another."""
+        """Why this server must discard its tree, if a quorum has a different tree."""
         self.refused: int | None = None
-        """With `halt`: the zxid that a quorum has refused to log, so that it is never committed."""
+        """The zxid that a quorum has refused to log because its tree differs, if any."""
         self.appointed: Vote | None = None
         """The vote for the successor that this server is to follow, if it has named one."""
         self.retires = False
-        """This server's own list no longer allows it to lead, so it is to hand over."""
+        """This server's member list no longer allows it to lead, so it must find a successor."""
         self._step_back_reason: str | None = None
         """The reason why the role must end even if no successor is found."""
 
@@ -130,10 +129,10 @@ class Leader:
         self._epoch_wait_ms = APPOINTED_WAIT_MS if appointed else settings.epoch_wait_ms
         self._next_check_ms = 0
         self._moved_on: int | None = None
-        """A voter that has given up this election. It sends no more votes once it has a leader."""
+        """A voter that has left for a later election round, and may send no further votes."""
         self._last_invented_sid = 0
         self._adopted_id = False
-        """This server was elected without the ensemble's settled ID, and has it from a learner."""
+        """This server lacked the ensemble's final ID when elected, and took it from a learner."""
         self.advance()
 
     @property
@@ -222,7 +221,7 @@ class Leader:
         self._end(reason, dead=True)
 
     def awaited(self) -> frozenset[int]:
-        """The absent voters without which the empty voters do not count in this phase."""
+        """The absent voters that discovery must wait for, because some present ones lack data."""
         counts_logs = self.phase in (LeaderPhase.DISCOVERY, LeaderPhase.EPOCH_ACK)
         if not counts_logs or self.state.identity is None or self._history_epoch == 0:
             return frozenset()
@@ -243,14 +242,14 @@ class Leader:
             state.configure(state.committed, versioned)
 
     def _propose_identity(self) -> None:
-        """Mark an identity that is not settled with this epoch, and give it an ID if necessary."""
+        """Stamp a provisional ensemble identity with this epoch, and give it an ID if needed."""
         state, own = self.state, self.state.identity
         if own is not None and not own.settled:
             own = dataclasses.replace(own, floor=min(own.floor, self.epoch - 1))
             state.identify(own.named(own.id or state.new_id, settled=False, epoch=self.epoch))
 
     def _settle_identity(self) -> None:
-        """Settle the identity if a quorum has stored it, or if a learner knows it as settled."""
+        """Make the ensemble identity final if a quorum has stored it, or a learner's is final."""
         state, own = self.state, self.state.identity
         if own is None or own.settled:
             return
@@ -298,7 +297,7 @@ class Leader:
                 self._acknowledge(sid, handler.acked)
 
     def receiving(self, conn: int) -> None:
-        """Take a `Receiving`. A transfer to a follower also extends the wait for a quorum."""
+        """Extend the deadlines, because a transfer on connection `conn` is making progress."""
         handler = self.handlers.get(conn)
         if handler is None:
             return
@@ -356,7 +355,7 @@ class Leader:
     def _learner_info(
         self, handler: LearnerHandler, kind: int, accepted: int, info: LearnerInfo
     ) -> None:
-        """Take FOLLOWERINFO or OBSERVERINFO. `accepted`: the learner's acceptedEpoch."""
+        """Handle FOLLOWERINFO or OBSERVERINFO. `accepted`: the learner's acceptedEpoch."""
         state = self.state
         _check_learner_info(state, info)
         sid = info.sid
@@ -384,8 +383,8 @@ class Leader:
             handler.send_leader_info(self.epoch)
 
     def _epoch_acknowledged(self, handler: LearnerHandler, zxid: int, current: int) -> None:
-        """Take ACKEPOCH. `current`: the learner's currentEpoch, or -1 if it had accepted this epoch
-        before, perhaps from another leader. `zxid` is -1 if the learner cannot trust its log."""
+        """Handle ACKEPOCH. `current`: the learner's currentEpoch, or -1 if it had already accepted
+        this epoch. `zxid` is -1 if the learner cannot trust its log."""
         handler.last_zxid = zxid
         handler.empty = handler.empty or current == 0
         if self.phase is LeaderPhase.EPOCH_ACK and current != -1:
@@ -412,7 +411,7 @@ class Leader:
     # ---- a learner's synchronization
 
     def _readable_end(self) -> int:
-        """The last row of the log that may be sent as history: committed, and durable here."""
+        """The last zxid that may be read from the log to synchronize a learner."""
         serves = self.phase is LeaderPhase.BROADCAST
         return self.state.positions.delivered if serves else self.history_end
 
@@ -509,14 +508,14 @@ class Leader:
             self._end(f"server {successor.leader} is the leader in the new configuration")
 
     def sync(self, conn: int | None, tag: int) -> None:
-        """Take a sync of the learner at `conn`, or of this server's client if `conn` is None."""
+        """Queue a sync of the learner at `conn`, or of this server's client if `conn` is None."""
         if self.phase is not LeaderPhase.BROADCAST:
             raise DriverFault("a sync before the leader serves")
         if conn is None or conn in self.handlers:
             self.broadcast.sync(conn, tag)
 
     def report(self, side: int | None, tag: int) -> None:
-        """Take a report of sessions from a side connection, or (None) from this server."""
+        """Queue a report of session activity for confirmation. `side`: its connection, or None."""
         if self.phase is not LeaderPhase.BROADCAST:
             raise DriverFault("a report before the leader serves")
         self.broadcast.report(side, tag)
@@ -533,7 +532,7 @@ class Leader:
         return verifier_of(membership).contains_quorum(synced)
 
     def _tree_differs(self, handler: LearnerHandler, zxid: int, digest: int) -> None:
-        """Take DIFFERS, and halt if a quorum agrees with that follower (`Disputes`)."""
+        """Record a follower's differing tree digest, and halt if a quorum has the same digest."""
         if handler.observer or handler.sid is None:
             return
         handler.warn(f"its tree differs after {text(zxid)}: {digest:016x}")
@@ -556,8 +555,9 @@ class Leader:
         heirs: frozenset[int] = frozenset(),
         strict: bool = False,
     ) -> None:
-        """Begin a `LeadershipTransfer`, which explains the arguments. The role ends if the transfer
-        succeeds; otherwise `HandOverRefused` follows."""
+        """Begin to transfer the leadership to `to`, or to any follower; `HandOverRefused` reports
+        failure. `stays`: this server remains a follower. `heirs` are preferred, or required if
+        `strict`."""
         state, running = self.state, self._transfer
         if self._step_back_reason is not None and running is not None:
             state.out.append(HandOverRefused("the leader is already stepping down"))
@@ -581,13 +581,12 @@ class Leader:
             transfer.ask(handler)
 
     def retire(self, round_: int, heirs: frozenset[int]) -> None:
-        """Hand over to one of `heirs`, because other servers cannot find a leader that their list
-        does not name. Any other successor would have to retire in turn."""
+        """Hand over to one of `heirs`, because the member list no longer lets this server lead."""
         if heirs and self.phase is LeaderPhase.BROADCAST and self._transfer is None:
             self.hand_over(None, round_, heirs=heirs, strict=True)
 
     def step_back(self, reason: str, round_: int, heirs: frozenset[int]) -> None:
-        """End the role: by a handover to a quorum without this server if possible."""
+        """Give up the leadership, by a handover to a quorum of the other servers if possible."""
         if self._step_back_reason is not None:
             return
         self._step_back_reason, self._transfer = reason, None
@@ -597,7 +596,7 @@ class Leader:
             self._end(reason)
 
     def is_handing_over(self) -> bool:
-        """Whether the next answer of a follower may end this role."""
+        """Whether a transfer of the leadership is under way."""
         return self._transfer is not None
 
     def blocks_others(self) -> bool:
@@ -608,7 +607,7 @@ class Leader:
         )
 
     def probed(self, sid: int, status: Status | None) -> None:
-        """Take the outcome of this server's probe of the successor's quorum port."""
+        """Record whether this server could connect to the successor's quorum port in a handover."""
         if self._transfer is not None:
             self._appoint(self._transfer.probed(sid, status))
 
@@ -639,9 +638,8 @@ class Leader:
         return self.broadcast.quorum_heard_ms() + self.state.settings.sync_ms
 
     def seen_looking(self, sid: int, *, moved_on: bool = False) -> None:
-        """Give up a long DISCOVERY, because voter `sid` is looking for a leader. Without that voter
-        there may be no quorum, and the others would wait for initLimit before they look again.
-        `moved_on`: the voter is known to have given up this election."""
+        """Give up a long discovery phase because voter `sid` is looking for a leader, so that the
+        others need not wait for initLimit. `moved_on`: the voter is in a later election round."""
         state, limit_ms = self.state, self._epoch_wait_ms
         if limit_ms is None and moved_on:
             limit_ms = state.settings.tick_ms

@@ -1,18 +1,12 @@
 """One learner, as its leader or its observer master sees it: handshake, synchronization and acks.
 
-    acked <= sent                       zxids of proposals; neither decreases
-    a follower acknowledges every proposal in order, so an ack covers all earlier proposals
+A follower acknowledges proposals in order, so an ack covers all earlier ones. Three deadlines
+apply. `reply_ms` limits the wait for the answer that the phase needs. `synced_ms` limits how long a
+silent learner counts in the quorum (tickOfNextAckDeadline). syncLimit bounds the wait for an ack;
+as in Apache ZooKeeper, only the oldest and the newest outstanding proposal are timed.
 
-The owner of a handler decides when the next step is due, and the handler sends that step's packets.
-Three deadlines apply to a learner. `reply_ms` limits the wait for the answer that the phase needs.
-`synced_ms` limits how long a silent learner counts in the quorum (Apache's tickOfNextAckDeadline).
-syncLimit bounds the wait for the ack of a proposal; as in Apache ZooKeeper, only the oldest and the
-newest outstanding proposal are timed.
-
-A learner that runs zkd states its ensemble identity behind FOLLOWERINFO or OBSERVERINFO. Only such
-a learner is sent IDENTITY: before NEWLEADER, and again when the identity is settled.
-
-Source: `LearnerHandler.java`; docs/development/quorum-protocol.md 6 and 16.
+A learner that sends its ensemble identity gets IDENTITY before NEWLEADER, and again when the
+identity becomes final. Source: `LearnerHandler.java`; docs/development/quorum-protocol.md 6 and 16.
 """
 
 from __future__ import annotations
@@ -58,7 +52,7 @@ class PendingPing:
 
     def __init__(self, question: int, sent_ms: int, committed: int) -> None:
         self.question = question
-        """The leader's last question (`broadcast.py`) when the PING was queued."""
+        """The number of the leader's last quorum check when the PING was queued."""
         self.sent_ms = sent_ms
         self.committed = committed
         """The last zxid whose commit was queued before the PING."""
@@ -73,7 +67,7 @@ class TimedProposal:
 
 
 class LearnerHandler:
-    """The connection of one learner to this server; writes to `state.out`."""
+    """The leader's or observer master's end of one learner's connection; writes to `state.out`."""
 
     def __init__(self, state: PeerState, conn: int) -> None:
         self._state = state
@@ -84,17 +78,17 @@ class LearnerHandler:
         self.sid: int | None = None
         self.observer = False
         self.relayed = False
-        """The learner is an observer of the region for which this server is the relay."""
+        """The learner is an observer to which this server relays the leader's stream."""
         self.empty = False
         """The learner has never taken part in an epoch."""
         self.identity: EnsembleIdentity | None = None
-        """The identity that the learner stated; None if either server knows no identities."""
+        """The learner's ensemble identity; None if it or this server has no such feature."""
         self.last_zxid = 0
         """The end of the learner's log, from its ACKEPOCH."""
 
         # Synchronization.
         self.sync: int | None = None
-        """Kind.SNAP or Kind.DIFF (also for TRUNC) until NEWLEADER is acknowledged; else None."""
+        """The transfer under way: Kind.SNAP, Kind.DIFF (also for TRUNC), or None."""
         self._sending = False
         """A history or a snapshot is being written, so the learner's answer has no deadline."""
 
@@ -104,7 +98,7 @@ class LearnerHandler:
         self.read = 0
         """The learner is known to have received everything up to this zxid."""
         self.answered = 0
-        """The leader's last question (`broadcast.py`) that the learner has answered."""
+        """The number of the leader's last quorum check that the learner has answered."""
         self.pings: deque[PendingPing] = deque()
         self.oldest: TimedProposal | None = None
         self._newest: TimedProposal | None = None
@@ -112,14 +106,14 @@ class LearnerHandler:
         # The side connection (`learners.py`).
         self.side: int | None = None
         self.heartbeats: Heartbeats | None = None
-        """None until the learner has asked for heartbeats."""
+        """The heartbeat exchange with the learner; None until the learner asks for it."""
         self.feeds: tuple[int, ...] = ()
-        """The observers for which the learner is the relay."""
+        """The observers to which the learner relays the leader's stream."""
 
         # Deadlines.
         reply_ms = state.now_ms + state.settings.init_ms
         self.reply_ms: int | None = reply_ms
-        """None while the learner waits for this server."""
+        """The deadline for the learner's next packet; None while it waits for this server."""
         self.synced_ms = reply_ms + state.settings.sync_ms
         self.heard_ms: int | None = None
         """When the last packet arrived; None before UPTODATE."""
@@ -149,15 +143,14 @@ class LearnerHandler:
     # ---- discovery
 
     def take_identity(self, sid: int, stated: bytes, *, named: bool) -> None:
-        """Read and check the identity that learner `sid` has stated. Raises PeerFault."""
+        """Store and check the ensemble identity that learner `sid` sent. Raises PeerFault."""
         if self._state.identity is not None and stated:
             self.identity = read_identity(stated)
             self.check_identity(sid, named=named)
 
     def check_identity(self, sid: int, *, named: bool) -> None:
-        """Raise PeerFault if the learner's data belongs to another ensemble.
-
-        `named`: this server's ID is final for the present epoch, even if it is not settled."""
+        """Raise PeerFault if the learner's data belongs to another ensemble. `named`: this server's
+        ensemble ID cannot change in this epoch, even if it is provisional."""
         own, theirs = self._state.identity, self.identity
         if own is None or theirs is None:
             return
@@ -174,7 +167,8 @@ class LearnerHandler:
     # ---- synchronization
 
     def choose_sync(self, history: LoggedHistory, end: int, processed: int) -> Decision:
-        """Choose DIFF, TRUNC or SNAP for this learner. `decide` explains the arguments."""
+        """Choose DIFF, TRUNC or SNAP for this learner. `end`: the last zxid that may be sent as
+        committed. `processed`: Apache ZooKeeper's lastProcessedZxid."""
         settings = self._state.settings
         return decide(
             self.last_zxid,
@@ -187,10 +181,8 @@ class LearnerHandler:
         )
 
     def begin_sync(self, decision: Decision) -> None:
-        """Send DIFF or TRUNC, or ask the driver for a snapshot.
-
-        The caller continues with `send_history` and `send_new_leader`: at once after DIFF or TRUNC,
-        and at `SnapshotStarted` after SNAP."""
+        """Send DIFF or TRUNC, or request a snapshot. The caller continues with `send_history` and
+        `send_new_leader`, after SNAP only once the snapshot has started."""
         self.sync = decision.transfer
         if decision.kind == Kind.SNAP:
             self._sending = True
@@ -255,8 +247,9 @@ class LearnerHandler:
         self.send((Kind.UP_TO_DATE, -1, self.side_offer(), None))
 
     def side_offer(self) -> bytes | None:
-        """The data of UPTODATE that offers a side connection; None if they are turned off. The
-        offer fits no other connection, not even one of an earlier process."""
+        """The token in UPTODATE with which the learner can open a second connection for pings; None
+        if that is turned off. No other connection, even of an earlier process, has the same
+        token."""
         if not self._state.settings.side_connections:
             return None
         return f"side {self._state.current} {self.sid} {self.conn}".encode()
@@ -274,8 +267,8 @@ class LearnerHandler:
             self._newest = TimedProposal(zxid, self._state.now_ms)
 
     def acknowledged(self, zxid: int, committed: int) -> None:
-        """Take an ACK. Raises PeerFault if it skips a proposal above `committed`: only the
-        proposals that a learner received as history need no ACK."""
+        """Record the learner's ACK. Raises PeerFault if it skips a proposal above `committed`, or
+        names a zxid that was not sent."""
         if zxid <= self.acked:
             return
         if zxid > self.sent:
@@ -299,8 +292,8 @@ class LearnerHandler:
         self.send((Kind.PING, proposed, None, None))
 
     def ping_answered(self) -> None:
-        """Take the answer to the oldest PING. The zxid in the answer proves nothing: it repeats the
-        leader's last proposal, which an observer has not received."""
+        """Record the learner's answer to the oldest PING. The answer's zxid proves nothing: it
+        repeats the leader's last proposal, which an observer has not received."""
         if self.pings:
             ping = self.pings.popleft()
             self.answered = max(self.answered, ping.question)
@@ -308,7 +301,7 @@ class LearnerHandler:
 
 
 def relayed(handlers: Iterable[LearnerHandler]) -> dict[int, LearnerHandler]:
-    """The observers that are connected only through a relay, each with the relay's handler."""
+    """The observers connected only through a relaying learner, each with that learner's handler."""
     known = list(handlers)
     direct = {handler.sid for handler in known}
     return {sid: handler for handler in known for sid in handler.feeds if sid not in direct}

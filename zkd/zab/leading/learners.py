@@ -36,7 +36,7 @@ from zkd.zab.reconfiguration import is_participant
 from zkd.zab.state import PeerState
 
 Confirm = Callable[[int, int], None]
-"""Asks for the confirmation of a report, given its side connection and its number."""
+"""A callback that confirms a learner's session report, given its connection and its number."""
 
 
 class Learners:
@@ -45,16 +45,16 @@ class Learners:
     def __init__(self, state: PeerState) -> None:
         self._state = state
         self.handlers: dict[int, LearnerHandler] = {}
-        """By main connection. A side connection is here only until its first packet."""
+        """The learners by main connection. Any new connection is here until its first packet."""
         self.sides: dict[int, LearnerHandler] = {}
-        """By side connection."""
+        """The learners by side connection, the second connection for pings and heartbeats."""
         self.acks: dict[int, int] = {}
-        """The last zxid acknowledged by the leader and by each follower in LIVE. An entry ends with
+        """The last zxid acknowledged by the leader and by each serving follower. An entry ends with
         its connection, because a follower that returns may have to truncate its log."""
         self.departed: set[int] = set()
         """The voters whose connection has ended, and that have not connected again."""
         self.next_beat_ms = 0
-        """When heartbeats are due. A long series of steps delays the tick that would send them."""
+        """When the next heartbeats are due, so that they leave even if the timer is late."""
 
     def in_phase(self, phase: HandlerPhase) -> list[LearnerHandler]:
         return [handler for handler in self.handlers.values() if handler.phase is phase]
@@ -99,7 +99,7 @@ class Learners:
             self._forget(self.handlers[conn])
 
     def drop(self, handler: LearnerHandler, reason: str, *, dead: bool = False) -> None:
-        """Close a learner's main connection. `Close` explains `dead`."""
+        """Close a learner's main connection. `dead` resets it, which discards unsent data."""
         self._forget(handler)
         self._state.out.append(Close(handler.conn, reason, dead))
 
@@ -130,13 +130,13 @@ class Learners:
     # ---- synchronization
 
     def is_throttled(self, transfer: int) -> bool:
-        """Whether the maximum number of learners are receiving a Kind.SNAP, or a Kind.DIFF."""
+        """Whether the limit of concurrent transfers of this kind (SNAP or DIFF) is reached."""
         settings = self._state.settings
         limit = settings.snap_syncs_max if transfer == Kind.SNAP else settings.diff_syncs_max
         return self._receiving(transfer) >= limit
 
     def check_throttle(self, transfer: int) -> None:
-        """Raise PeerFault if `is_throttled`. Only observers are checked."""
+        """Raise PeerFault if too many transfers of this kind (SNAP or DIFF) are under way."""
         if self.is_throttled(transfer):
             count = self._receiving(transfer)
             raise PeerFault(f"{count} learners are already receiving a {name(transfer)}")
@@ -145,7 +145,7 @@ class Learners:
         return sum(handler.sync == transfer for handler in self.handlers.values())
 
     def announce_identity(self) -> None:
-        """Send this server's changed identity to the learners that have its earlier identity."""
+        """Send the changed ensemble identity to the learners that were sent the earlier one."""
         for handler in self.handlers.values():
             if handler.identity is not None and handler.phase in FORWARDING:
                 handler.send_identity(NO_SHARED_ZXID)
@@ -153,7 +153,7 @@ class Learners:
     # ---- side connections
 
     def received_on_side(self, conn: int, packets: Sequence[Packet], confirm: Confirm) -> bool:
-        """Handle packets that belong to a side connection or begin one. False for other packets."""
+        """Handle packets of a learner's second (side) connection. False for other connections."""
         if conn not in self.sides:
             if not packets or packets[0][0] != Kind.SIDE:
                 return False
@@ -200,7 +200,7 @@ class Learners:
             handler.heartbeats.received(packet, state.now_ms)
 
     def touch_sessions(self, handler: LearnerHandler, data: bytes | None) -> None:
-        """Pass the touch table in a learner's PING to the driver. Raises Malformed."""
+        """Output the session activity in a learner's PING as `Touched`. Raises Malformed."""
         touches = read_touches(data)
         if touches:
             self._state.out.append(Touched(handler.conn, touches))
@@ -216,8 +216,8 @@ class Learners:
                 state.out.append(SendPackets(conn, (packet,)))
 
     def announce_commit(self, committed: int, age_ms: int) -> None:
-        """Send the zxid that was the last committed zxid `age_ms` ago on the side connections.
-        Close the side connections of learners that have left."""
+        """Send the learners the last committed zxid as of `age_ms` ago, on their second (side)
+        connections. Close the side connections of learners that have left."""
         packet = (Kind.COMMIT, committed, delay(age_ms), None)
         for conn, handler in list(self.sides.items()):
             if handler.conn in self.handlers:
@@ -235,7 +235,7 @@ class Learners:
 
 
 class PhaseQuorum:
-    """The voters that have answered in the present phase of a leader that does not serve yet."""
+    """The voters that have answered a new leader in its present phase of discovery or sync."""
 
     def __init__(self, state: PeerState, learners: Learners) -> None:
         self._state = state
@@ -249,11 +249,8 @@ class PhaseQuorum:
         self.tracker = Tracker(self._state.verifiers, (self._state.sid,))
 
     def count(self, handler: LearnerHandler) -> None:
-        """Count a learner's answer if the learner has a vote.
-
-        An observer counts if a proposed configuration or a kept list gives it a vote: it stores
-        what it acknowledges, as followers do. An empty server on another machine does not stand in
-        for the previous owner of its server ID, which may still serve."""
+        """Count a learner's answer if any member list in use gives the learner a vote. A server
+        without data on a new machine does not count: the last owner of its ID may still serve."""
         state, sid = self._state, handler.sid
         if sid is None:
             return
@@ -277,7 +274,7 @@ class PhaseQuorum:
         return all(verifier.contains_quorum(self.tracker.acked) for verifier in verifiers)
 
     def awaited(self) -> frozenset[int]:
-        """The absent voters without which the empty voters do not count (`awaited_voters`)."""
+        """The absent voters that must be awaited, because some counted voters have no data."""
         state = self._state
         lists = [served.membership for served in state.lists] or [state.committed]
         if state.last_seen.version > state.committed.version:
@@ -286,16 +283,12 @@ class PhaseQuorum:
 
 
 class Disputes:
-    """The digest mismatches that followers have reported to one leader.
+    """The mismatches of tree digests that followers have reported to one leader.
 
-    A follower compares the digest of its tree with the digest in each proposal. If they differ, it
-    does not log the proposal, sends DIFFERS and leaves. One of two things then becomes known:
-
-        a quorum reports one digest, which is not the leader's => the leader's tree is wrong
-        a quorum has logged the proposal => the follower's tree is wrong; it may get a snapshot
-
-    Until then the follower is refused, because it might be given the wrong tree. Apache ZooKeeper
-    followers log every proposal, so they count for the leader.
+    A follower whose digest differs from a proposal's sends DIFFERS and leaves without logging it.
+    If a quorum reports the same digest, the leader's tree is wrong. If a quorum logs the proposal,
+    as Apache ZooKeeper always does, the follower's tree is wrong. Until then the follower is
+    refused, because a snapshot might give it the wrong tree.
     """
 
     def __init__(self) -> None:

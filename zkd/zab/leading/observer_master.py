@@ -1,19 +1,13 @@
-"""An observer master: a follower or a relay that acts as the leader of observers.
+"""An observer master: a follower, or a region's relay, that acts as the leader of observers.
 
-    informed <= delivered: an observer is sent only transactions that are committed and durable here
-    an observer's requests go to the leader as this server's own, and are answered in their order
-    commits and the answers to syncs are passed on in the leader's order
+It synchronizes an observer from its own log and tree, and then sends an INFORM for each transaction
+that is committed and durable here. It forwards the observers' requests and session touches as its
+own, and passes on commits and the answers to syncs in the leader's order.
 
-An observer master waits for no quorum, because its epoch is established. It synchronizes an
-observer from its own log and tree, and then sends an INFORM for each transaction that it delivers.
-The sessions that an observer touches count as touched here.
+An observer from a faster follower may be ahead within the epoch. All its transactions are
+committed, so it waits until this server has caught up, where Apache ZooKeeper would send TRUNC.
 
-An observer that comes from a faster follower may be ahead of this server within the epoch. All its
-transactions are committed, so it waits until this server has delivered as many. (Apache ZooKeeper
-would send it TRUNC.)
-
-Source: `ObserverMaster.java`; docs/development/quorum-protocol.md 10; for relays
-docs/development/regions.md.
+Source: `ObserverMaster.java`; docs/development/quorum-protocol.md 10 and regions.md.
 """
 
 from __future__ import annotations
@@ -46,23 +40,22 @@ from zkd.zab.state import PeerState
 from zkd.zab.zxid import counter_of, epoch_of, start_of, text
 
 HERE: Final = -1
-"""In place of an observer's connection: a client of the observer master itself."""
+"""The pseudo connection number for a client of the observer master itself."""
 
 _TYPE_OFFSET: Final = txn.HEADER_BYTES - 4
 _CLOSE_SESSION: Final = Op.CLOSE_SESSION.to_bytes(4, "big", signed=True)
 
 
 class ForwardedSessions:
-    """The owners of the sessions behind an observer master.
+    """Tracks which observer of an observer master owns each session.
 
-    The leader takes the observer master for the owner of all these sessions. So the observer master
-    refuses a write from an observer that the client has left for another observer. It decides in
-    the order in which it forwards, which is the order at the leader.
+    The leader sees only the observer master as the owner. So the observer master itself refuses
+    writes from an observer that the client has left, in the order in which it forwards them.
     """
 
     def __init__(self) -> None:
         self.known: dict[int, int] = {}
-        """By session: the connection that has created or revalidated it last, or HERE."""
+        """The connection that has last created or revalidated each session; HERE if local."""
 
     def admits(self, session: int, op: int, conn: int) -> bool:
         """Whether a request from `conn` may be forwarded. A createSession claims its session."""
@@ -84,12 +77,12 @@ class ForwardedSessions:
 
 
 def _runs_zkd(handler: LearnerHandler) -> bool:
-    """Whether an observer runs zkd. Apache ZooKeeper would ignore MOVED and wait for ever."""
+    """Whether an observer runs zkd rather than Apache ZooKeeper, and so understands MOVED."""
     return handler.relayed or handler.identity is not None
 
 
 class ObserverMaster:
-    """The observers of a learner that serves; writes to `state.out`."""
+    """The part of a learner that acts as the leader of observers. Outputs go to `state.out`."""
 
     def __init__(
         self,
@@ -105,7 +98,7 @@ class ObserverMaster:
         self._upstream = upstream
         self._reports = reports
         self.relay = relay
-        """This server feeds the observers of its region."""
+        """This server relays the leader's stream to the other observers of its region."""
         learners = Learners(state)
         self.learners = learners
         self.handlers = learners.handlers
@@ -116,20 +109,20 @@ class ObserverMaster:
         self._informed = state.positions.delivered
         """The last zxid that the observers were sent."""
         self._bodies: dict[int, bytes] = {}
-        """The proposals above `_informed`."""
+        """The proposals that are not yet sent to the observers, by zxid."""
         self._activations: dict[int, int] = {}
-        """The designated leader of each committed reconfiguration among those proposals."""
+        """The leader named by each committed reconfig that is not yet sent to the observers."""
 
         self._next_ping_ms = state.now_ms + state.settings.tick_ms // 2
         self._busy_until_ms = 0
         self._announced_mark = state.freshness.latest
         self._announced_observers: list[int] = []
-        """The observers that the last FEEDS named."""
+        """The observers that were last reported to the leader as served by this server."""
 
     # ---- from the leader
 
     def proposed(self, txns: Sequence[Txn]) -> None:
-        """Keep proposals until they are delivered."""
+        """Hold the leader's proposals until they are committed and can go to the observers."""
         self._bodies.update(txns)
         if self.relay and self._state.now_ms >= self.learners.next_beat_ms:
             self._beat()
@@ -139,7 +132,7 @@ class ObserverMaster:
         self._activations[zxid] = leader
 
     def delivered(self) -> None:
-        """Send the observers the transactions that this server has delivered."""
+        """Send the observers the transactions that are now committed and durable here."""
         self._inform_upto(self._state.positions.delivered)
         self._admit_waiting()
 
@@ -174,7 +167,7 @@ class ObserverMaster:
             self._state.out.append(SendInforms(conns, txns))
 
     def revalidated(self, session: int, valid: bool) -> bool:
-        """Take the leader's answer to REVALIDATE. False if it is for a client of this server."""
+        """Forward the leader's answer to REVALIDATE. False if it is for a local client."""
         if not valid:
             self.owners.forget(session)
         conns = self._revalidating.get(session)
@@ -192,7 +185,7 @@ class ObserverMaster:
         self.learners.send(conn, (Kind.SYNC, 0, None, None))
 
     def pass_on_mark(self) -> None:
-        """Send a new mark (`freshness.py`) to the observers of a relay without delay."""
+        """If this server is a relay, forward the leader's latest commit position at once."""
         if self.relay and self._announced_mark != self._state.freshness.latest:
             self._announce_commit()
 
@@ -202,7 +195,7 @@ class ObserverMaster:
         self.learners.announce_commit(max(self._informed, self._reports.leader_committed), age_ms)
 
     def leader_is_busy(self) -> None:
-        """Warn the observers of a silence: a transaction that delays the leader delays a relay."""
+        """Warn the observers that heartbeats may pause while the leader handles a large write."""
         now_ms = self._state.now_ms
         is_news = now_ms >= self._busy_until_ms
         self._busy_until_ms = now_ms + self._state.settings.sync_ms
@@ -234,7 +227,7 @@ class ObserverMaster:
     # ---- from the observers
 
     def relayed(self) -> list[int]:
-        """The observers of the region that are connected to this relay."""
+        """The IDs of the connected observers that use this server as their region's relay."""
         handlers = self.handlers.values()
         return [handler.sid for handler in handlers if handler.relayed and handler.sid is not None]
 
@@ -310,7 +303,7 @@ class ObserverMaster:
     # ---- an observer's synchronization
 
     def _synchronize(self, handler: LearnerHandler) -> None:
-        """Begin to synchronize an observer in READY, unless it has to wait. Raises PeerFault."""
+        """Begin to synchronize an observer, unless it is ahead or must queue. Raises PeerFault."""
         end, epoch = self._informed, self._epoch
         if handler.last_zxid > end and epoch_of(handler.last_zxid) == epoch:
             return
@@ -361,7 +354,7 @@ class ObserverMaster:
         self.learners.beat(busy=self._state.now_ms < self._busy_until_ms, relayed_only=True)
 
     def _announce_observers(self) -> None:
-        """Send the leader the observers that this relay feeds, if they have changed."""
+        """Report to the leader which observers this relay serves, if they have changed."""
         side, fed = self._reports.side, self.learners.forwarding(observers=True)
         sids = [handler.sid or 0 for handler in fed if handler.relayed]
         if side is not None and sids != self._announced_observers:

@@ -28,15 +28,14 @@ class Decision:
     """How a learner is synchronized."""
 
     kind: int
-    """`Kind.DIFF`, `Kind.TRUNC` or `Kind.SNAP`."""
     zxid: int
-    """The zxid of the DIFF or TRUNC packet. Unused for SNAP, which carries the zxid of the tree."""
+    """The zxid for the DIFF or TRUNC packet; unused for SNAP."""
     after: int
-    """The rows above this zxid follow the packet."""
+    """The learner is sent the transactions above this zxid."""
 
     @property
     def transfer(self) -> int:
-        """Kind.SNAP, or Kind.DIFF for any transfer of rows. Each has a limit of its own."""
+        """The kind of transfer for throttling: Kind.SNAP, or Kind.DIFF for DIFF and TRUNC."""
         return Kind.SNAP if self.kind == Kind.SNAP else Kind.DIFF
 
 
@@ -45,18 +44,17 @@ class DiffLimits:
     """The limits beyond which a learner gets a snapshot in place of rows of the log."""
 
     commit_log_count: int = 500
-    """The number of rows that are sent even if a snapshot would be smaller."""
+    """The number of transactions that are sent as a DIFF even if a snapshot would be smaller."""
     size_factor: float = 0.33
-    """More rows are sent if their size is at most this share of the tree's size. With 0 there is no
-    limit, and with a negative value no more rows are sent."""
+    """The maximum size of a DIFF beyond `commit_log_count`, as a fraction of the tree's size. 0
+    means no limit; a negative value allows no such DIFF."""
     least_bytes: int = 0
-    """The size of rows that a zkd learner gets even if a snapshot would be smaller. A snapshot
-    costs the learner client connections (docs/development/elections.md)."""
+    """The size up to which a zkd learner gets a DIFF even if a snapshot would be smaller, because a
+    snapshot costs the learner client connections."""
 
 
 class WithBodies:
-    """A `LoggedHistory` of the log and, above it, proposals that the disk may not have written
-    yet."""
+    """A view of the log, extended by the proposals that may not be on disk yet."""
 
     def __init__(self, log: LoggedHistory, bodies: Mapping[int, bytes]) -> None:
         self._log = log

@@ -28,10 +28,8 @@ from zkd.zab.zxid import epoch_of, is_new_epoch, text
 
 
 class CatchUp:
-    """One synchronization with a leader; writes to `state.out`.
-
-    A method raises PeerFault if the learner must leave, and Diverged if it must also halt.
-    """
+    """One synchronization of a learner with its leader. Outputs go to `state.out`. A method raises
+    PeerFault if the learner must leave, and Diverged if it must also halt."""
 
     def __init__(self, state: PeerState, leader: int, *, observer: bool) -> None:
         self._state = state
@@ -43,11 +41,11 @@ class CatchUp:
         self.snapshot: int | None = None
         """The zxid of a snapshot that is received and not yet handed to the disk."""
         self._held: list[Txn] = []
-        """The transactions that follow that snapshot."""
+        """The transactions that follow the received snapshot, to be installed with it."""
         self._leaders_list: Membership | None = None
-        """The member list by which the leader counts majorities, if NEWLEADER has named it."""
+        """The member list that the leader uses for quorums, if NEWLEADER has named it."""
         self.identified = False
-        """The leader has sent IDENTITY."""
+        """The leader has sent its ensemble identity."""
         self._leader_adopted_id = False
         """The leader was elected without this ensemble's ID, so its data may be foreign."""
         self._shared = NO_SHARED_ZXID
@@ -60,14 +58,14 @@ class CatchUp:
         return self._held[-1][0] if self._held else self.snapshot
 
     def take(self, txns: list[Txn]) -> None:
-        """Log the next transactions of the leader, or hold them back behind a snapshot."""
+        """Log the leader's transactions, or hold them until the received snapshot is installed."""
         if self.snapshot is None:
             self._state.append(txns)
         else:
             self._held += txns
 
     def truncate(self, zxid: int, epoch: int) -> None:
-        """Take TRUNC from the leader of `epoch`: drop the rows above `zxid`."""
+        """Handle TRUNC from the leader of `epoch`: drop the transactions above `zxid`."""
         state, committed = self._state, self._state.positions.committed
         if zxid >= state.positions.received:
             return
@@ -83,7 +81,8 @@ class CatchUp:
         state.truncate(zxid)
 
     def take_identity(self, shared: int, data: bytes | None) -> None:
-        """Take IDENTITY. `shared`: the last zxid that the two logs share, or a negative code."""
+        """Check and adopt the leader's ensemble identity. `shared`: the last zxid that the two logs
+        share; negative if it is unknown."""
         self.identified = True
         self._shared = max(self._shared, shared)
         own, theirs = self._state.identity, read_identity(data)
@@ -97,7 +96,7 @@ class CatchUp:
         self._state.identify(theirs)
 
     def new_leader(self, epoch: int, committed: int, data: bytes | None) -> None:
-        """Take NEWLEADER: make the history and the epoch durable. `committed`: the last COMMIT."""
+        """Handle NEWLEADER: store the history and the epoch. `committed`: the last COMMIT."""
         state, snapshot = self._state, self.snapshot
         lists = self._take_configuration(data) if data else ()
         if snapshot is not None and self._is_newcomer():
@@ -122,7 +121,7 @@ class CatchUp:
             self.snapshot, self._held = None, []
 
     def up_to_date(self, epoch: int, committed: int) -> None:
-        """Take UPTODATE: commit the history, and any configuration that it establishes."""
+        """Handle UPTODATE: commit the history, and any configuration that it establishes."""
         state, seen = self._state, self._state.last_seen
         state.commit(committed)
         changes = state.settings.reconfig_enabled and seen.version > state.committed.version
@@ -138,7 +137,7 @@ class CatchUp:
     # ---- the configuration in NEWLEADER
 
     def _take_configuration(self, data: bytes) -> tuple[Served, ...]:
-        """Take the leader's configuration. Returns the earlier lists that the leader keeps."""
+        """Record the configuration in NEWLEADER, and return the earlier member lists in it."""
         try:
             config = parse_membership(data.decode())
             verifier_of(config)
@@ -151,8 +150,8 @@ class CatchUp:
         return lists
 
     def _see(self, config: Membership) -> None:
-        """Record `config` as the last seen configuration. After a snapshot, the reconfiguration
-        before it is among the held transactions, and not in this server's log."""
+        """Record the leader's configuration as last seen, after any reconfig that precedes it among
+        the transactions that follow a snapshot."""
         state = self._state
         if self.snapshot is not None:
             before = last_configuration([txn for txn in self._held if txn[0] < config.version])
@@ -165,10 +164,8 @@ class CatchUp:
     # ---- committed data that the leader lacks
 
     def _leader_is_behind(self, evidence: str, epoch: int) -> PeerFault:
-        """Make the fault for a leader of `epoch` that lacks transactions which are committed here.
-
-        An observer may merely come from a faster server of this very epoch. In every other case a
-        majority has lost the transactions, or was given older files."""
+        """The error for a leader of `epoch` that lacks transactions committed here: Diverged,
+        unless this observer merely comes from a faster server of the same epoch."""
         committed = self._had_committed
         if self._observer and epoch_of(committed) == epoch:
             return PeerFault(f"{evidence}, which is behind {text(committed)} here")
@@ -179,7 +176,7 @@ class CatchUp:
         return Diverged(reason)
 
     def _check_snapshot(self) -> None:
-        """Put the data aside if the snapshot, although it is ahead, may lack committed data."""
+        """Request a backup of the local data if the leader's snapshot may lack committed data."""
         state, committed = self._state, self._had_committed
         if 0 <= self._shared < committed and not is_new_epoch(committed):
             gap = f"the leader's history has no transactions between {text(self._shared)}"
@@ -193,8 +190,8 @@ class CatchUp:
             )
 
     def _is_newcomer(self) -> bool:
-        """Whether this server's data has a settled ID and has never served with any of the present
-        members, and the leader knows no identities and so cannot refuse the data."""
+        """Whether this server's data may be foreign, unnoticed by a leader without ensemble IDs:
+        the data has a final ID, and has never served with any present member."""
         state = self._state
         if self.identified or state.identity is None or not state.identity.settled:
             return False

@@ -1,13 +1,10 @@
 """The broadcast phase of a follower or an observer: acks, syncs, heartbeats and its own observers.
 
-    a follower acknowledges every proposal, in order, and only when the proposal is durable
-    syncs are answered in order, each when the commits that preceded the answer are delivered
+A follower acknowledges every proposal in order, once it is durable. Syncs are answered in order,
+each when the commits before the leader's answer are visible here; that order also shows which
+answers are for this server's observers.
 
-Requests go to the leader unchanged. The requests of this server's observers (`ObserverMaster`) are
-sent between its own, and the order of the answers shows whose they are.
-
-Source: `Follower.java`, `Observer.java`, `SendAckRequestProcessor.java`;
-docs/development/quorum-protocol.md 8.
+Source: `Follower.java`, `Observer.java`, `SendAckRequestProcessor.java`.
 """
 
 from __future__ import annotations
@@ -36,15 +33,15 @@ from zkd.zab.state import PeerState
 from zkd.zab.zxid import start_of
 
 RELAY_TIMEOUTS: Final = 2
-"""The number of heartbeat timeouts after which an observer leaves its relay without asking."""
+"""The number of heartbeat timeouts after which an observer leaves a silent relay."""
 SIDE_TIMEOUTS: Final = 2
-"""The number of heartbeat timeouts for which the side connection alone may be silent."""
+"""How many heartbeat timeouts the second connection to the leader, for pings, may be silent."""
 SIDE_DOUBLINGS: Final = 6
-"""The maximum number of times that this limit doubles on a congested line, up to syncLimit."""
+"""The limit on how often the side connection's timeout doubles after stalls, up to syncLimit."""
 
 
 class Following:
-    """A learner that serves; writes to `state.out`."""
+    """The broadcast phase of a follower or an observer. Outputs go to `state.out`."""
 
     def __init__(
         self,
@@ -59,7 +56,7 @@ class Following:
         via_relay: bool,
         began_ms: int,
     ) -> None:
-        """`offer`: the data of UPTODATE. `began_ms`: when the role began."""
+        """`offer`: the token in UPTODATE for a second connection. `began_ms`: the role's start."""
         self._state = state
         self._leader = leader
         self._epoch = epoch
@@ -71,24 +68,24 @@ class Following:
         self.acked = acked
         """The last zxid that is acknowledged, or that needs no ack."""
         self._answered: deque[ForwardedSync] = deque()
-        """The syncs that the leader has answered, and whose zxid is not delivered here yet."""
+        """The syncs that the leader has answered, and that wait for this server's disk."""
         self._probe: SuccessorProbe | None = None
 
         self.heartbeats: Heartbeats | None = None
-        """None until the leader's first heartbeat."""
+        """The heartbeat exchange with the leader; None until the leader's first heartbeat."""
         self._next_beat_ms = 0
-        """When a heartbeat is due. A long series of packets delays the tick that would send it."""
+        """When the next heartbeat is due, so that it leaves even if the timer is late."""
         self._pinged_ms = state.now_ms
         """When the leader was last sent a sign of life on the main connection."""
         self._side_left_ms = state.settings.sync_ms
-        """How much longer the side connection may be silent while the leader is heard."""
+        """How much longer the second (side) connection may be silent while the main one works."""
         self._side_stalled = False
         self._ticked_ms = began_ms
         if not via_relay:
             state.mark(state.positions.committed, state.now_ms)
 
     def serve_observers(self, proposals: list[Txn], *, relay: bool) -> None:
-        """Become an observer master. `proposals` includes all that are not delivered yet."""
+        """Become an observer master. `proposals` must include all that clients cannot see yet."""
         state = self._state
         self.master = ObserverMaster(state, self._epoch, self.upstream, self.reports, relay=relay)
         self.master.proposed([txn for txn in proposals if txn[0] > state.positions.delivered])
@@ -121,7 +118,7 @@ class Following:
             self.acked = logged
 
     def deliver(self) -> None:
-        """Deliver the transactions that are committed and durable here, and answer their syncs."""
+        """Report the transactions that are committed and durable here, and answer their syncs."""
         self._state.deliver()
         self._answer_syncs()
         if self.master is not None:
@@ -146,7 +143,7 @@ class Following:
         self.upstream.send((Kind.REVALIDATE, -1, revalidate(session, timeout_ms), None))
 
     def received(self, packet: Packet) -> None:
-        """Take a packet of the main connection that neither extends the log nor ends the role."""
+        """Handle a leader's packet that neither extends the log nor ends the role."""
         state = self._state
         kind, zxid, data, _ = packet
         if kind == Kind.PING:
@@ -207,8 +204,8 @@ class Following:
         self.upstream.send((Kind.HAND_OVER, 0, (to or 0).to_bytes(8, "big"), None))
 
     def _reach(self, successor: int) -> None:
-        """Take REACH: open the quorum port as the successor, or else probe the successor's port.
-        An unknown address is not probed."""
+        """Handle REACH in a handover: open the quorum port if this server is the successor, or else
+        test the connection to the successor, if its address is known."""
         state = self._state
         if successor == state.sid:
             state.out.append(OpenQuorumPort(2 * probe_ms(state)))
@@ -218,7 +215,7 @@ class Following:
         self.upstream.send((Kind.REACH, successor, None, None))
 
     def probed(self, sid: int, status: Status | None) -> None:
-        """Take a `NeighborAnswered`, which may be the outcome of the probe."""
+        """Notify the leader if this answer shows that its successor's quorum port is reachable."""
         if self._probe is not None and self._probe.succeeds(sid, status):
             self._probe = None
             self.upstream.send((Kind.REACH, sid, None, None))
@@ -231,7 +228,7 @@ class Following:
             self._state.out.append(SendPackets(conn, (OPENING,)))
 
     def received_on_side(self, conn: int, packets: Sequence[Packet]) -> None:
-        """Take packets of the side connection. Raises Malformed."""
+        """Handle packets of the second connection to the leader (heartbeats). Raises Malformed."""
         state = self._state
         self.reports.received(conn, packets)
         for packet in packets:
@@ -258,8 +255,8 @@ class Following:
             state.out.append(SendPackets(side, (heartbeats.packet(state.now_ms),)))
 
     def tick(self, heard_ms: int) -> str | None:
-        """Send the due signs of life. `heard_ms`: when the main connection last brought data.
-        Returns the reason if the caller must abandon the leader."""
+        """Send due heartbeats and pings. Returns a reason if the caller must abandon the leader.
+        `heard_ms`: when the main connection last brought data."""
         reports, now_ms, settings = self.reports, self._state.now_ms, self._state.settings
         if self._probe is not None:
             self._probe.tick()
@@ -287,9 +284,8 @@ class Following:
         return min(SIDE_TIMEOUTS * heartbeats.timeout_ms << self._state.side_stalls, sync_ms)
 
     def _side_is_silent(self, heard_ms: int) -> bool:
-        """Count the time since the last tick as silence of the side connection; True if that is too
-        long. Time counts only while the main connection is alive, because the voters decide on a
-        leader that is silent on both."""
+        """Whether the second (side) connection to the leader has been silent for too long. Time
+        counts only while the main connection is alive; otherwise the voters judge the leader."""
         state, heartbeats = self._state, self.heartbeats
         passed_ms = min(state.now_ms - self._ticked_ms, state.settings.period_ms)
         self._ticked_ms = state.now_ms

@@ -1,7 +1,4 @@
-"""The age of a member's data: the time since it last had everything that the leader had committed.
-
-See docs/development/regions.md.
-"""
+"""The age of a member's data: the time since it last had all that the leader had committed."""
 
 from __future__ import annotations
 
@@ -9,7 +6,7 @@ from collections import deque
 from typing import Final, NamedTuple
 
 MARKS_MAX: Final = 4096
-"""The maximum number of marks kept. Beyond it the newest is replaced, which overstates the age."""
+"""The maximum number of (zxid, time) samples that are kept to compute the data's age."""
 
 
 class CommitMark(NamedTuple):
@@ -20,7 +17,7 @@ class CommitMark(NamedTuple):
 
 
 class Freshness:
-    """The marks of one server, over all its roles. A mark counts once its zxid is delivered."""
+    """Tracks when this server last had everything that the leader had committed."""
 
     def __init__(self) -> None:
         self.latest: CommitMark | None = None
@@ -28,7 +25,7 @@ class Freshness:
         self._fresh_ms: int | None = None
 
     def mark(self, zxid: int, at_ms: int, delivered: int) -> None:
-        """Add a mark. `delivered`: the last zxid that is delivered here."""
+        """Record the leader's last committed `zxid` at `at_ms`. `delivered`: the last zxid here."""
         while self._marks and (self._marks[-1].zxid >= zxid or len(self._marks) >= MARKS_MAX):
             self._marks.pop()
         self.latest = CommitMark(zxid, at_ms)

@@ -106,36 +106,36 @@ class Learner:
         self.role = ServerState.OBSERVING if observer else ServerState.FOLLOWING
         self.phase = LearnerPhase.CHOOSING
         self.conn: int | None = None
-        """The main connection to the leader, or to the server that stands in for it."""
+        """The main connection to the leader, or to the relay or observer master in its place."""
         self.epoch = 0
         """The leader's epoch; 0 before LEADERINFO."""
         self.head: int | None = None
-        """Kind.DIFF, TRUNC or SNAP, once the leader has chosen."""
+        """The leader's method of synchronization (Kind.DIFF, TRUNC or SNAP), once known."""
         self.committed = 0
         """The zxid of the last COMMIT. It takes effect only with UPTODATE."""
         self.heard_ms = self._began_ms = state.now_ms
         """When the leader was last heard, or the phase began if that is later."""
         self._skip_upto = 0
-        """The zxid of the snapshot, which already holds the proposals up to this zxid."""
+        """The zxid of the received snapshot. Proposals up to this zxid are skipped."""
         self._history_end = 0
         """The last zxid before NEWLEADER. It must be durable before the ACK of NEWLEADER."""
         self._committed_at_new_leader = 0
         self._for_observers: list[Txn] = []
-        """The proposals that may still be undelivered at UPTODATE, if observers will need them."""
+        """The proposals received before UPTODATE that this server's observers may still need."""
 
         # The outcome, which `QuorumPeer` reads.
         self.over: str | None = None
         """The reason why the role has ended; None while it lasts."""
         self.halt: str | None = None
-        """The reason why this server cannot continue with its own data, if it cannot."""
+        """Why a snapshot must replace this server's data; None if the data is usable."""
         self.appointed: Vote | None = None
         """The vote for the next leader, if the present leader has named one."""
 
         self.catch_up = CatchUp(state, leader, observer=observer)
         self.following: Following | None = None
-        """None before UPTODATE."""
+        """The state of the broadcast phase; None before UPTODATE."""
         self.neighbors: Neighbors | None = None
-        """The other members of the region, if they share a stream from another region."""
+        """The other members of this region, if one of them is to relay a remote leader."""
         region = state.settings.region
         if leader not in region and (len(region) > 1 if observer else has_observers(state)):
             self.neighbors = Neighbors(state, failures, leader, voter=not observer)
@@ -156,7 +156,7 @@ class Learner:
 
     @property
     def relay(self) -> int | None:
-        """The neighbor that feeds this observer; None if there is no relay."""
+        """The ID of the server that relays the leader's stream to this observer, if any."""
         chosen = None if self.neighbors is None else self.neighbors.relay
         return None if chosen is None else chosen.sid
 
@@ -167,7 +167,7 @@ class Learner:
 
     @property
     def reports(self) -> SessionReports | None:
-        """The reports of sessions; None before UPTODATE."""
+        """The sender of session activity to the leader; None before UPTODATE."""
         return None if self.following is None else self.following.reports
 
     @property
@@ -176,7 +176,7 @@ class Learner:
         return None if self.following is None else self.following.heartbeats
 
     def serving(self) -> Following:
-        """The part that takes clients' requests. Raises DriverFault before UPTODATE."""
+        """The broadcast phase, which forwards requests. Raises DriverFault before UPTODATE."""
         if self.following is None:
             raise DriverFault("a request before this server serves")
         return self.following
@@ -188,7 +188,7 @@ class Learner:
         self.heard_ms = self.state.now_ms
 
     def leave(self, reason: str, *, dead: bool = False) -> None:
-        """End the role. `Close` explains `dead`."""
+        """End the role and close its connection. `dead` resets it, which discards unsent data."""
         following = self.following
         if self.neighbors is not None and (following is None or following.reports.connecting):
             self.neighbors.refused()
@@ -203,11 +203,11 @@ class Learner:
             self.conn = None
 
     def abandon(self, reason: str) -> None:
-        """End the role, because the leader is taken for dead."""
+        """End the role and reset its connection, because the leader is presumed dead."""
         self.leave(reason, dead=True)
 
     def _choose(self) -> None:
-        """Connect once the choice of a relay is made. Leave if a neighbor is to feed the region."""
+        """Connect once the source (relay or leader) is chosen; leave if a better relay appears."""
         neighbors = self.neighbors
         if neighbors is None or self.over is not None:
             return
@@ -272,7 +272,7 @@ class Learner:
             self._enter(LearnerPhase.WAITING)
 
     def _head(self, conn: int, kind: int, zxid: int) -> None:
-        """Take DIFF, TRUNC or SNAP."""
+        """Handle the packet that begins the synchronization: DIFF, TRUNC or SNAP."""
         state = self.state
         self.head = kind
         if kind == Kind.SNAP:
@@ -392,7 +392,7 @@ class Learner:
             raise PeerFault(f"{name(kind)} in phase {self.phase.name}")
 
     def _stream(self, packets: Sequence[Packet]) -> None:
-        """Take proposals and commits in batches, and the other packets between the batches."""
+        """Process the leader's packets in order, with proposals and commits in batches."""
         txns: list[Txn] = []
         received, committed = self.catch_up.received(), self.committed
         skip_upto = self._skip_upto
@@ -432,7 +432,7 @@ class Learner:
         self._take(txns, committed)
 
     def _take(self, txns: list[Txn], committed: int) -> None:
-        """Take a batch of proposals, and the zxid of the last COMMIT."""
+        """Log a batch of proposals, and record `committed` as the zxid of the last COMMIT."""
         self.committed = committed
         if self.following is not None:
             self.following.take(txns, committed)
@@ -469,8 +469,8 @@ class Learner:
             following.received(packet)
 
     def _commit_reconfiguration(self, packet: Packet) -> None:
-        """Take COMMITANDACTIVATE, or INFORMANDACTIVATE, which also carries the transaction. Leave
-        if the new configuration changes the leader or this server's role."""
+        """Handle COMMITANDACTIVATE or INFORMANDACTIVATE. Leave if the new configuration changes the
+        leader or this server's role."""
         state, master = self.state, self.master
         kind, zxid, data, authinfo = packet
         leader = read_long(data, name(kind))
@@ -497,7 +497,7 @@ class Learner:
         self.state.out.append(SendPackets(self.conn, (packet,)))
 
     def appended(self) -> None:
-        """Acknowledge and deliver the proposals that the disk has made durable."""
+        """Acknowledge the proposals that have become durable, and report the committed ones."""
         if self.following is not None:
             self.following.acknowledge()
             self.following.deliver()
@@ -543,7 +543,7 @@ class Learner:
             master.learners.disconnected(conn)
 
     def neighbor_heard(self, sid: int, status: Status | None, *, answered: bool) -> None:
-        """Take a neighbor's question, or (`answered`) the outcome of this server's question."""
+        """Record the status of server `sid`, from its query or (`answered`) from its answer."""
         if answered and self.following is not None:
             self.following.probed(sid, status)
         if self.neighbors is not None:
@@ -570,8 +570,8 @@ class Learner:
                 self.abandon(reason)
 
     def _watch_relay(self, neighbors: Neighbors) -> None:
-        """Abandon a relay that answers no questions before its heartbeats have begun. A relay that
-        uses the side connection and sends no heartbeats has turned them off."""
+        """Abandon a relay that sends no heartbeats yet and stops answering status queries. A relay
+        that announces commits without heartbeats has turned them off, and is not checked."""
         reports = self.reports
         uses_side = reports is not None and reports.leader_committed > 0
         if self.over is None and self.heartbeats is None and not uses_side:

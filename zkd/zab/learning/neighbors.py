@@ -1,9 +1,7 @@
-"""The choice of who feeds a region: an observer joins a relay, waits for one, or becomes one.
+"""The choice of a region's relay, the member that passes the leader's stream to its observers.
 
-    a member that a relay feeds has the stage NONE, so there are no cycles
-    a member's rank only rises, except after a hang, so two members never leave for each other
-
-The rules and their reasons: docs/development/regions.md.
+A member behind a relay has the stage NONE, so there are no cycles. A member's rank only rises,
+except after a hang, so two members never leave for each other. See docs/development/regions.md.
 """
 
 from __future__ import annotations
@@ -17,28 +15,28 @@ from zkd.zab.outputs import AskNeighbor
 from zkd.zab.state import PeerState
 
 ANSWER_MS: Final = 250
-"""The minimum time for which an observer waits for a neighbor's answer."""
+"""The minimum time in ms for which an observer waits for the status of its region's members."""
 ATTEMPTS: Final = 3
-"""The maximum number of a neighbor's attempts to fetch the data for which an observer waits."""
+"""How many attempts of another member to synchronize and become the relay an observer awaits."""
 DOUBLINGS: Final = 6
-"""The maximum number of times that the period doubles for which a relay is avoided."""
+"""The limit on how often the period doubles for which a failed relay is avoided."""
 
 
 class NeighborFailures:
-    """The failures between an observer and its neighbors, remembered from one role to the next."""
+    """An observer's record of failed attempts to use or to become its region's relay."""
 
     def __init__(self) -> None:
         self.interrupted = False
-        """This server has begun to fetch from the leader, and has not served since."""
+        """This server has begun to synchronize with the leader, and has not served since."""
         self.left_for: int | None = None
-        """The neighbor for which this server has given up its stream in the last role."""
+        """The better relay for which this server has left the leader in its last role."""
         self._attempts: dict[int, list[int]] = {}
         self._avoided: dict[int, tuple[int, int, int]] = {}
-        """By relay: its attempt, the number of failures, and until when it is avoided."""
+        """For each failed relay: its `Status.attempt`, its failures, and until when to avoid it."""
 
     def may_await(self, other: Status) -> bool:
-        """Record a neighbor's attempt to fetch the data. True if it is among that neighbor's first
-        ATTEMPTS since this server last served."""
+        """Whether to wait for `other` to synchronize and become the relay. Only its first ATTEMPTS
+        attempts since this server last served are awaited; this call counts the attempt."""
         attempts = self._attempts.setdefault(other.sid, [])
         if other.attempt not in attempts and len(attempts) < ATTEMPTS:
             attempts.append(other.attempt)
@@ -49,8 +47,7 @@ class NeighborFailures:
         self._attempts.clear()
 
     def refused(self, relay: Status, now_ms: int, pause_ms: int) -> None:
-        """Avoid a relay that has not accepted this server: for `pause_ms`, doubled by each
-        repetition."""
+        """Avoid a relay that has not accepted this server, for `pause_ms` doubled per failure."""
         attempt, times, _ = self._avoided.get(relay.sid, (relay.attempt, 0, 0))
         times = min(times, DOUBLINGS) if attempt == relay.attempt else 0
         self._avoided[relay.sid] = (relay.attempt, times + 1, now_ms + (pause_ms << times))
@@ -61,7 +58,7 @@ class NeighborFailures:
 
 
 def rank(status: Status) -> tuple[int, int, int]:
-    """The sort key of statuses. The member with the highest rank is to feed the region."""
+    """The sort key of a region's members. The highest is to relay the leader's stream."""
     merit = 2 * status.voter + status.steady if status.stage == Stage.SERVING else status.zxid
     return status.stage, merit, -status.sid
 
@@ -72,14 +69,14 @@ def has_observers(state: PeerState) -> bool:
 
 
 def without_role(sid: int, failures: NeighborFailures, *, voter: bool) -> Status:
-    """The status of a server that looks for a leader. A voter will have a stream anyway, and an
-    observer may be able to resume a snapshot: both are worth a short wait."""
+    """The status that a looking server reports to its region. A voter, or an observer with an
+    interrupted synchronization, claims to be connecting, so that the others wait briefly for it."""
     expected = voter or failures.interrupted
     return Status(sid, Stage.CONNECTING if expected else Stage.NONE, voter=voter)
 
 
 class Neighbors:
-    """The other members of a learner's region, during one role; writes to `state.out`."""
+    """Chooses which member of a learner's region relays the leader's stream, during one role."""
 
     def __init__(
         self, state: PeerState, failures: NeighborFailures, leader: int, *, voter: bool
@@ -87,22 +84,22 @@ class Neighbors:
         self._state = state
         self._failures = failures
         self.relay: Status | None = None
-        """The neighbor that feeds this observer."""
+        """The status of the member that relays the leader's stream to this observer, if any."""
         self.outdated = False
-        """A neighbor names another leader for this epoch. An observer master does not say who
-        leads, so this observer may remember an earlier leader."""
+        """A member of the region names another leader for this epoch. Behind an observer master,
+        which does not say who leads, this observer may remember an earlier leader."""
         stage = Stage.CONNECTING if voter else Stage.ASKING
         self._own = Status(state.sid, stage, leader, 0, state.last_zxid, state.now_ms, voter)
         self._heard: dict[int, tuple[Status, int]] = {}
         self._silent: set[int] = set()
-        """The neighbors that have not answered the first question."""
+        """The region's members that have not answered the first status query."""
         self._reached: set[int] = set()
-        """The neighbors that have answered the last question. Others may only be able to ask."""
+        """The region's members that have answered the last status query, and so are reachable."""
         self._stage_ms = self._ran_ms = self._asked_ms = self._waits_since_ms = state.now_ms
         self._relay_silence: Heartbeats | None = None
         self._relay_heard_ms = 0
         self._relay_asked = False
-        """A question to the relay is unanswered."""
+        """A status query to the relay is unanswered."""
         self._left_for, self._failures.left_for = self._failures.left_for, None
         if not voter:
             self._silent = set(self._ask(()))
@@ -110,8 +107,7 @@ class Neighbors:
     # ---- this server
 
     def status(self) -> Status:
-        """This server's status. `better` reads it with each tick, so a long gap between two calls
-        shows that the process has hung."""
+        """This server's status for its region. A long gap between two calls counts as a hang."""
         now_ms, settings = self._state.now_ms, self._state.settings
         stood_ms, self._ran_ms = now_ms - self._ran_ms, now_ms
         timeout_ms = settings.heartbeat_timeout_ms or settings.sync_ms // 2
@@ -126,8 +122,7 @@ class Neighbors:
         return self._own.stage == Stage.ASKING
 
     def fetches(self) -> None:
-        """Record that the leader has accepted this server. Its snapshot may take a while to
-        begin."""
+        """Record that the leader has accepted this server, whose synchronization now begins."""
         if self.relay is None:
             self._failures.interrupted = True
             self._enter(Stage.FETCHING)
@@ -146,7 +141,7 @@ class Neighbors:
             self._failures.refused(self.relay, state.now_ms, state.settings.sync_ms)
 
     def leave_for(self, sid: int) -> None:
-        """Record that this observer gives up its stream for neighbor `sid`."""
+        """Record that this observer leaves the leader in order to use `sid` as its relay."""
         self._failures.left_for = sid
 
     def _enter(self, stage: int) -> None:
@@ -166,16 +161,15 @@ class Neighbors:
         return sids
 
     def tick(self, fed: Collection[int | None]) -> None:
-        """Ask the neighbors for their status when that is due, except `fed`: the observers that
-        this server feeds."""
+        """Ask the region's members for their status when due, except this relay's own (`fed`)."""
         tick_ms = self._state.settings.tick_ms
         due_ms = self._asked_ms + (tick_ms // 2 if self.choosing else tick_ms)
         if self.relay is None and not self._own.voter and self._state.now_ms >= due_ms:
             self._ask(fed)
 
     def call_relay(self, heard_ms: int) -> Heartbeats | None:
-        """Ask the relay again, and return the measurement of its silence; None without a relay or
-        heartbeats. Call this with each tick. `heard_ms`: when the relay has last sent data."""
+        """Query a quiet relay, and return the timer of its silence; None without a relay or with
+        heartbeats off. Call this on each timer tick. `heard_ms`: when the relay last sent data."""
         state, relay, silence = self._state, self.relay, self._relay_silence
         timeout_ms = state.settings.heartbeat_timeout_ms
         if relay is None or not timeout_ms:
@@ -192,8 +186,8 @@ class Neighbors:
         return silence
 
     def heard(self, sid: int, status: Status | None, *, answered: bool) -> None:
-        """Take a neighbor's status from its question or (`answered`) from its answer. `status` is
-        None if it could not be reached."""
+        """Record the status that member `sid` sent in a query, or in an answer if `answered`. None
+        means that the member could not be reached."""
         if answered and self.relay is not None and sid == self.relay.sid:
             self._relay_asked = False
             if status is not None and self._relay_silence is not None:
@@ -212,7 +206,7 @@ class Neighbors:
             self.outdated = self._own.stage == Stage.SERVING and status.epoch == self._own.epoch
 
     def _candidates(self) -> list[Status]:
-        """The neighbors that feed the region or are about to, the highest rank first."""
+        """The region's members that are or may soon be its relay, the best first."""
         state = self._state
         since_ms = state.now_ms - state.settings.tick_ms - ANSWER_MS
         candidates = [
@@ -227,8 +221,7 @@ class Neighbors:
     # ---- decisions
 
     def choose(self) -> bool:
-        """Try to choose the source of the stream. True when the choice is made: it is `relay`, or
-        the leader if `relay` is None."""
+        """Try to choose between a relay and the leader. True once `relay` holds the result."""
         state, own, candidates = self._state, self._own, self._candidates()
         if candidates and candidates[0].stage == Stage.SERVING:
             self.relay = candidates[0]
@@ -255,7 +248,7 @@ class Neighbors:
         return other.stage == Stage.FETCHING and self._failures.may_await(other)
 
     def better(self) -> int | None:
-        """The neighbor for which this observer is to give up its own stream, if there is one."""
+        """The member that this observer should use as its relay instead of the leader, if any."""
         own = self.status()
         if own.voter or own.stage < Stage.CONNECTING:
             return None

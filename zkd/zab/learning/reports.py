@@ -35,7 +35,7 @@ SYNC_REQUEST: Final = request(0, 0, Op.SYNC, b"\0\0\0\1/")
 """The data of a REQUEST for a sync that belongs to no session."""
 SYNC: Final[Packet] = (Kind.REQUEST, -1, SYNC_REQUEST, None)
 FOR_REPORTS: Final = -1
-"""In place of a connection in `ForwardedSync`: the sync confirms a report."""
+"""The pseudo connection number of a sync that confirms a report of session activity."""
 
 
 class ForwardedSync:
@@ -43,14 +43,14 @@ class ForwardedSync:
 
     def __init__(self, conn: int | None, tag: int) -> None:
         self.conn = conn
-        """The observer's connection, FOR_REPORTS, or None for a client of this server."""
+        """The source: an observer's connection, FOR_REPORTS, or None for this server's client."""
         self.tag = tag
         self.zxid = 0
-        """The last commit before the leader's answer, once that has arrived."""
+        """The last zxid committed when the leader's answer arrived; 0 before that."""
 
 
 class Upstream:
-    """The sending end of a serving learner's main connection; writes to `state.out`."""
+    """The sending end of a serving learner's connection to its leader. Writes to `state.out`."""
 
     def __init__(self, state: PeerState, conn: int) -> None:
         self._state = state
@@ -62,58 +62,58 @@ class Upstream:
         self._state.out.append(SendPackets(self.conn, (packet,)))
 
     def send_sync(self, packet: Packet, conn: int | None, tag: int) -> None:
-        """Send the REQUEST of a sync, and remember whom to answer (`ForwardedSync`)."""
+        """Send a sync to the leader, and remember that its answer is for `conn` and `tag`."""
         self.syncs.append(ForwardedSync(conn, tag))
         self.send(packet)
 
 
 class PendingReport:
-    """A report that waits for its confirmation."""
+    """A report of session activity that the leader has not confirmed yet."""
 
     def __init__(self, number: int, side: int | None, tag: int) -> None:
         self.number = number
         self.side = side
-        """The side connection of the observer that has asked; None if this server has asked."""
+        """The connection of the observer that has asked; None if this server has asked."""
         self.tag = tag
 
 
 class ReportSync:
-    """A sync whose answer confirms the reports up to `number`."""
+    """A sync whose answer confirms the reports of session activity up to `number`."""
 
     def __init__(self, number: int, sent_ms: int, prompts: int) -> None:
         self.number = number
         self.sent_ms = sent_ms
         self.prompts = prompts
-        """`SessionReports._prompts` when the sync was sent."""
+        """The counter of the leader's PINGs and proposals when the sync was sent."""
 
 
 class SessionReports:
-    """The reports of a learner that serves, and its side connection; writes to `state.out`."""
+    """Reports a learner's session activity to the leader, and tracks the leader's confirmations."""
 
     def __init__(
         self, state: PeerState, upstream: Upstream, offer: bytes | None, *, observer: bool
     ) -> None:
-        """`offer`: the data of UPTODATE."""
+        """`offer`: the leader's token for a second (side) connection, from UPTODATE."""
         self._state = state
         self._upstream = upstream
         self._offer = offer if state.settings.side_connections else None
-        """None if there will be no side connection."""
+        """The leader's token for the second (side) connection; None if none will be opened."""
         self.side: int | None = None
         self.side_lost_ms: int | None = None
         self.leader_committed = 0
-        """The last zxid that the leader has announced as committed on the side connection."""
+        """The last zxid that the leader has announced as committed, ahead of the stream."""
         self.marked_ms = state.now_ms
-        """When the last such announcement arrived; behind a relay, when it arrived there."""
+        """When the leader's last commit announcement arrived here, or at this server's relay."""
         self._undelivered: deque[CommitMark] = deque()
-        """The announced zxids that are not delivered here, each with its time of arrival."""
+        """The announced commits that are not visible here yet, each with its time of arrival."""
 
         self._may_ping = observer
-        """A PING may be sent unasked on the main connection."""
+        """This learner may send the leader an unsolicited PING on the main connection."""
         self._late_ms = state.settings.tick_ms // 2 if state.settings.behind_master else 0
         self._wanted = 0
-        """The number of the last report that was asked for."""
+        """The number of the last report of session activity that was requested."""
         self._sent = 0
-        """The number of the last report whose touch table was sent."""
+        """The number of the last report of session activity that was sent to the leader."""
         self._sent_ms = state.now_ms
         self._pending: deque[PendingReport] = deque()
         self._syncs: deque[ReportSync] = deque()
@@ -122,7 +122,7 @@ class SessionReports:
             state.out.append(ConnectSide(upstream.conn))
 
     def ask(self, side: int | None, tag: int) -> None:
-        """Report the touch table, for an observer's side connection or (None) for this server."""
+        """Report session activity to the leader. `side`: the asking observer's connection."""
         self._wanted += 1
         self._pending.append(PendingReport(self._wanted, side, tag))
         self._report()
@@ -172,8 +172,8 @@ class SessionReports:
     # ---- the main connection
 
     def pinged(self, zxid: int) -> None:
-        """Answer a PING. With a side connection the answer has no touch table, because it could
-        arrive after a later table has been confirmed."""
+        """Answer the leader's PING, with the touched sessions unless a second (side) connection
+        carries them: here they could arrive after a later report has been confirmed."""
         if self._offer:
             self._upstream.send((Kind.PING, zxid, b"", None))
             return
@@ -184,7 +184,7 @@ class SessionReports:
             self._send_sync()
 
     def _prompts(self) -> int:
-        """A number that grows with each PING and each proposal."""
+        """A counter that grows with each PING and each proposal from the leader."""
         return self._pings + self._state.positions.received
 
     def _send_sync(self) -> None:
@@ -192,7 +192,7 @@ class SessionReports:
         self._upstream.send_sync(SYNC, FOR_REPORTS, 0)
 
     def synced(self) -> None:
-        """Take the leader's answer to the oldest sync that was sent FOR_REPORTS."""
+        """Confirm the session reports covered by the sync that the leader has just answered."""
         sync = self._syncs.popleft()
         self._confirm(sync.number, self._late_ms)
         if not self._may_ping and sync.prompts == self._prompts():
@@ -203,7 +203,7 @@ class SessionReports:
 
     @property
     def connecting(self) -> bool:
-        """Whether the answer to `ConnectSide` is awaited."""
+        """Whether the second (side) connection to the leader is being opened."""
         return bool(self._offer) and self.side is None and self.side_lost_ms is None
 
     def connected(self, conn: int) -> None:
@@ -212,12 +212,12 @@ class SessionReports:
         self._report()
 
     def connect_failed(self) -> None:
-        """Report on the main connection from now on."""
+        """Report sessions on the main connection, because the second one could not be opened."""
         self._offer = None
         self._report()
 
     def disconnected(self) -> None:
-        """Confirm no more reports in this role, because some may have been lost."""
+        """Record the loss of the second connection. No session report is confirmed afterward."""
         self.side, self.side_lost_ms = None, self._state.now_ms
 
     def received(self, conn: int, packets: Sequence[Packet]) -> None:

@@ -27,29 +27,28 @@ from heapq import heappop, heappush
 from typing import Final
 
 SILENT_SHARE = 9 / 10
-"""The share of the timeout for which a silent client is served. The rest allows for clocks of
-different speed and for the way to the client."""
+"""The fraction of the session timeout for which a silent client is served. The rest allows for
+clock drift and network delay."""
 UNCONFIRMED_SHARE = 2 / 3
-"""The share of the timeout for which a client is served without a confirmation. Clients give up a
-server that does not answer after the same time."""
+"""The fraction of the session timeout for which a client is served without proof that the leader
+has a quorum. Clients give up a silent server after the same time."""
 REPLY_SHARE = 1 / 3
-"""The share of the timeout for which the owner of a lock gets replies without a confirmation. Its
-sum with UNCONFIRMED_SHARE must not exceed 1."""
+"""The fraction of the session timeout for which a lock's owner gets replies without proof that the
+leader has a quorum. Its sum with UNCONFIRMED_SHARE must not exceed 1."""
 PING_LATE_MS: Final = 50
-"""An idle client pings after REPLY_SHARE. A ping that is this late is still answered."""
+"""The delay in ms by which an idle client's ping may be late and still be answered at once."""
 GRACE_MS: Final = 250
-"""The time after its timeout at which a leader expires a session. It allows for a late ping, and
-for a client whose timer is late."""
+"""The delay in ms between a session's timeout and its expiry, for late pings and client timers."""
 PATIENCE_SHARE = 1 / 6
-"""The share of the timeout after which a confirmation is overdue: one interval of ASKS, and a tenth
-for the round trip."""
+"""The fraction of the session timeout after which the leader's renewal of a lease is overdue: one
+interval between requests, plus a tenth for the round trip."""
 ASKS: Final = 16
-"""The number of confirmations that are asked for within the shortest timeout."""
+"""How many times per shortest session timeout the leader is asked to renew the leases."""
 NEVER: Final = 1 << 61
 
 
 class Lease:
-    """The lease of one connection."""
+    """The times that limit how long a connection is served before its session may expire."""
 
     __slots__ = ("began_ms", "heard_ms", "shortest_ms", "timeout_ms")
 
@@ -65,28 +64,28 @@ class Lease:
 
 
 class Leases:
-    """The leases of one front-end."""
+    """Tracks how long a front-end may serve each connection before its session may have expired."""
 
     def __init__(self) -> None:
         self._leases: dict[int, Lease] = {}
         self._due: list[tuple[int, int]] = []
-        """A heap of (time, key). No lease ends before its entry."""
+        """A heap of (earliest possible end of the lease, connection)."""
         self._waiting: dict[int, tuple[int, int]] = {}
-        """Clients that wait for a confirmation: their timeout, and the last `ask` before them."""
+        """The reconnecting clients: each one's timeout, and the last `ask` time before it came."""
         self._timeouts: dict[int, int] = {}
-        """The number of leases and waiting clients that have each timeout."""
+        """The number of leases and reconnecting clients for each session timeout."""
         self._shortest_ms = 0
         self._heard: dict[int, int] = {}
         self._reported: deque[tuple[int, dict[int, int]]] = deque()
-        """The signs of life that are not confirmed yet, by the time of their report."""
+        """The client activity that the leader has not confirmed yet, by when it was reported."""
         self._asked_ms = -1
         self._confirmed_ms = -1
         self._expected = False
-        """The answer to the last `ask` is outstanding."""
+        """The leader has not yet answered the last request to renew the leases."""
         self._role_ms = -1
-        """When the present role began."""
+        """When this server began to serve in its present role."""
         self._lost = False
-        """A role has ended, and no confirmation has come since."""
+        """This server has lost its role, and no leader has renewed the leases since."""
 
     def __contains__(self, key: int) -> bool:
         return key in self._leases
@@ -94,15 +93,13 @@ class Leases:
     # ---- connections
 
     def wait(self, key: int, timeout_ms: int) -> None:
-        """Let a reconnecting client wait for a confirmation. `confirmed` returns its key when its
-        session may be revalidated."""
+        """Make a reconnecting client wait until the leader has proved its quorum (`confirmed`)."""
         self._waiting[key] = (timeout_ms, self._asked_ms)
         self._count(timeout_ms, 1)
 
     def begin(self, key: int, timeout_ms: int, asked_ms: int, created_with_ms: int = 0) -> None:
-        """Begin the lease of a session that was asked for at `asked_ms`, and that the leader has
-        granted. `created_with_ms`: the timeout in the tree, which a new leader would use, if the
-        client now has another timeout."""
+        """Begin the lease of connection `key`, whose session was requested at `asked_ms` and
+        granted. `created_with_ms`: the session's original timeout, which a new leader would use."""
         self.end(key)
         shortest_ms = min(timeout_ms, created_with_ms or timeout_ms)
         self._leases[key] = Lease(timeout_ms, shortest_ms, asked_ms)
@@ -110,7 +107,7 @@ class Leases:
         heappush(self._due, (self.until(key), key))
 
     def end(self, key: int) -> None:
-        """Forget the lease or the wait of a connection."""
+        """Forget connection `key`, whether it has a lease or waits for one."""
         if key in self._leases:
             self._count(self._leases.pop(key).shortest_ms, -1)
         elif key in self._waiting:
@@ -130,14 +127,13 @@ class Leases:
     # ---- renewal
 
     def heard(self, key: int, heard_ms: int) -> None:
-        """Record a client's sign of life. The caller must send it toward the leader before the next
-        `ask`."""
+        """Record a client's activity, which the caller must report before the next `ask`."""
         if key in self._leases:
             self._heard[key] = heard_ms
 
     @property
     def ask_ms(self) -> int:
-        """When the next confirmation is to be asked for."""
+        """When the leader must next be asked to renew the leases."""
         if not self._timeouts:
             return NEVER
         if self._asked_ms == self._role_ms or (self._waiting and not self._expected):
@@ -149,21 +145,22 @@ class Leases:
         self._lost = True
 
     def role_began(self, now_ms: int) -> None:
-        """Record that the sessions are claimed in a new role. Earlier reports may have reached no
-        leader, so only later confirmations count. The next confirmation is due at once."""
+        """Record that this server serves in a new role. Earlier session activity may have reached
+        no leader, so only later renewals count, and the first is due at once."""
         self._asked_ms = self._role_ms = max(now_ms, self._asked_ms)
         self._expected = False
 
     def ask(self, now_ms: int) -> None:
-        """Record that the caller asks for a confirmation. It must not do so before `ask_ms`."""
+        """Record that the caller asks the leader to renew the leases, no earlier than `ask_ms`."""
         self._asked_ms, self._expected = now_ms, True
         if self._heard:
             self._reported.append((now_ms, self._heard))
             self._heard = {}
 
     def confirmed(self, asked_ms: int, late_ms: int, now_ms: int) -> list[int]:
-        """Take the answer to `ask(asked_ms)`; signs of life may reach the leader `late_ms` after
-        it. Returns the waiting clients that may ask for their sessions now."""
+        """Renew the leases by the leader's answer to `ask(asked_ms)`, which covers activity
+        reported `late_ms` before. Returns the reconnecting clients that may now revalidate their
+        sessions."""
         if asked_ms <= self._role_ms:
             return []
         self._confirmed_ms, self._lost = max(self._confirmed_ms, asked_ms), False
@@ -182,8 +179,7 @@ class Leases:
     # ---- replies
 
     def replies_until(self, key: int) -> int:
-        """The first moment at which the owner of a lock must not get a reply. KeyError without a
-        lease."""
+        """The time from which connection `key`, if it owns a lock, must get no replies."""
         lease = self._leases[key]
         confirmed_ms, timeout_ms = max(self._confirmed_ms, lease.began_ms), lease.shortest_ms
         safe_ms = min(lease.heard_ms, confirmed_ms) + int(timeout_ms * REPLY_SHARE) + PING_LATE_MS
@@ -193,7 +189,7 @@ class Leases:
 
     @property
     def replies_due_ms(self) -> int:
-        """No connection has to wait for its replies before this time."""
+        """The earliest time at which replies may have to be held back for lack of a renewal."""
         if not self._leases:
             return NEVER
         return 0 if self._lost else self._confirmed_ms + int(self._shortest_ms * PATIENCE_SHARE)
@@ -201,14 +197,14 @@ class Leases:
     # ---- the end
 
     def until(self, key: int) -> int:
-        """The first moment at which the connection must not be served. KeyError without a lease."""
+        """The time at which the lease of connection `key` ends. Raises KeyError without a lease."""
         lease = self._leases[key]
         confirmed_ms = max(self._confirmed_ms, lease.began_ms)
         return min(lease.silent_ms(), confirmed_ms + int(lease.shortest_ms * UNCONFIRMED_SHARE))
 
     @property
     def due_ms(self) -> int:
-        """No lease ends before this time."""
+        """The earliest time at which any lease can end."""
         return self._due[0][0] if self._due else NEVER
 
     def overdue(self, now_ms: int) -> list[int]:

@@ -27,12 +27,11 @@ _EPHEMERAL: Final = (1, 3)
 
 
 class UpgradeDecision(Enum):
-    """How a request is treated with respect to local sessions."""
+    """Whether a request of a local session passes, needs a global session first, or is refused."""
 
     PASS = auto()
-    """The request proceeds unchanged."""
     UPGRADE = auto()
-    """The caller must call `upgrade`, and send a createSession before the request."""
+    """Make the session global: call `upgrade`, and send a createSession before the request."""
     REFUSE = auto()
     """The request is refused with EPHEMERALONLOCALSESSION."""
 
@@ -41,7 +40,7 @@ class LocalSessions:
     """The local sessions of this server, and those that are being upgraded."""
 
     def __init__(self, tick_ms: int, *, upgrading: bool, now_ms: int = 0) -> None:
-        """`upgrading`: localSessionsUpgradingEnabled."""
+        """`upgrading` permits local sessions to become global (localSessionsUpgradingEnabled)."""
         self.tracker = SessionTracker(tick_ms, now_ms=now_ms)
         self.may_upgrade = upgrading
 
@@ -90,8 +89,7 @@ class LocalSessions:
 
 
 def makes_ephemeral(op: int, body: bytes) -> bool:
-    """Whether a request creates an ephemeral znode. False for a malformed request, which is refused
-    later."""
+    """Whether a request creates an ephemeral znode; False if it is malformed."""
     try:
         if op == Op.MULTI:
             return any(makes_ephemeral(part, request) for part, request in multi.split(body))

@@ -1,11 +1,9 @@
-"""Resumption: how a member keeps its clients' connections from one role to the next.
+"""The rules by which a member keeps its clients' connections from one role to the next.
 
-    a role ends -> the member waits -> a role begins -> fence -> barrier -> writes are sent again
-
-After the fence, the leader executes no request that the member forwarded in the earlier role. At
-the barrier the member has applied every such request that was executed. So each write in flight is
-either answered from its transaction or sent again. The rules and their reasons:
-docs/development/elections.md. Times are milliseconds of a clock that never goes back.
+In the new role, the member first ensures that the leader executes no request forwarded in the
+earlier role (the *fence*). It then applies every such request that was executed (the *barrier*). So
+each write in flight is either answered from its transaction or sent again. Times are milliseconds
+of a monotonic clock. See docs/development/elections.md.
 """
 
 from __future__ import annotations
@@ -16,78 +14,72 @@ from typing import Final
 from zkd.base.jute.protocol import Err, Op
 
 PRESENT_SHARE = 3 / 5
-"""The share of the timeout for which a client without a reply counts as connected. It gives up the
-connection after 2/3."""
+"""The fraction of the session timeout for which a client without a reply counts as connected. The
+client gives up the connection after 2/3."""
 REASSURE_SHARE = 2 / 5
-"""The share of the timeout after which a waiting client gets a ping reply unasked. An idle client
-pings after 1/3, so it never gets one."""
+"""The fraction of the session timeout after which a waiting client gets an unsolicited ping reply.
+An idle client pings after 1/3, so it never gets one."""
 FRESH_SHARE = 1 / 5
-"""The share of the timeout after a request for which a client counts as connected even if replies
-are lost. Its sum with REASSURE_SHARE must stay below 2/3."""
+"""The fraction of the session timeout after a request for which a client counts as connected, even
+if replies are lost. Its sum with REASSURE_SHARE must stay below 2/3."""
 NO_REQUEST: Final = -1
 """A result of `answered`: the transaction answers none of the requests."""
 UNKNOWN: Final = -2
-"""A result of `answered`: the transaction answers a request, but the result of an earlier write
-cannot be known."""
+"""A result of `answered`: a request is answered, but an earlier write's result is unknown."""
 
 
 def present_until(heard_ms: int, answered_ms: int, timeout_ms: int) -> int:
-    """Until this time a client that has received every reply has not given up its connection."""
+    """The time until which a client that has received every reply surely keeps its connection."""
     return min(heard_ms, answered_ms) + int(timeout_ms * PRESENT_SHARE)
 
 
 def reassure_at(answered_ms: int, timeout_ms: int) -> int:
-    """The time at which a client with an unanswered request gets a ping reply unasked. A client
-    that sends requests does not ping."""
+    """When a waiting client is sent an unsolicited ping reply, so that it keeps its connection."""
     return answered_ms + int(timeout_ms * REASSURE_SHARE)
 
 
 def fresh_until(heard_ms: int, timeout_ms: int) -> int:
-    """Until this time the client has not given up its connection, even if every reply since its
-    last request was lost."""
+    """The time until which a client keeps its connection even if recent replies were lost."""
     return heard_ms + int(timeout_ms * FRESH_SHARE)
 
 
 def is_present(
     now_ms: int, heard_ms: int, answered_ms: int, timeout_ms: int, *, retransmitting: bool
 ) -> bool:
-    """Whether a client that has not closed its connection is known to hold it still.
-
-    `retransmitting`: TCP is sending a reply again, so the client may not have received it."""
+    """Whether a client surely has not timed out its connection yet. `retransmitting`: TCP is
+    resending a reply, so the client may not have received it."""
     if now_ms >= present_until(heard_ms, answered_ms, timeout_ms):
         return False
     return not retransmitting or now_ms < fresh_until(heard_ms, timeout_ms)
 
 
 def must_revalidate(earlier_epoch: int, epoch: int) -> bool:
-    """Whether the leader still knows an earlier link of this member as the owner of its sessions.
-    A new leader knows no owners: the first write of a session names one."""
+    """Whether a member must revalidate its sessions after reconnecting to a leader. The same leader
+    still has the old connection as their owner; a new leader knows no owners."""
     return epoch == earlier_epoch
 
 
 def is_fenced(earlier_epoch: int, epoch: int, *, local: bool, relayed: bool) -> bool:
-    """Whether the writes that a session had in flight can be sent again.
-
-    `local`: the leader checks no owner for the session. `relayed`: in one of the two roles the
-    member reached the leader through another member, whose link is the owner."""
+    """Whether a session's writes in flight can be resent after a change of role, because the leader
+    will not execute the originals. Within one epoch that is unsure for a `local` session, and if
+    the member reached the leader through another member in either role (`relayed`)."""
     return epoch != earlier_epoch or not (local or relayed)
 
 
 def has_moved(err: int, results: Sequence[int] | None) -> bool:
-    """Whether a transaction is the refusal SESSIONMOVED. `results`: the codes of a multi, or
-    None."""
+    """Whether a transaction has the error SESSIONMOVED, in `err` or in a multi's `results`. The
+    caller must then close the connection instead of replying."""
     if results and results[-1] < 0:
         return Err.SESSION_MOVED in results
     return err == Err.SESSION_MOVED
 
 
 def answered(requests: Sequence[tuple[int, int]], cxid: int, kind: int) -> int:
-    """The position of the request that a transaction of the same session answers, NO_REQUEST or
-    UNKNOWN. All requests before that position are syncs, which the transaction completes too.
+    """The index of the request that a transaction of its session answers, NO_REQUEST or UNKNOWN.
 
-    `requests`: xid and opcode of the forwarded requests, the oldest first. `kind`: the type of the
-    transaction. If the transaction has the error SESSIONMOVED, also inside a multi, the caller
-    closes the connection in place of the reply."""
+    `requests`: xid and opcode of the forwarded requests, oldest first. `kind`: the transaction's
+    type. All requests before the index are syncs, which the transaction completes too.
+    """
     if kind == Op.CREATE_SESSION:
         return NO_REQUEST
     skipped = False

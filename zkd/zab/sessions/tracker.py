@@ -1,15 +1,10 @@
 """Sessions: their expiry, IDs and passwords.
 
-    expiry = the first multiple of `tick_ms` after (last touch + timeout)
+A session expires at the first multiple of tickTime after its last touch plus its timeout. Sessions
+are filed in buckets by expiry. A touch only records the new expiry; the session moves when its old
+bucket is due. The caller passes the time, in milliseconds of a monotonic clock.
 
-so a silent session lives for its timeout and up to one tick more. Sessions are filed in buckets by
-expiry. A touch only writes the new expiry down; the session moves to its new bucket when the one
-it is filed in is due. Times are milliseconds of a clock that never goes back, given by the caller.
-The time for which the server itself was stalled can be given back to all sessions.
-
-IDs and timeouts are signed numbers as on the wire. Nothing here reads a clock.
-Source: `SessionTrackerImpl.java`, `ExpiryQueue.java`, `ZooKeeperServer.generatePasswd` of Apache
-ZooKeeper; docs/development/client-protocol.md 4.2 and 4.3.
+Source: `SessionTrackerImpl.java`, `ExpiryQueue.java`, `ZooKeeperServer.generatePasswd`.
 """
 
 from __future__ import annotations
@@ -36,10 +31,7 @@ def clamp_timeout(requested_ms: int, min_ms: int, max_ms: int) -> int:
 
 
 def first_session_id(server_id: int, now_ms: int) -> int:
-    """The first id that a server gives after its start.
-
-    The top byte is the server, the next five are 40 bits of the clock, the last two count from 0.
-    """
+    """A server's first session ID: 8 bits of server ID, 40 of the clock, and a 16-bit counter."""
     clock = (now_ms << 24 & 0xFFFFFFFFFFFFFFFF) >> 8
     first = wrap_long(clock | server_id << 56)
     return first + 1 if first in (0, _CONTAINER_OWNER) else first
@@ -52,11 +44,8 @@ def next_session_id(session: int) -> int:
 
 
 def password_of(session: int, key: bytes | None = None) -> bytes:
-    """The password of a session: 16 bytes that every server of an ensemble can compute.
-
-    With a key it is an HMAC-SHA256 of the id, cut off. Without one it is what Apache ZooKeeper
-    gives (`java.util.Random`), which anybody can compute: needed in a mixed ensemble.
-    """
+    """The 16-byte password of a session, which every server can compute: an HMAC-SHA256 of the ID.
+    Without `key` it is Apache ZooKeeper's guessable value, which a mixed ensemble needs."""
     if key:
         inner, outer = (state.copy() for state in _keyed(key))
         inner.update(session.to_bytes(8, "big", signed=True))
@@ -92,17 +81,16 @@ class TrackedSession:
         self.timeout_ms = timeout_ms
         self.closing = False
         self.expiry = 0
-        """The time of expiry, less `SessionTracker.given_back_ms`."""
+        """The time of expiry, on a clock that excludes the server's stalls."""
         self.filed = 0
-        """The bucket that holds the session. Its entries in other buckets are obsolete."""
+        """The time of the expiry bucket that holds the session; other entries for it are stale."""
 
 
 class SessionTracker:
-    """All sessions of an ensemble, or of a standalone server."""
+    """Tracks when each session expires, like Apache ZooKeeper's SessionTrackerImpl."""
 
     def __init__(self, tick_ms: int, sessions: dict[int, int] | None = None, now_ms: int = 0):
-        """Begin with `sessions` (timeouts by session ID), each with its full timeout from
-        `now_ms`."""
+        """Begin with `sessions` (timeouts by ID), each with its full timeout from `now_ms`."""
         self.tick_ms = tick_ms
         self.now_ms = now_ms
         """The latest time that was given to `create` or `expire`."""
@@ -139,8 +127,7 @@ class SessionTracker:
             self._file(tracked)
 
     def touch(self, session: int, now_ms: int, timeout_ms: int | None = None) -> bool:
-        """Extend a session, because its client was heard. `timeout_ms` replaces its timeout unless
-        it is None. False if the session is unknown or closing."""
+        """Extend a session, optionally with a new timeout. False if it is unknown or closing."""
         tracked = self._sessions.get(session)
         if tracked is None or tracked.closing:
             return False
@@ -158,7 +145,6 @@ class SessionTracker:
         return tracked is not None and tracked.closing
 
     def close(self, session: int) -> None:
-        """Forget a session, if it is known."""
         self._sessions.pop(session, None)
 
     def expire(self, now_ms: int) -> list[int]:
