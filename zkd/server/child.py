@@ -1,9 +1,8 @@
-"""`Child`, which every process of a server receives from the supervisor.
+"""A child process's side of its connection to the supervisor.
 
-The control channel is a SOCK_SEQPACKET pair with one JSON object a packet. The supervisor sends the
-launches of all processes (the numbers in the names of their inboxes), changes of the configuration,
-and when to stop. The child sends that it is ready and, once a second, that it is alive. At an end
-of file the supervisor is gone, and the child ends too.
+The control channel is a SOCK_SEQPACKET pair with one JSON object per packet. The supervisor sends
+the launches of all processes, changes of the configuration, and the order to stop. The child
+reports that it is ready and, once a second, that it is alive. It exits when the supervisor is gone.
 """
 
 from __future__ import annotations
@@ -41,13 +40,12 @@ NOT_SERVING = "Not serving"
 ALIVE_INTERVAL_S = 1.0
 STACKS_INTERVAL_S = 0.5
 TRIM_INTERVAL_S = 60.0
-"""How often the heap's free pages are returned. Short-lived buffers, such as those of TLS reads,
-leave holes that are too small for the next buffer, so the heap would grow for hours."""
+"""The seconds between returns of free heap pages to the system. Short-lived buffers, as of TLS
+reads, leave holes too small for the next buffer, so the heap would grow for hours."""
 
 
 def quiet_collector() -> None:
-    """Switch the cycle collector off. Requests create no cycles, and each collection would visit
-    every cached znode."""
+    """Disable the garbage collector: requests create no cycles, and it would visit every znode."""
     gc.collect()
     gc.freeze()
     gc.disable()
@@ -61,10 +59,10 @@ def collect_cycles() -> None:
 
 
 class Board:
-    """Shared memory with one slot a front-end: the last zxid that its clients may have seen.
+    """Shared memory with a slot for each front-end: the last zxid that its clients may have seen.
 
-    Written by its front-end alone before any reply or event that reflects the zxid leaves, read by
-    all. A slot is 8 aligned bytes written by one store, so it is never seen half written.
+    A front-end writes its slot before it sends a reply or event that reflects the zxid. A slot is 8
+    aligned bytes, written by one store, so it is never seen half written.
     """
 
     def __init__(self, slots: int) -> None:
@@ -77,7 +75,7 @@ class Child:
     """A process's own identity, sockets and configuration, and its channel to the supervisor."""
 
     name: str
-    """`peer`, `storage`, `admin`, or a front-end with its number."""
+    """The process's name: `peer`, `storage`, `admin`, or `frontend N`."""
     launch: int
     """The number of this launch. Each start of a process gets a higher one."""
     config: Config
@@ -91,31 +89,31 @@ class Child:
     admin_listeners: list[socket.socket] = field(default_factory=list)
     """The listening sockets of the admin server; empty if its port could not be bound."""
     direct: socket.socket | None = None
-    """The listener for the stream connections to this process's inbox (zkd/base/bus/sockets.py)."""
+    """The Unix socket on which other processes connect to send this one bus messages."""
     events: Queue | None = None
-    """The entries that the admin process writes to the event file."""
+    """The queue of notable log events, which the admin process writes to the event file."""
     index: int = 0
-    """Which front-end this is, from 0."""
+    """The index of this front-end, from 0."""
     launches: dict[str, int] = field(default_factory=dict)
     """The present launch of every process, by name."""
     on_launches: Callable[[dict[str, int]], None] | None = None
-    """Called with `launches` when a process was launched again."""
+    """Called with the current launches of all processes when one of them has ended or restarted."""
     on_reload: Callable[[], None] | None = None
     """Called when values of `config` have changed."""
     stopping: bool = False
     """Whether the supervisor has ordered a stop. The main loop must then end."""
     served: bool = False
-    """Whether the server was ready before this launch, so that its data exists."""
+    """Whether the server was already serving before this process started, so its data exists."""
     hung_plugins: tuple[str, ...] = ()
-    """The plugins that blocked earlier launches of this process while they were loaded."""
+    """The plugins to skip, because earlier launches of this process hung while loading them."""
     deaths: int = 0
     """How many processes of this server have ended unexpectedly since it was started."""
     reload_refused: bool = False
     """Whether the supervisor has refused the configuration at the last SIGHUP."""
     progress: str = ""
-    """How far a long start of the storage process is, in words; empty when it is over."""
+    """The text that reports the progress of a long start of storage; empty when that is over."""
     trim_interval_s: float = TRIM_INTERVAL_S
-    """How often this process returns the heap's free pages."""
+    """The seconds between returns of free heap pages to the system."""
     _last_alive: float = 0.0
     _last_stacks: float = 0.0
     _last_trim: float = 0.0
@@ -132,8 +130,7 @@ class Child:
             self.say(**message)
 
     def join_bus(self) -> Bus:
-        """Create this launch's end of the bus. Call this only after the fork, because ZeroMQ starts
-        threads."""
+        """Create this process's end of the bus; only after the fork, as ZeroMQ starts threads."""
         from zkd.base.bus.bus import Bus
 
         transport = self.config.bus_transport
@@ -142,7 +139,7 @@ class Child:
         return self._bus
 
     def stay_reachable(self) -> None:
-        """Listen again if the sockets of the inbox have been removed (supervisor/folders.py)."""
+        """Recreate this process's bus sockets if their files have been removed."""
         if self._bus is not None:
             self._bus.stay_reachable(self.runtime_dir)
 
@@ -160,10 +157,8 @@ class Child:
         self.say(ready=True, **more)
 
     def alive(self, now: float | None = None, about: Callable[[], str] | None = None) -> None:
-        """Report to the supervisor that the main loop runs, and do the periodic upkeep. The loop
-        must call this often; it acts at most once a second.
-
-        `about` gives a text about what the loop does."""
+        """Send the supervisor a heartbeat and do periodic upkeep, at most once a second. The main
+        loop must call this often. `about` returns a text for systemd's status line."""
         now = time.monotonic() if now is None else now
         if now - self._last_alive >= ALIVE_INTERVAL_S:
             self._last_alive = now
@@ -178,9 +173,9 @@ class Child:
                 self.say(alive=True, about=about())
 
     def tell_stacks(self, number: int, frame: FrameType | None) -> None:
-        """The handler of SIGQUIT: the supervisor logs the stacks that are sent to it.
-
-        Ctrl-\\ reaches all processes, and the supervisor then asks each: one answer is enough."""
+        """Handle SIGQUIT: send the stacks of all threads to the supervisor, which logs them. A
+        quick repeat is ignored, because the terminal and the supervisor may both send the
+        signal."""
         now = time.monotonic()
         if now - self._last_stacks < STACKS_INTERVAL_S:
             return
@@ -190,8 +185,7 @@ class Child:
                 self.say(stack=stack)
 
     def read_control(self) -> None:
-        """Handle the supervisor's messages. Call this when the control channel is readable. Raises
-        SupervisorGone."""
+        """Handle the waiting messages from the supervisor. Raises SupervisorGone."""
         while True:
             try:
                 packet = self.control.recv(65536)

@@ -1,13 +1,8 @@
 """Stack traces of a process's threads, which SIGQUIT writes to the log as in a Java server.
 
-    each child --(its threads' stacks, by the control channel)--> supervisor --> log
-
-A child answers in a signal handler of Python, which runs only when its main thread runs Python. Of
-a child that does not answer, faulthandler writes the stack of the main thread into a file that
-the child shares with the supervisor.
-
-A stack is one line, the innermost call first. Compiled functions are not in it
-(docs/development/building.md).
+A child sends its stacks to the supervisor from a signal handler, which runs only while the main
+thread runs Python. For a child that does not answer, faulthandler writes the main thread's stack to
+a shared file. A stack is one line, innermost call first, without compiled functions.
 """
 
 from __future__ import annotations
@@ -31,7 +26,7 @@ SILENT: Final = signal.SIGRTMIN
 THREADS_MAX: Final = 64
 FRAMES_MAX: Final = 40
 WAIT_S: Final = 0.1
-"""The time that a process has to write its stack after SILENT."""
+"""The seconds that an unresponsive child has to write its stack after it is signaled."""
 
 SS_DISABLE: Final = 2
 CHILD_MAIN: Final = "_child"
@@ -40,14 +35,13 @@ COMPILED: Final = "compiled functions"
 """The text for a stack that has only compiled functions."""
 
 Call = tuple[str, int | str, str]
-"""File, line, function."""
+"""One frame of a stack trace: (file, line, function)."""
 
 _FRAME: Final = re.compile(r'File "(.*)", line (\d+) in (.*)')
 
 
 def of_threads(interrupted: FrameType | None) -> dict[str, str]:
-    """The stack of each thread of this process by the thread's name. `interrupted`: where a signal
-    handler has interrupted the main thread."""
+    """Return each thread's stack by thread name. `interrupted` replaces the main thread's frame."""
     names = {thread.ident: thread.name for thread in threading.enumerate()}
     main = threading.main_thread().ident
     by_thread = {}
@@ -69,8 +63,7 @@ def _line(frame: FrameType | None) -> str:
 
 
 def _joined(calls: list[Call]) -> str:
-    """Format calls as one line, without the supervisor's calls, which are the same in all
-    children."""
+    """Format a stack as one line, without the outer frames inherited from the supervisor."""
     shown = []
     for file, line, function in calls:
         if function == CHILD_MAIN and file.endswith("/supervisor/process.py"):
@@ -86,12 +79,12 @@ class SilentStacks:
         self._file = syscalls.memory_file("stacks")
 
     def register(self) -> None:
-        """In a child: write the main thread's stack into the file at each SILENT."""
+        """In a child, make the signal SILENT write the main thread's stack to the shared file."""
         faulthandler.register(SILENT, self._file, all_threads=False)
         _disable_alternate_stack()
 
     def of(self, pid: int) -> str:
-        """In the supervisor: the stack of a child's main thread, or why there is none."""
+        """Signal a child and return its main thread's stack, or its state if it writes none."""
         os.ftruncate(self._file, 0)
         os.lseek(self._file, 0, os.SEEK_SET)
         os.kill(pid, SILENT)
@@ -114,11 +107,8 @@ class _AlternateStack(ctypes.Structure):
 
 
 def _disable_alternate_stack() -> None:
-    """Switch the alternate stack for signal handlers off, which faulthandler has switched on.
-
-    It has a few kilobytes. Each signal that arrives takes some of them, and as many as ten that
-    arrive at the same time have overflowed it: the process then dies of SIGSEGV.
-    """
+    """Disable the alternate signal stack that faulthandler enables. It has only a few kilobytes,
+    and ten simultaneous signals have overflowed it, killing the process with SIGSEGV."""
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.sigaltstack(ctypes.byref(_AlternateStack(None, SS_DISABLE, 0)), None) != 0:
         raise OSError(ctypes.get_errno(), "sigaltstack")

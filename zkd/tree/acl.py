@@ -1,8 +1,8 @@
-"""Access control lists: encoding, evaluation, completion, redaction.
+"""Access control lists: encoding, validation, permission checks and redaction.
 
-A list travels and is stored as its encoded jute `vector<ACL>`; the list [world:anyone, all] is
-None everywhere but on the wire. `world`, `auth` and `super` are known here, all other schemes to
-the registry.
+An ACL is sent and stored as its encoded jute `vector<ACL>`, except that the open ACL is stored as
+None. This module handles the schemes `world`, `auth` and `super`; `AclRegistry` handles the others.
+
 Source: `ZooKeeperServer.checkACL`, `PrepRequestProcessor.fixupACL` and `FinalRequestProcessor`
 (getACL) of Apache ZooKeeper; docs/development/client-protocol.md 11.
 """
@@ -22,43 +22,43 @@ Identity = tuple[str, str]
 """(scheme, id): one identity of a connection."""
 
 AclEntry = tuple[int, str | None, str | None]
-"""Permissions, scheme, id."""
+"""One entry of an ACL: (permission bits, scheme, ID)."""
 
 UNDECIDED: Final = "undecided"
-"""The scheme of an identity that stands for unknown ones. Its id is the scheme of a provider that
-has not yet said which identities the connection has."""
+"""The scheme of a placeholder identity, whose ID names an auth provider that has not answered."""
 SUPER: Final = "super"
 NO_PATH: Final = ""
-"""The path of a check that concerns no single znode. No scheme that decides by path matches."""
+"""The path for an ACL check that concerns no single znode; path-dependent schemes never match."""
 
 
 class AclRegistry(Protocol):
-    """The authentication providers' verdicts on ids. They use no I/O and never change. A method
-    raises Undecided if its provider has not answered in time."""
+    """The authentication providers, as ACL checks use them. Their answers need no I/O and never
+    change. A method raises Undecided if its provider has not answered in time."""
 
     @property
     def path_schemes(self) -> Collection[str]:
-        """The schemes whose providers decide by path and permission."""
+        """The schemes whose providers also consider the request's path and permission."""
 
     def knows(self, scheme: str) -> bool:
-        """Is there a provider for the scheme?"""
+        """Return whether an authentication provider handles the scheme."""
 
     def is_valid(self, scheme: str, id_: str) -> bool:
         """Return whether an ACL may contain this id. False for a scheme without a provider."""
 
     def matches_any(self, identities: tuple[Identity, ...], wanted: Collection[Identity]) -> bool:
-        """Return whether one of the `wanted` ACL entries matches one of the identities. Entries of
-        `path_schemes` never match here, so the answer holds for every path."""
+        """Return whether one of a client's identities matches one of the `wanted` (scheme, ID)
+        pairs of an ACL. Path-dependent schemes never match here, so the answer holds for every
+        path."""
 
     def matches_at(self, identity: Identity, id_: str, path: str, perm: int) -> bool:
-        """Return whether the ACL entry `id_` matches the identity in a request for this path and
-        this single permission. The identity's scheme is one of `path_schemes`."""
+        """For a path-dependent scheme, return whether an ACL entry with ID `id_` grants the
+        identity the single permission `perm` on `path`."""
 
     def is_authenticated(self, scheme: str) -> bool:
-        """Does `auth:` stand for identities of this scheme? False for one without provider."""
+        """Return whether `auth` in an ACL expands to a client's identities of this scheme."""
 
     def is_group(self, scheme: str, id_: str) -> bool:
-        """Is this identity a group, which `auth:` does not stand for?"""
+        """Return whether the identity is a group, to which `auth` in an ACL does not expand."""
 
 
 ENTRIES_KEY: Final = "acl.limit.entries"
@@ -73,7 +73,7 @@ class AclLimits:
         self.size = size
 
     def check(self, entries: int, size: int) -> None:
-        """Raises TooLong for an ACL with more entries or bytes."""
+        """Raise TooLong if an ACL of `entries` entries and `size` bytes exceeds a limit."""
         if 0 < self.entries < entries:
             raise TooLong(ENTRIES_KEY, self.entries)
         if 0 < self.size < size:
@@ -90,21 +90,21 @@ def encode(entries: Iterable[AclEntry]) -> bytes:
 
 
 WORLD_ALL: Final = encode([(Perm.ALL, "world", "anyone")])
-"""The open ACL, encoded. It is stored as None."""
+"""The encoded open ACL (world:anyone with all permissions), which is stored as None."""
 
 READ_ONLY: Final = encode([(Perm.READ, "world", "anyone")])
 """The ACL of /zookeeper/config."""
 
 _SHORT_BYTES: Final = 256
-"""An ACL with more bytes than this is checked through an `_Index`."""
+"""The size in bytes above which an ACL is indexed, instead of scanned at each check."""
 _INDEXED_BYTES: Final = 8 << 20
-"""The maximum size of all indexed ACLs and of the identities in their verdicts."""
+"""The maximum bytes of the cache of long ACLs and of their check results."""
 _KEPT_COST: Final = 64
-"""The bytes that each index and each verdict adds to that size, besides its content."""
+"""The overhead in bytes that the ACL cache counts for each cached ACL and check result."""
 _FEW_IDENTITIES: Final = 16
 _VERDICTS_MAX: Final = 128
 _ENTRY_BYTES: Final = 12
-"""The size of an encoded entry without its scheme and id."""
+"""The size in bytes of an encoded ACL entry, without the text of its scheme and ID."""
 
 
 def compact(acl: bytes) -> bytes | None:
@@ -113,7 +113,7 @@ def compact(acl: bytes) -> bytes | None:
 
 
 def expand(acl: bytes | None) -> bytes:
-    """Return the encoded form of a stored ACL."""
+    """Return the wire encoding of a stored ACL, in which None stands for the open ACL."""
     return WORLD_ALL if acl is None else acl
 
 
@@ -122,17 +122,17 @@ def _entry(reader: Reader) -> AclEntry:
 
 
 def read(reader: Reader) -> list[AclEntry]:
-    """Decode a list; null and negative lengths give an empty one. Raises Malformed."""
+    """Decode an ACL; a negative length (null) gives an empty list. Raises Malformed."""
     return reader.vector(_entry) or []
 
 
 def is_open_at(data: bytes, at: int) -> bool:
-    """Whether the encoded list at this place is WORLD_ALL."""
+    """Return whether the encoded ACL at offset `at` is the open ACL."""
     return data[at : at + len(WORLD_ALL)] == WORLD_ALL
 
 
 def skip(reader: Reader) -> None:
-    """Pass over a list without decoding it. Raises Malformed where `read` does."""
+    """Advance the reader past an encoded ACL without decoding it. Raises Malformed."""
     for _ in range(reader.int_()):
         reader.int_()
         reader.skip()
@@ -140,19 +140,18 @@ def skip(reader: Reader) -> None:
 
 
 class _Index:
-    """A long ACL, decoded once, with the verdicts that providers have given on it."""
+    """A long ACL, decoded once, with the cached results of the checks against it."""
 
     def __init__(self, acl: bytes) -> None:
         self.entries = tuple(read(Reader(acl)))
         self.redacted: bytes | None = None
         self.wanted: dict[int, dict[str, frozenset[Identity]]] = {}
-        """By permissions and scheme: the entries that grant one of the permissions."""
+        """By permission bits, then by scheme: the identities that are granted one of the bits."""
         self.verdicts: dict[tuple[AclRegistry, int, tuple[Identity, ...]], bool] = {}
-        """By registry, permissions and a client's identities of one scheme. A new login therefore
-        does not change the verdict on the client's address."""
+        """Cached check results, by registry, permissions and client identities of one scheme."""
 
     def granting(self, perm: int) -> dict[str, frozenset[Identity]]:
-        """The entries that grant one of these permissions, by scheme."""
+        """Return, by scheme, the identities to which the ACL grants one of the bits in `perm`."""
         wanted = self.wanted.get(perm)
         if wanted is None:
             by_scheme: dict[str, list[Identity]] = {}
@@ -164,15 +163,14 @@ class _Index:
 
 
 class _Indexes:
-    """The indexes of the long ACLs that this process has used. All are dropped at
-    _INDEXED_BYTES."""
+    """This process's cache of decoded long ACLs. It is emptied when it exceeds _INDEXED_BYTES."""
 
     def __init__(self) -> None:
         self._by_acl: dict[bytes, _Index] = {}
         self._size = 0
 
     def of(self, acl: bytes) -> _Index:
-        """The index of an ACL. Raises Malformed."""
+        """Return an ACL in decoded and indexed form, cached if possible. Raises Malformed."""
         index = self._by_acl.get(acl)
         if index is None:
             self.charge(len(acl))
@@ -180,7 +178,7 @@ class _Indexes:
         return index
 
     def charge(self, size: int) -> None:
-        """Count an index or a verdict of `size` bytes that is about to be kept."""
+        """Account for a new cache entry of `size` bytes; first empty the cache if it is full."""
         if self._size > _INDEXED_BYTES:
             self._by_acl = {}
             self._size = 0
@@ -196,7 +194,7 @@ def _parse_cached(acl: bytes) -> tuple[AclEntry, ...]:
 
 
 def parse(acl: bytes | None) -> tuple[AclEntry, ...]:
-    """The entries of a stored list. Raises Malformed."""
+    """Return the entries of a stored ACL; None is the open ACL. Raises Malformed."""
     if acl is None:
         return ((Perm.ALL, "world", "anyone"),)
     if len(acl) <= _SHORT_BYTES:
@@ -211,11 +209,10 @@ def check(
     registry: AclRegistry,
     path: str,
 ) -> bool:
-    """True if the list grants one of the permissions in `perm` to one of the identities.
-    `path` is the path of the request: for a create or a delete, the child's. Raises Undecided.
+    """Return whether the ACL grants one of the permissions in `perm` to one of the identities.
 
-    The verdicts that this module keeps hold for every path. Schemes that decide by path are asked
-    afterwards, and only if no other scheme has granted the permission.
+    `path` is the request's path (for a create or delete, the child's). Schemes that depend on it
+    are asked last and never cached. Raises Undecided if an auth plugin has not answered in time.
     """
     if acl is None:
         return True
@@ -234,7 +231,7 @@ def check(
 def _check_at(
     acl: bytes, perm: int, identities: tuple[Identity, ...], registry: AclRegistry, path: str
 ) -> bool:
-    """Whether an entry of a scheme that decides by path grants one of the permissions."""
+    """Return whether an ACL entry of a path-dependent scheme grants one of the permissions."""
     schemes = registry.path_schemes
     if not schemes or path == NO_PATH:
         return False
@@ -261,12 +258,12 @@ def _check_at(
 
 
 class _LastClient:
-    """The latest verdicts on the last client with many identities. A multi then goes through the
-    identities once for each different ACL, not once for each operation."""
+    """Caches the ACL check results of the most recent client that has many identities. A multi then
+    scans the identities once for each distinct ACL, not once for each operation."""
 
     def __init__(self) -> None:
         self._kept: tuple[object, object, dict[tuple[bytes, int], bool]] = (None, None, {})
-        """Identities, registry and verdicts; replaced as a whole, because threads share it."""
+        """(identities, registry, cached results); replaced as a whole, because threads share it."""
 
     def check(
         self, acl: bytes, perm: int, identities: tuple[Identity, ...], registry: AclRegistry
@@ -303,12 +300,12 @@ def _check(acl: bytes, perm: int, identities: tuple[Identity, ...], registry: Ac
 
 
 def undecided_schemes(identities: tuple[Identity, ...]) -> list[str]:
-    """The schemes of the providers that may still add to these identities."""
+    """Return the schemes whose auth providers have not yet reported this client's identities."""
     return [id_ for scheme, id_ in identities if scheme == UNDECIDED]
 
 
 def _refuse(identities: tuple[Identity, ...]) -> bool:
-    """Return False, or raise Undecided if the client may still get further identities."""
+    """Deny access: return False, or raise Undecided if an auth provider has yet to answer."""
     if undecided_schemes(identities):
         raise Undecided
     return False
@@ -343,15 +340,14 @@ def _check_long(
 
 
 def _size_of(identities: Iterable[Identity]) -> int:
-    """A lower bound of the encoded size of entries with these identities."""
+    """Return a lower bound of the encoded size of ACL entries for these identities."""
     return sum([_ENTRY_BYTES + len(scheme) + len(id_) for scheme, id_ in identities])
 
 
 def accept(
     raw: bytes, identities: tuple[Identity, ...], registry: AclRegistry, limits: AclLimits
 ) -> bytes | None:
-    """Apply `fix_up` to an encoded ACL. An ACL beyond the limits is refused before it is
-    decoded."""
+    """Validate a client's encoded ACL, checking its size first; return the ACL to store."""
     limits.check(int_at(raw, 0), len(raw))
     return fix_up(read(Reader(raw)), identities, registry, limits)
 
@@ -362,12 +358,10 @@ def fix_up(
     registry: AclRegistry,
     limits: AclLimits = NO_LIMITS,
 ) -> bytes | None:
-    """Return the stored form of an ACL: without duplicates, and with the identities in place of
-    `auth`.
+    """Validate an ACL, and return it as stored: without duplicates, and with `auth` expanded.
 
-    Raises ClientRefusal(INVALID_ACL) for an empty list, an unknown scheme, an id that its scheme
-    does not take, or `auth` without authentication; ClientRefusal(MARSHALLING_ERROR) for a null
-    that Apache ZooKeeper cannot compare or check; TooLong; Undecided.
+    Raises ClientRefusal(INVALID_ACL) for an empty list, an unknown scheme, an invalid ID, or `auth`
+    without authentication; BadForm for a null that Apache ZooKeeper fails on; TooLong; Undecided.
     """
     fixed: list[AclEntry] = []
     expanded_bytes = 0
@@ -402,10 +396,8 @@ def fix_up(
 
 
 def _compare(entries: list[AclEntry]) -> None:
-    """Refuse a null that the search for duplicates would have to compare with an earlier entry.
-
-    Permissions are compared first, then schemes, then ids, each only if all before it are equal.
-    """
+    """Raise BadForm for a null scheme or ID on which Apache ZooKeeper's search for duplicate
+    entries fails. It compares permissions, schemes and IDs, each only if all before are equal."""
     earlier: set[tuple[int, str | None]] = set()
     for perms, scheme, id_ in entries:
         if (scheme is None or id_ is None) and (perms, scheme) in earlier:
@@ -418,7 +410,7 @@ _HASH: Final = re.compile(":[^\n\r\u0085\u2028\u2029]*").sub
 
 
 def redact(acl: bytes | None) -> bytes:
-    """The encoded list for a client without ADMIN: `x` instead of each digest's hash."""
+    """Return the ACL as getACL encodes it without ADMIN: `x` replaces each digest's hash."""
     if acl is None or len(acl) <= _SHORT_BYTES:
         return _redacted(parse(acl))
     index = _INDEXES.of(acl)

@@ -1,8 +1,5 @@
-"""What a change of an ACL exposes, and the order in which to change data and ACL together.
-
-No transaction changes both. Between two of them the znode has the old data with the new ACL, or the
-new data with the old one.
-"""
+"""Compares ACLs, so that a znode's data and ACL can both be replaced without exposing the data.
+That takes two transactions, between which the data and the ACL do not belong together."""
 
 from __future__ import annotations
 
@@ -18,14 +15,13 @@ _OPEN: Final[AclEntry] = (Perm.ALL, *_ANYONE)
 
 
 def admits_readers_of(acl: Sequence[AclEntry], other: Sequence[AclEntry]) -> bool:
-    """Whether `acl` lets everybody read whom `other` lets read."""
+    """Return whether `acl` grants READ to everybody to whom `other` grants it."""
     readers = _readers(acl)
     return _ANYONE in readers or readers.keys() >= _readers(other).keys()
 
 
 def between(old: Sequence[AclEntry], new: Sequence[AclEntry]) -> list[AclEntry]:
-    """Return the ACL for the time between two changes: the old one, with the permission to read
-    only for the identities that have it in both."""
+    """Return a transitional ACL: `old`, with READ only for those who have it in both ACLs."""
     before, after = _readers(old), _readers(new)
     both = [reader for reader in after if _ANYONE in before or reader in before]
     rest = [(perms & ~Perm.READ, scheme, id_) for perms, scheme, id_ in old or [_OPEN]]
@@ -33,7 +29,7 @@ def between(old: Sequence[AclEntry], new: Sequence[AclEntry]) -> list[AclEntry]:
 
 
 def gained(old: Sequence[AclEntry], new: Sequence[AclEntry]) -> list[AclEntry]:
-    """The permissions of the new ACL that the old one gives neither to the same identity nor to
+    """Return the permissions that `new` grants and `old` grants neither to the same identity nor to
     everybody. An identity may already have them through a group or a wider network."""
     before, after = _permissions(old), _permissions(new)
     common = before.get(_ANYONE, 0)

@@ -1,4 +1,4 @@
-"""The interface to the tree on disk, and the size of a subtree with the changes above it."""
+"""The interface to the tree on disk, and counting a subtree's size including changes in memory."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ _DELETED: Final = -1
 
 
 class Base(Protocol):
-    """A consistent snapshot of the tree at one zxid. Its methods do not change it."""
+    """A read-only, consistent view of the tree on disk at one zxid."""
 
     @property
     def zxid(self) -> int:
-        """The zxid of the last transaction that the snapshot includes."""
+        """The zxid of the last transaction that this view of the tree includes."""
 
     @property
     def digest(self) -> int:
@@ -30,12 +30,11 @@ class Base(Protocol):
         """The sum of the lengths of paths (characters) and data (bytes) of all nodes."""
 
     def node(self, path: str) -> tuple[bytes | None, bytes, bytes | None] | None:
-        """Return the data, raw stat and ACL of a node, or None if it does not exist. Raises
-        ClientRefusal if its row is damaged: the base has reported that, and the caller continues
-        without the node."""
+        """Return the data, stored stat and ACL of a node, or None if it does not exist. If its row
+        is damaged, report that and raise ClientRefusal."""
 
     def last_child(self, path: str) -> str:
-        """The name of the last child in the order of code points; "" if there is none."""
+        """Return the name of the child that sorts last by code points; "" without children."""
 
     def ephemerals(self, owner: int) -> list[str]:
         """Return the paths of the ephemerals of the session `owner`."""
@@ -44,33 +43,32 @@ class Base(Protocol):
         """Return the timeout in ms of each session, by session ID."""
 
     def specials(self) -> list[tuple[str, int]]:
-        """Return the path and the raw owner of each container and TTL node."""
+        """Return the path and the stored ephemeralOwner of each container and TTL node."""
 
     def quotas(self) -> list[tuple[str, bytes | None]]:
-        """Paths of all `zookeeper_limits` nodes below /zookeeper/quota, and their data."""
+        """Return the path and data of each `zookeeper_limits` node below /zookeeper/quota."""
 
     def usage(self, path: str) -> tuple[int, int]:
-        """Nodes and bytes of data of the subtree at `path`, itself included; (0, 0) if missing."""
+        """Return the numbers of nodes and data bytes at and below `path`; (0, 0) if missing."""
 
 
 class SubtreeCount:
-    """Counts a subtree's znodes and bytes: those in a base, corrected by the changes above it."""
+    """Counts a subtree's znodes and data bytes: those on disk, corrected by changes in memory."""
 
     def __init__(self, path: str) -> None:
         self.path = path
         self.result: tuple[int, int] | None = None
-        """Znodes and bytes; None until `run` has ended."""
+        """The numbers of znodes and of data bytes; None until `run` has ended."""
         self._sizes: dict[str, int] = {}
         """The length of the data of each changed znode, or _DELETED."""
 
     def note_change(self, path: str, stat: bytes) -> None:
-        """Record the stat of a znode whose last change the base may lack; b"" if it is deleted."""
+        """Record a znode's change that may not be on disk yet; `stat` is b"" if it is deleted."""
         self._sizes[path] = data_length(stat) if stat else _DELETED
 
     def run(self, base: Base, *, ignore_damage: bool = False) -> tuple[int, int]:
-        """Count, in any thread. `base` must have been opened before the tree changed again.
-
-        Damaged data raises ClientRefusal, or counts as absent with `ignore_damage`."""
+        """Return the subtree's znodes and bytes; any thread may call this. `base` must not be newer
+        than the noted changes. Damage raises ClientRefusal, unless `ignore_damage` skips it."""
         znodes = size = 0
         try:
             znodes, size = base.usage(self.path)

@@ -1,10 +1,10 @@
 """Selection of the containers and TTL nodes that are due for deletion, and its rate limit.
 
-A container without children is due once it has had some; one that never had any after
-`max_never_used_interval_ms` (0: never, as in 3.9). A TTL node without children is due when its data
-has not changed for longer than its TTL. The deletion is an ordinary deleteContainer request of
-session 0, which checks again that there are no children. Times come from the caller: `now_ms` from
-a clock that never goes back, `wall_ms` from the one that stamps mtime.
+A childless container is due once it has had children, or after `max_never_used_interval_ms` (0:
+never). A childless TTL node is due when its data is older than its TTL. The deletion is a
+deleteContainer request of session 0, which checks again that there are no children. `now_ms` is
+always monotonic time; `wall_ms` is from the clock that stamps mtime.
+
 Source: `ContainerManager.java` of Apache ZooKeeper; docs/development/client-protocol.md 8.3.
 """
 
@@ -24,9 +24,9 @@ from zkd.tree.state import TreeState
 
 _fields = Struct(">24xq4xi").unpack_from  # mtime, cversion
 _CHECKS_AT_ONCE: Final = 500
-"""The maximum number of znodes that one call of `due` examines."""
+"""The maximum number of znodes that are checked for expiry at a time."""
 STEP_MS: Final = 1000
-"""The change of the wall clock's offset above which it counts as a step."""
+"""The jump of the wall clock, in milliseconds, above which the clock counts as having been set."""
 PERIODS_KEPT: Final = 16
 
 
@@ -42,7 +42,7 @@ class ContainerSettings:
 def is_candidate(
     stat: bytes, wall_ms: int, containers: ContainerSettings, settings: TreeSettings
 ) -> bool:
-    """Is the node with this raw stat due for deletion?"""
+    """Return whether the znode with this stat is a container or TTL node due for deletion."""
     if num_children(stat):
         return False
     raw = owner(stat)
@@ -56,8 +56,7 @@ def is_candidate(
 
 @dataclass(slots=True)
 class _Period:
-    """A period between two steps of the wall clock: the range of times that the clock may have
-    shown, and its offset from the monotonic clock."""
+    """A period between two jumps of the wall clock: its range and offset from monotonic time."""
 
     first_ms: int
     last_ms: int
@@ -65,18 +64,18 @@ class _Period:
 
 
 class WallClock:
-    """Gives the age of a znode although the wall clock may have been stepped since its mtime.
+    """Measures a znode's age correctly even if the wall clock has jumped since its mtime.
 
-    A step ahead must not end a TTL znode early, and must not prolong one that was written after it.
-    So each period between two steps keeps its own offset from the monotonic clock. `now_ms` is
-    always a time of the monotonic clock."""
+    A jump ahead must neither end a TTL znode early nor prolong one that was written afterward. So
+    each period between two jumps keeps its own offset from the monotonic clock (`now_ms`).
+    """
 
     def __init__(self, now_ms: int, wall_ms: int) -> None:
         self._periods = [_Period(0, wall_ms, wall_ms - now_ms)]
         self._now_ms, self._wall_ms = now_ms, wall_ms
 
     def observe(self, now_ms: int, wall_ms: int) -> None:
-        """Note a reading of both clocks."""
+        """Record a reading of the monotonic and the wall clock, and detect a jump of the latter."""
         periods, offset_ms = self._periods, wall_ms - now_ms
         periods[-1].last_ms = now_ms + periods[-1].offset_ms  # a step may have come just now
         if abs(offset_ms - periods[-1].offset_ms) > STEP_MS:
@@ -87,20 +86,16 @@ class WallClock:
         self._now_ms, self._wall_ms = now_ms, wall_ms
 
     def now_for(self, mtime_ms: int) -> int:
-        """Return the time of the last `observe` by the clock that stamped `mtime_ms`. If several
-        periods fit, return the earliest time."""
+        """Return the current wall time as if the clock had not jumped since it showed `mtime_ms`.
+        If that is ambiguous, return the earliest time."""
         begun = [period for period in self._periods if period.first_ms <= mtime_ms] or self._periods
         possible = [period for period in begun if mtime_ms <= period.last_ms + STEP_MS] or begun
         return min(self._wall_ms, self._now_ms + min(period.offset_ms for period in possible))
 
 
 class ContainerManager:
-    """Examines all containers and TTL nodes at intervals, and selects those that are due for
-    deletion.
-
-    At most `max_per_minute` a minute, evenly; a new round begins when the one before is through.
-    A long list is looked at in slices.
-    """
+    """Checks all containers and TTL nodes at intervals, and selects those that are due for
+    deletion: at most `max_per_minute` a minute, evenly spaced."""
 
     def __init__(
         self, containers: ContainerSettings, settings: TreeSettings, now_ms: int, clock: WallClock
@@ -114,8 +109,7 @@ class ContainerManager:
         self._waiting: deque[str] = deque()
 
     def due(self, tree: TreeState, now_ms: int, wall_ms: int) -> list[str]:
-        """Return the paths to delete now. Each call does little work, so the caller must call
-        often."""
+        """Return the paths to delete now. Each call checks only a few znodes, so call it often."""
         self._clock.observe(now_ms, wall_ms)
         if now_ms >= self._next_check_ms and not self._waiting:
             self._next_check_ms = now_ms + self.containers.check_interval_ms
@@ -141,5 +135,5 @@ class ContainerManager:
 
     @staticmethod
     def request(path: str) -> bytes:
-        """The body of the deleteContainer request."""
+        """Return the body of a deleteContainer request for `path`."""
         return string(path)

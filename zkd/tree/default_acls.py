@@ -1,8 +1,5 @@
-"""Default ACLs: what replaces the open ACL in the requests for a subtree. Pure.
-
-The server that receives a request rewrites it, so the leader needs no knowledge of default ACLs.
-The leader validates the ACL and expands `auth` as if the client had sent it.
-"""
+"""Default ACLs, which replace the open ACL in the requests for a subtree. The server that receives
+a request rewrites it; the leader then treats the ACL as if the client had sent it."""
 
 from __future__ import annotations
 
@@ -22,7 +19,7 @@ _WITH_ACLS: Final = frozenset({*CREATES, Op.SET_ACL, Op.MULTI})
 _OPEN_ENTRY: Final = acls.WORLD_ALL[4:]
 
 _Place = tuple[str, int, int]
-"""The path that selects the default, and the beginning and the end of an ACL in a request."""
+"""An ACL within a request: the path that selects its default ACL, its start and end offsets."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,14 +32,14 @@ class DefaultAcl:
 
 
 class DefaultAcls:
-    """The default ACLs of a server."""
+    """The configured ACLs that replace the open ACL in requests, by subtree."""
 
     def __init__(self, defaults: Iterable[DefaultAcl]) -> None:
         self._by_path = {default.path: default for default in defaults}
         self._lengths = frozenset(map(len, self._by_path))
 
     def of(self, path: str) -> DefaultAcl | None:
-        """The default with the longest path at or above `path`. /zookeeper has none."""
+        """Return the default ACL of the nearest subtree that holds `path`; None in /zookeeper."""
         if is_below(path, SYSTEM):
             return None
         for place in (path, *ancestors(path, self._lengths)):
@@ -51,9 +48,8 @@ class DefaultAcls:
         return None
 
     def rewritten(self, op: int, body: bytes, size_max: int) -> bytes | None:
-        """Return the request with the defaults in place of its open ACLs, or None if that makes it
-        longer than `size_max`. An unreadable end of the request is kept, for the leader to
-        refuse."""
+        """Return the request with default ACLs in place of its open ACLs; None if it then exceeds
+        `size_max` bytes. A malformed remainder is kept, for the leader to refuse."""
         if op not in _WITH_ACLS or _OPEN_ENTRY not in body:
             return body
         parts: list[bytes] = []
@@ -69,13 +65,13 @@ class DefaultAcls:
 
 
 def _is_open(acl: bytes) -> bool:
-    """Whether an encoded ACL would be stored as the open ACL: duplicates are dropped."""
+    """Return whether an encoded ACL is the open ACL once duplicate entries are dropped."""
     entries = int_at(acl, 0)
     return entries > 0 and acl[4:] == _OPEN_ENTRY * entries
 
 
 def _places(op: int, reader: Reader) -> Iterator[_Place]:
-    """Yield the place of each ACL in a request. Raises Malformed."""
+    """Yield (path, start offset, end offset) for each ACL in a request. Raises Malformed."""
     if op != Op.MULTI:
         yield _place(op, reader)
         return
@@ -95,7 +91,7 @@ def _places(op: int, reader: Reader) -> Iterator[_Place]:
 
 
 def _place(op: int, reader: Reader) -> _Place:
-    """Read a create or a setACL. A sequential znode has no name yet, so its parent counts."""
+    """Parse a create or setACL; return its path (the parent's if sequential) and ACL offsets."""
     path, start, end = read_path_and_acl(op, reader)
     path = path or ""
     flags_or_version = reader.int_()

@@ -20,8 +20,7 @@ MASK: Final = 0xFFFFFFFFFFFFFFFF
 
 
 def wrapped(total: int) -> int:
-    """A sum of digests modulo 2**64. It is nearly always in range, and then no long arithmetic is
-    needed."""
+    """Return a sum of digests modulo 2**64, avoiding long arithmetic if it is already in range."""
     return total if 0 <= total < 1 << 61 else total & MASK
 
 
@@ -32,8 +31,7 @@ def path_data_crc(path: str, data: bytes | None) -> int:
 
 
 def stat_digest(stat: bytes, pcrc: int) -> int:
-    """A node's digest from its raw stat and `path_data_crc`: over czxid mzxid pzxid ctime mtime
-    version cversion aversion ephemeralOwner."""
+    """Return a node's digest from its stored stat and `pcrc`, the CRC-32 of its path and data."""
     out = BytesWriter()
     write_i64_be(out, read_i64_be(stat, CZXID))
     write_i64_be(out, read_i64_be(stat, MZXID))
@@ -47,7 +45,7 @@ def stat_digest(stat: bytes, pcrc: int) -> int:
 
 
 def node_digest(path: str, data: bytes | None, stat: bytes) -> int:
-    """Return a node's term in the tree's digest; 0 below /zookeeper/."""
+    """Return what a node adds to the tree's digest; 0 below /zookeeper/."""
     if path.startswith(SYSTEM_PREFIX):
         return 0
     return stat_digest(stat, path_data_crc(path, data))

@@ -1,17 +1,15 @@
 """Effects: the changes that one transaction made to the tree, in order, as plain tuples.
 
-They carry states, not operations: installing one twice is harmless. They go over the bus as they
-are, so they hold nothing but ints, str, bytes and None.
+They carry states, not operations, so applying one twice is harmless. They cross the bus unchanged.
 
     (CREATED, path, stat, data, acl)    (STAT, path, stat)
     (DELETED, path, owner)              (QUOTA, path, stat, data)
     (CHANGED, path, stat, data)         (SESSION, session, timeout_ms)
     (ACL, path, stat, acl)              (CLOSED, session, digest)
 
-`stat` is a raw stat (68 bytes), `acl` the encoded list or None for world:anyone:31, `owner` the raw
-ephemeralOwner that the node had. `digest` is the tree's after the closing, 0 if it is not
-known: a closeSession without its list carries none itself. The first three numbers are also
-the types of the watch events that these effects fire.
+`stat` and `owner` (ephemeralOwner) are in their stored form; `acl` is encoded, or None if open.
+`digest` is the tree's digest after the session's end, which a closeSession may lack; 0 if unknown.
+CREATED, DELETED and CHANGED equal the types of the watch events that they fire.
 
 The STAT of a parent follows the effect on its child. CLOSED follows the deletions of the session's
 ephemerals, and QUOTA follows the change that it counts.
@@ -31,21 +29,18 @@ SESSION: Final = 7
 CLOSED: Final = 8
 
 Effect = tuple[Any, ...]
-"""A plain tuple, because each request marshals its effects: named types would about double the
-cost of that."""
+"""One change of the tree: (kind, fields...). A named type would take twice as long to marshal."""
 KIND: Final = 0
 PATH: Final = 1
-"""The indexes that all effects on a znode share. Read the other items by unpacking."""
+"""The index of the path in the tuple of an effect on a znode."""
 
 MANY: Final = 16
-"""The number of effects from which `settled` looks for repeated stats."""
+"""The number of effects from which a transaction's superseded stat updates are dropped."""
 
 
 def settled(effects: list[Effect]) -> list[Effect]:
-    """Return the effects without each znode's STAT effects except the last.
-
-    A transaction that creates or deletes a thousand children has a thousand stats of their parent,
-    and nobody ever sees the others."""
+    """Drop the stat updates (STAT) that a later one of the same znode supersedes, such as the
+    parent's when many children are created. Fewer than MANY effects are returned unchanged."""
     if len(effects) < MANY:
         return effects
     paths_seen: set[str] = set()

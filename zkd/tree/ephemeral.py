@@ -1,19 +1,16 @@
-"""The meaning of a raw ephemeralOwner (a signed 64-bit number).
+"""The meaning of a znode's stored ("raw") ephemeralOwner, a signed 64-bit number.
 
     0                      a persistent node
     0x8000000000000000     a container
     0xff 0000 + 40 bits    a TTL node, its TTL in ms
-    else                   the session that an ephemeral belongs to
+    else                   an ephemeral's session; if negative and 3.5.3 is emulated, a TTL node
 
-With the emulation of 3.5.3 every other negative owner is a TTL node. An extended owner of an
-unknown feature counts as a session.
+Apache ZooKeeper treats a TTL node as an ephemeral unless extendedTypesEnabled is set. In zkd that
+setting only permits creating TTL nodes: data must not change its meaning with a missing setting.
 
-Apache ZooKeeper takes a TTL node for a session's when extendedTypesEnabled is not set. Here that
-setting only allows to create them: data must not mean something else when a setting is missing.
-
-Apache ZooKeeper makes session IDs from the time since the machine started, so the IDs of its server
-255 look like a TTL for 4.6 hours after a boot. A node with such an owner is listed with the TTL
-nodes. While that session exists, it is the session's ephemeral (`ephemerals` in state.py).
+Apache ZooKeeper derives session IDs from the machine's uptime, so the IDs of its server 255 look
+like a TTL for 4.6 hours after a boot. A node with such an owner is listed with the TTL nodes. While
+that session exists, it is the session's ephemeral (`ephemerals` in state.py).
 
 Source: `EphemeralType.java`, `EphemeralTypeEmulate353.java` of Apache ZooKeeper.
 """
@@ -40,7 +37,7 @@ _TTL_BASE: Final = -0x0100000000000000  # 0xff00000000000000
 
 
 def kind(owner: int, settings: TreeSettings) -> int:
-    """Return the kind of znode that a raw owner stands for: VOID, NORMAL, CONTAINER or TTL."""
+    """Classify a stored ephemeralOwner: VOID (persistent), NORMAL (ephemeral), CONTAINER or TTL."""
     if owner == 0:
         return VOID
     if owner == CONTAINER_OWNER:
@@ -53,12 +50,12 @@ def kind(owner: int, settings: TreeSettings) -> int:
 
 
 def ttl_owner(ttl_ms: int) -> int:
-    """The owner of a TTL node; `ttl_ms` within 1..MAX_TTL_MS."""
+    """Return the ephemeralOwner that is stored for a TTL node with this TTL (1..MAX_TTL_MS)."""
     if not 0 < ttl_ms <= MAX_TTL_MS:
         raise ValueError(f"ttl must be within 1..{MAX_TTL_MS}, not {ttl_ms}")
     return _TTL_BASE | ttl_ms
 
 
 def ttl_ms(owner: int) -> int:
-    """Return the TTL in ms that the raw owner of a TTL node encodes."""
+    """Return the TTL in ms that the stored ephemeralOwner of a TTL node encodes."""
     return owner & MAX_TTL_MS

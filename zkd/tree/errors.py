@@ -6,7 +6,7 @@ from zkd.base.jute.protocol import Err
 
 
 class ClientRefusal(Exception):
-    """The request cannot be done; `code` (one of `Err`) goes to the client."""
+    """A request is refused; `code` (one of `Err`) is the error for the client."""
 
     def __init__(self, code: int) -> None:
         super().__init__(code)
@@ -14,7 +14,7 @@ class ClientRefusal(Exception):
 
 
 class BadForm(ClientRefusal):
-    """The request cannot be done in this form. The code does not say why, so `reason` is logged."""
+    """A request is refused as invalid or unsupported; `reason` explains that in the log."""
 
     def __init__(self, reason: str, code: int = Err.MARSHALLING_ERROR) -> None:
         super().__init__(code)
@@ -30,7 +30,7 @@ class Undecided(ClientRefusal):
 
 
 class TooLong(ClientRefusal):
-    """A new ACL is beyond `limit`, which the configuration sets by `key`."""
+    """A new ACL exceeds `limit`, which the configuration key `key` sets."""
 
     def __init__(self, key: str, limit: int) -> None:
         super().__init__(Err.INVALID_ACL)

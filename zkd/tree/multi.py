@@ -13,7 +13,7 @@ from zkd.base.jute.protocol import Op
 from zkd.tree import acl as acls
 
 SEQUENTIAL_FLAGS: Final = frozenset({2, 3, 6})
-"""The flags of the creates whose names get a number."""
+"""The create flags of sequential znodes."""
 _TTL_FLAGS: Final = (5, 6)
 
 
@@ -29,12 +29,8 @@ def read_path_and_acl(op: int, reader: Reader) -> tuple[str | None, int, int]:
 
 
 def split(body: bytes) -> list[tuple[int, bytes]]:
-    """Return the opcode and the request of each operation. Raises Malformed for a multi that Apache
-    ZooKeeper cannot read.
-
-    The flags may change the opcode: a container is createContainer under any, a createTTL that is
-    no TTL node is a create.
-    """
+    """Split a multi into (opcode, request) pairs; raise Malformed as Apache ZooKeeper would. A
+    create's flags can change its opcode: to createContainer, or from createTTL to create."""
     reader = Reader(body)
     ops: list[tuple[int, bytes]] = []
     while True:
@@ -61,7 +57,7 @@ def split(body: bytes) -> list[tuple[int, bytes]]:
 
 
 class UnreadableMulti(Malformed):
-    """A multi that Apache ZooKeeper cannot read and that uses no zxid."""
+    """A malformed multi that, as in Apache ZooKeeper, is refused without consuming a zxid."""
 
 
 def _path(reader: Reader) -> None:
@@ -93,5 +89,5 @@ def _create(op: int, reader: Reader) -> tuple[int, bytes]:
 
 
 def result(op: int) -> int:
-    """Return the type of result that the reply has for a successful operation."""
+    """Return the result type in a multi's reply for a successful operation with this opcode."""
     return Op.CREATE2 if op > Op.CHECK else op

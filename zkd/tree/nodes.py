@@ -1,15 +1,11 @@
-"""Nodes in memory: local changes over a base, a bounded cache, and rollback.
+"""The peer's znodes in memory: unwritten changes and a bounded cache over the tree file ("base").
 
-    node = own change above base.zxid, else what base holds
+One table holds all nodes, so a write needs one lookup. A node whose last change is not in the base
+is pinned: it is never evicted. It becomes clean, without being visited, when a newer base includes
+that change (`rebase`); pinned memory is therefore counted by spans of transactions. Clean nodes and
+absent nodes (an empty `stat`) are a cache, evicted first in, first out, with a second chance.
 
-One table holds all nodes, so a write needs one look-up. A node whose last change is above the base
-is pinned: it is never evicted. When the base has grown past that change (`rebase`), the node is
-clean without being touched; the memory of pinned nodes is counted by spans of transactions. Clean
-nodes, and the knowledge that a node is absent, are a cache within a budget. They are evicted in the
-order in which they came, but a node that was used meanwhile gets another turn.
-
-`PNode`s are changed in place and belong here. One whose `stat` is empty is absent or deleted.
-Inside `begin` ... `commit` or `rollback` every change can be undone: a journal holds what was.
+Nodes are changed in place. Between `begin` and `commit`, a journal allows `rollback`.
 """
 
 from __future__ import annotations
@@ -25,11 +21,11 @@ from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import num_children, owner
 
 NODE_COST: Final = 420
-"""Bytes of memory that one node takes here, without its path and ACL: measured on CPython 3.11."""
+"""The bytes of memory per cached node, without its path and ACL; measured on CPython 3.11."""
 
 _SPAN_TXNS: Final = 128
 _SPAN_BYTES: Final = 128 << 10
-"""A span ends after _SPAN_TXNS transactions, or earlier when its nodes take _SPAN_BYTES."""
+"""The bytes of changed nodes at which a `_Span`, a group of transactions, ends early."""
 _EVICTIONS_PER_NODE: Final = 8
 """The maximum number of nodes that are considered for eviction when one node is added."""
 _RELEASED_AT_ONCE: Final = 32
@@ -43,27 +39,25 @@ _MISSING: Final = _Missing()
 
 
 class _Span:
-    """The nodes whose last change was made by some consecutive transactions."""
+    """A group of consecutive transactions, which accounts for the nodes that they changed last."""
 
     __slots__ = ("bytes", "last", "owned")
 
     def __init__(self) -> None:
         self.last = 0
-        """The zxid of the last of these transactions, once the span has ended."""
+        """The zxid of the group's last transaction; 0 while the group still grows."""
         self.bytes = 0
-        """The memory of the nodes; -1 when the base holds them."""
+        """The bytes of memory of the changed nodes; -1 once the tree file has the changes."""
         self.owned: list[tuple[str, int]] = []
-        """Path and raw owner of the ephemerals, containers and TTL nodes that were created."""
+        """(path, stored ephemeralOwner) of each ephemeral, container and TTL node created."""
 
 
 class PNode:
-    """A node as the peer keeps it: everything but the data.
+    """A znode as the peer keeps it in memory: everything but the data.
 
-    `born` is the transaction that created it, if that went through this state, else 0.
-    `pcrc` is the CRC32 of path and data, None where no digest is kept (below /zookeeper/, or
-    digests disabled); `digest` is then 0. `zxid` is the last transaction that changed the node,
-    as far as that is known here. `top`: no child's name is above it (order of code points); None
-    while that is not known.
+    `born`, `zxid`: the zxids of its creation and last change; 0 if not made in this process.
+    `pcrc`: the CRC-32 of path and data; None if the node has no digest. `top`: an upper bound of
+    its children's names; None if unknown.
     """
 
     __slots__ = ("acl", "born", "cost", "digest", "pcrc", "span", "stat", "top", "used", "zxid")
@@ -76,9 +70,9 @@ class PNode:
         self.zxid = self.born = 0
         self.top: str | None = None
         self.cost = 0
-        """The bytes of memory that are counted for the node; 0 while it is not in the table."""
+        """The bytes of memory that are counted for the node; 0 while it is not cached."""
         self.span: _Span | None = None
-        """The span in which `cost` is counted as pinned; None if the node was never pinned."""
+        """The group of transactions that last changed the node and accounts for its memory."""
         self.used = False
         """Whether the node was looked up since it was last considered for eviction."""
 
@@ -109,33 +103,33 @@ def _memory_of(path: str, node: PNode) -> int:
 
 
 class NodeStore:
-    """The nodes of a tree, by path: those in the table, then `base`."""
+    """The znodes by path: changed and cached ones in memory, the rest in the tree file (`base`)."""
 
     def __init__(self, base: Base, cache_bytes: int, settings: TreeSettings) -> None:
-        """`cache_bytes` bounds the clean nodes; pinned ones come on top (`pinned_bytes`)."""
+        """`cache_bytes` limits the cache; changes that are not in the tree file come on top."""
         self.base = base
         self._settings = settings
         self.floor = base.zxid
-        """The last zxid in the base. A node that was changed later is pinned."""
+        """The tree file's zxid. A node that was changed later cannot be evicted."""
         self.pinned_bytes = 0
         self._nodes: dict[str, PNode] = {}
         self._bytes = 0
-        """The memory of all nodes in the table."""
+        """The estimated bytes of all nodes in memory."""
         self._cache_bytes = cache_bytes
         self._turns: deque[str] = deque()
-        """Every path of the table, in the order in which they are considered for eviction."""
+        """The paths of all nodes in memory, in the order in which eviction considers them."""
         self._zxid = base.zxid
-        """The last transaction whose changes are complete."""
+        """The zxid of the last transaction whose changes are complete."""
         self._span = _Span()
         self._span_end = 0
         self._spans: deque[_Span] = deque()
-        """The spans that have ended and are not released yet, the oldest first."""
+        """The completed groups of transactions whose memory is not released yet, oldest first."""
 
         self._digested = settings.digest_enabled
         self._ephemerals: dict[int, dict[str, None]] = {}
-        """By session, the ephemerals that were created above the base and still exist."""
+        """By session, the paths of the ephemerals that are not in the tree file yet."""
         self._specials: dict[str, int] = {}
-        """The raw owners of such containers and TTL nodes, by path."""
+        """By path, the ephemeralOwner of the containers and TTL nodes not in the tree file yet."""
         self._journal: list[_SavedNode] | None = None
         self._saved_entries: list[tuple[dict[str, Any], str, Any]] = []
 
@@ -152,10 +146,8 @@ class NodeStore:
         return node if len(node.stat) else None
 
     def exists_below(self, parent: PNode, parent_path: str, path: str) -> bool:
-        """Return whether a node exists at `path`, a child of `parent`. The base is read only if the
-        parent cannot decide it.
-
-        That it is absent is not remembered: it is about to be created."""
+        """Return whether `parent` has the child `path`, reading the tree file only if necessary.
+        Absence is not cached, because the node is about to be created."""
         if num_children(parent.stat) == 0:
             return False
         if self._is_above_top(parent, parent_path, path):
@@ -170,16 +162,16 @@ class NodeStore:
         return bool(node.stat)
 
     def in_table(self, path: str) -> PNode:
-        """Return a node that the present transaction has changed."""
+        """Return a node that is known to be in memory, as the current transaction changed it."""
         return self._nodes[path]
 
     def changed(self) -> dict[str, PNode]:
-        """The nodes whose last change is not in the base, deleted ones included."""
+        """Return the nodes whose last change is not in the tree file, deleted ones included."""
         return {path: node for path, node in self._nodes.items() if node.zxid > self.floor}
 
     def _is_above_top(self, parent: PNode, parent_path: str, path: str) -> bool:
-        """Return whether the name in `path` sorts after all names that this parent's children ever
-        had. That holds for sequential nodes, and for other numbered or dated names."""
+        """Return whether the name in `path` is known to sort after all of the parent's children, as
+        a sequential name does. Such a node cannot exist."""
         if parent.top is None:
             if parent.zxid > self.floor:  # it may have children that base does not know yet
                 return False
@@ -201,7 +193,7 @@ class NodeStore:
     # ---- the table
 
     def _keep(self, path: str, node: PNode) -> None:
-        """Put a node into the table, after making room for it."""
+        """Keep a node in memory, after evicting others to make room."""
         cost = _memory_of(path, node)
         self._evict(_EVICTIONS_PER_NODE, cost)
         before = self._nodes.get(path)
@@ -237,13 +229,13 @@ class NodeStore:
 
     @property
     def cached_bytes(self) -> int:
-        """The approximate memory of the clean and absent nodes."""
+        """The estimated bytes of the nodes in memory that can be evicted."""
         return self._bytes - self.pinned_bytes
 
     # ---- by owner
 
     def ephemerals(self, session: int) -> set[str]:
-        """Return the paths of a session's ephemerals, in the base and above it."""
+        """Return the paths of a session's ephemerals, in the tree file or only in memory."""
         own = self._nodes
         paths = set(self._ephemerals.get(session, ()))
         for path in self.base.ephemerals(session):
@@ -253,7 +245,7 @@ class NodeStore:
         return paths
 
     def specials(self) -> list[tuple[str, int]]:
-        """Return the path and the raw owner of each container and TTL node."""
+        """Return the path and the stored ephemeralOwner of each container and TTL node."""
         own = self._nodes
         existing = [
             (path, raw)
@@ -265,7 +257,7 @@ class NodeStore:
         return existing
 
     def add_owned(self, path: str, raw: int) -> None:
-        """List a new ephemeral, container or TTL node under its raw owner."""
+        """Index a new ephemeral, container or TTL node by `raw`, its stored ephemeralOwner."""
         self._span.owned.append((path, raw))
         if kind(raw, self._settings) == NORMAL:
             paths = self._ephemerals.setdefault(raw, {})
@@ -276,7 +268,7 @@ class NodeStore:
             self._specials[path] = raw
 
     def remove_owned(self, path: str, raw: int) -> None:
-        """Undo `add_owned`, because the node is deleted or the base lists it now."""
+        """Unindex an ephemeral, container or TTL node that is deleted or now in the tree file."""
         paths: dict[str, Any] | None = self._ephemerals.get(raw)
         if paths is not None and path in paths:
             self.save_entry(paths, path)
@@ -294,7 +286,7 @@ class NodeStore:
         return self._nodes.get(path) or _absent()
 
     def touch(self, path: str, node: PNode, zxid: int) -> None:
-        """Pin a node that the transaction `zxid` has changed, and count its memory again."""
+        """Mark a node as changed by `zxid`; it stays in memory until the tree file has that."""
         if node.cost == 0:
             self._keep(path, node)
         self._unpin(node)
@@ -314,7 +306,7 @@ class NodeStore:
         node.span = None
 
     def reached(self, zxid: int) -> None:
-        """Record that the transaction `zxid` is complete, and end the span if it is full."""
+        """Record that all changes of the transaction `zxid` have been made."""
         self._zxid = zxid
         if zxid >= self._span_end or self._span.bytes >= _SPAN_BYTES:
             self._end_span()
@@ -328,10 +320,8 @@ class NodeStore:
         self._span_end = self._zxid + _SPAN_TXNS
 
     def rebase(self, base: Base) -> None:
-        """Switch to a newer base. The changed nodes that it includes are no longer pinned.
-
-        What follows from that is done in portions, by this and by later transactions, or by
-        `release`."""
+        """Switch to a newer view of the tree file, and begin to free the changes that it includes.
+        Later transactions and `release` free the rest in portions."""
         self.base = base
         self.floor = base.zxid
         if self._zxid <= self.floor:
@@ -339,8 +329,7 @@ class NodeStore:
         self.release()
 
     def release(self, paths: int = _RELEASED_AT_ONCE) -> bool:
-        """Unpin and evict about `paths` nodes that the base includes. Return True if more remain,
-        so the caller should call again."""
+        """Free up to about `paths` nodes that the tree file has; return True if more remain."""
         while not self._evict(paths, 0):
             if not self._spans or self._spans[0].last > self.floor:
                 return False
@@ -389,7 +378,6 @@ class NodeStore:
             self._journal.append(_SavedNode(path, node))
 
     def save_entry(self, mapping: dict[str, Any], key: str) -> None:
-        """Record an entry of a dictionary for `rollback`. Call this before each change of the
-        entry."""
+        """Record `mapping[key]` for `rollback`. Call this before each change of the entry."""
         if self._journal is not None:
             self._saved_entries.append((mapping, key, mapping.get(key, _MISSING)))

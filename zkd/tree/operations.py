@@ -1,7 +1,7 @@
-"""The writes of clients, one by one: checks, the change, and the record of the transaction.
+"""Validates and applies single write operations, and builds their transaction records.
 
-A record comes in two pieces: most of the request's bytes, and a new tail. Nothing is changed before
-the last check has passed. The order of checks is Apache ZooKeeper's.
+Nothing is changed before the last check has passed. The order of checks is Apache ZooKeeper's.
+
 Source: `PrepRequestProcessor.pRequest2Txn`; docs/development/client-protocol.md 8.
 """
 
@@ -41,8 +41,8 @@ from zkd.tree.tenant_usage import TenantRefusal
 _REFUSALS_MAX: Final = 1000
 FEW_ENTRIES: Final = 10
 MULTI_FACTOR: Final = 10
-"""The different ACLs of one multi with more than FEW_ENTRIES entries may together have
-MULTI_FACTOR times the entries of `acl.limit.entries`."""
+"""The limit on the ACL entries of one multi, as a multiple of `acl.limit.entries`. Only distinct
+ACLs with more than FEW_ENTRIES entries count."""
 
 _WORLD_SIZE: Final = len(acls.WORLD_ALL)
 _AUTH: Final = string("auth")
@@ -57,12 +57,11 @@ SINGLE_OPS: Final = frozenset(
         Op.RECONFIG,
     }
 )
-"""The operations that `Operations.perform` handles as requests of their own."""
+"""The opcodes of the writes that are validated as a single operation, outside a multi."""
 
 
 class TooLarge(NamedTuple):
-    """A request whose transaction would have `size` bytes, which is too many. `path` is None for a
-    multi."""
+    """A request refused because its transaction would be too large. `path` is None for a multi."""
 
     session: int
     op: int
@@ -71,7 +70,7 @@ class TooLarge(NamedTuple):
 
 
 class QuotaExceeded(NamedTuple):
-    """A write beyond a limit of the quota on `prefix`; it was refused if `hard`."""
+    """A write that exceeds the quota of the subtree `prefix`; it was refused if `hard`."""
 
     session: int
     path: str
@@ -80,7 +79,7 @@ class QuotaExceeded(NamedTuple):
 
 
 class AclRefusal(NamedTuple):
-    """A write whose ACL is beyond `limit`, which the configuration sets by `key`."""
+    """A write refused because its ACL exceeds `limit`, which the configuration key `key` sets."""
 
     session: int
     path: str
@@ -94,20 +93,17 @@ class Refusals:
     def __init__(self) -> None:
         self.too_large: deque[TooLarge] = deque(maxlen=_REFUSALS_MAX)
         self.quotas: deque[QuotaExceeded] = deque(maxlen=_REFUSALS_MAX)
-        """Includes the writes beyond a soft limit, which were done."""
+        """The writes that exceeded a quota, including those that a soft limit let pass."""
         self.acls: deque[AclRefusal] = deque(maxlen=_REFUSALS_MAX)
         self.tenants: list[tuple[int, str, TenantRefusal]] = []
-        """(session, path, reason)"""
+        """The writes that a tenant's limits refused, as (session, path, reason)."""
 
     def any(self) -> bool:
-        """Return whether there is a refusal to log."""
         return bool(self.too_large or self.quotas or self.tenants or self.acls)
 
 
 class RequestContext:
-    """The sender of the request that is being prepared, and its transaction's zxid and time.
-
-    One object serves all requests, which saves an allocation for each."""
+    """The sender, zxid and time of the request being validated. One object serves all requests."""
 
     __slots__ = ("changed", "identities", "session", "session_error", "time_ms", "zxid")
 
@@ -119,15 +115,15 @@ class RequestContext:
         self.session_error = 0
         """The error code if the session has expired or moved, otherwise 0."""
         self.changed = False
-        """All checks have passed, and the tree may have been changed."""
+        """Whether the request has passed all checks, so that the tree may have been changed."""
 
 
 Record = tuple[bytes, bytes]
-"""A transaction's record in two pieces: most of the request, and a new tail."""
+"""A transaction's record in two pieces: bytes taken from the request, and the fields appended."""
 
 NextConfiguration = Callable[[str | None, str | None, str | None, int, int], bytes]
-"""The text of the next configuration, for the request's joining servers, leaving servers, new
-members and version, and the transaction's zxid. Raises ClientRefusal."""
+"""Computes a reconfig's new configuration text from (joining, leaving, new members, expected
+version, zxid). Raises ClientRefusal."""
 
 
 class Operations:
@@ -150,8 +146,7 @@ class Operations:
         self._fixed_in_multi: dict[bytes, bytes | None] = {}
         self._entries_in_multi = 0
         self.next_configuration: NextConfiguration | None = None
-        """Computes the result of a reconfig. None on a standalone server and on a member that does
-        not lead."""
+        """Computes the new configuration for a reconfig; None unless this server is a leader."""
 
     def limit_acls(self, limits: acls.AclLimits) -> None:
         """Apply these limits to the ACLs of further writes."""
@@ -163,7 +158,7 @@ class Operations:
         self._in_multi = True
 
     def end_multi(self) -> None:
-        """Forget the ACLs that were remembered and counted for the multi."""
+        """End a multi: clear its cache of validated ACLs and its count of ACL entries."""
         self._in_multi = False
         self._fixed_in_multi.clear()
         self._entries_in_multi = 0
@@ -171,9 +166,8 @@ class Operations:
     def perform(
         self, op: int, body: bytes, context: RequestContext, effects: list[Effect]
     ) -> Record:
-        """Check one operation, make its change, and append its effects.
-
-        `op` is check or one of `SINGLE_OPS`. Raises ClientRefusal or Malformed."""
+        """Validate and apply one operation, append its effects, and return its transaction record.
+        Raises ClientRefusal or Malformed."""
         if op == Op.SET_DATA:
             return self._set_data(op, body, context, effects)
         if op == Op.CREATE or op == Op.CREATE2 or op == Op.CREATE_CONTAINER or op == Op.CREATE_TTL:
@@ -525,8 +519,7 @@ class Operations:
                 raise TooLong(acls.ENTRIES_KEY, limit)
 
     def _check_quota_text(self, path: str, data: bytes | None) -> None:
-        """Refuse data of a quota that no server can read: Apache ZooKeeper up to 3.9.6 ends at the
-        next write below such a quota."""
+        """Refuse unparsable data for a quota node: it would crash Apache ZooKeeper up to 3.9.6."""
         if quota.is_quota_node(path) and not quota.is_readable(data):
             raise ClientRefusal(Err.BAD_ARGUMENTS)
 
@@ -557,7 +550,7 @@ class Operations:
     def refuse_as_too_large(
         self, op: int, path: str | None, record_bytes: int, session: int
     ) -> None:
-        """Remember a request whose record exceeds `record_max`, and raise ClientRefusal."""
+        """Raise ClientRefusal for a request whose transaction is too large; queue a log entry."""
         size = record_bytes + HEADER_BYTES + DIGEST_BYTES
         self._refusals.too_large.append(TooLarge(session, op, path, size))
         raise ClientRefusal(Err.MARSHALLING_ERROR)

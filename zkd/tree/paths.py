@@ -30,7 +30,7 @@ _VALID: Final = re.compile(rf"(?:{_COMPONENT})+\Z").match
 
 
 def is_valid(path: str) -> bool:
-    """True if a node may have this path."""
+    """Return whether `path` is a valid znode path."""
     if path.isascii() and path.isprintable() and "//" not in path and "/." not in path:
         return path[:1] == "/" and (path[-1] != "/" or path == "/")
     return _VALID(path) is not None
@@ -42,11 +42,8 @@ def is_below(path: str, parent: str) -> bool:
 
 
 def parent_and_name(path: str) -> tuple[str, str]:
-    """Split a path into its parent ("/" for children of the root) and its name.
-
-    Raises ClientRefusal(BAD_ARGUMENTS) for a path without a slash or with a NUL; the rest of the
-    path is not looked at.
-    """
+    """Split a path into its parent and its name. Raises ClientRefusal(BAD_ARGUMENTS) if it has no
+    slash or contains a NUL; nothing else is validated."""
     slash = path.rfind("/")
     if slash < 0 or "\0" in path:
         raise ClientRefusal(Err.BAD_ARGUMENTS)
@@ -54,10 +51,8 @@ def parent_and_name(path: str) -> tuple[str, str]:
 
 
 def ancestors(path: str, lengths: Collection[int]) -> list[str]:
-    """The paths above `path` that have one of these lengths, the nearest first.
-
-    To look up every path above a very deep one would copy and hash millions of characters.
-    """
+    """Return the ancestors of `path` whose length in characters is in `lengths`, nearest first.
+    Looking up every ancestor of a very deep path would copy and hash millions of characters."""
     size = len(path)
     if len(lengths) < path.count("/"):
         ends = [n for n in lengths if 0 < n < size and (n == 1 or path[n] == "/")]

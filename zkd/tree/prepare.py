@@ -1,24 +1,17 @@
-"""Validation of a client's request into a transaction.
+"""Turns a client's request into a transaction, and applies it to the tree in memory.
 
-One request at a time: it is checked against the state in Apache ZooKeeper's order, the state is
-changed, and what the peer needs comes back: (err, transaction, effects, results). A refused request
-becomes an error transaction and uses its zxid up. Only a request that cannot be decoded may use
-none. Nothing is accepted that a reader of the wire or of a log would refuse for its size
-(`TreeSettings.txn_max_bytes`); such a request gets MARSHALLINGERROR, which every client knows, and
-is named in `Preparer.refusals`.
+A refused request becomes an error transaction and consumes its zxid; only an undecodable request
+may consume none. A request whose transaction would exceed `TreeSettings.txn_max_bytes` gets
+MARSHALLINGERROR, which every client knows.
 
-A mistake in zkd (`DEFECTS`) that a request brings out is reported to `Preparer.on_defect`, and the
-request gets MARSHALLINGERROR as in Apache ZooKeeper. That needs an unchanged state: all checks
-precede the change, and a multi is rolled back. A mistake in the middle of another change is raised,
-and so is one in the beginning or the end of a session, which cannot be refused.
+A request that exposes a bug in zkd (`DEFECTS`) also gets MARSHALLINGERROR, as in Apache ZooKeeper.
+That needs an unchanged tree: all checks precede the change, and a multi is rolled back. The
+exception is raised in the middle of any other change, and for createSession and closeSession.
 
-The hot path works on slices of the request: a transaction's record is the request's bytes with
-another tail.
-
-Differences from Apache ZooKeeper: clients may not send deleteContainer (NOAUTH), which deletes
-without a look at ACLs there; createTTL with flags that are no TTL mode is refused whatever its ttl
-(there a negative one stops the server); quotas see what is prepared, not only what is applied;
-flags 4 with create or create2 count as persistent in the digest, as the node is.
+Differences from Apache ZooKeeper: clients may not send deleteContainer (NOAUTH), which ignores
+ACLs; createTTL without TTL flags is always refused (a negative TTL would stop Apache's server);
+quotas count uncommitted writes too; flags 4 with create or create2 count as persistent in the
+digest, as the node is.
 
 Source: `PrepRequestProcessor.java`; docs/development/client-protocol.md 8.
 """
@@ -49,11 +42,11 @@ from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState
 
 Prepared = tuple[int, bytes, list[Effect], list[int] | None]
-"""err, transaction, effects, results of a multi (RESULTS in zkd/base/bus/txns.py)."""
+"""A validated request: (error code, encoded transaction, effects, a multi's results or None)."""
 
 LONG_CHANGES: Final = 1000
 TRUSTED: Final[Identity] = (acls.SUPER, "")
-"""The identity that a client needs to send a REWRITE."""
+"""The superuser's identity, which REWRITE (zkd's internal write for a restore) requires."""
 
 
 class Preparer:
@@ -67,11 +60,9 @@ class Preparer:
         self._digested = settings.digest_enabled
         self._context = RequestContext()
         self.on_defect: Callable[[BaseException, int, int], None] | None = None
-        """Called with the exception, the opcode and the session of a defect. If None, the exception
-        is raised."""
+        """Called with (exception, opcode, session) if a request hits a bug; None: it is raised."""
         self.on_bad_form: Callable[[int, int, str], None] | None = None
-        """Called with the session, the opcode and the reason of a request that is refused for its
-        form."""
+        """Called with (session, opcode, reason) for a malformed or unsupported request."""
         self.on_long_work: Callable[[int], None] | None = None
         """Called with the zxid of a transaction before it makes LONG_CHANGES or more changes."""
 
@@ -86,13 +77,11 @@ class Preparer:
         time_ms: int,
         session_error: int = 0,
     ) -> Prepared:
-        """Validate one request and make its change. `body` is the frame behind the RequestHeader.
+        """Validate and apply a request; return (error code, transaction, effects, multi results).
 
-        A request that cannot be decoded makes no transaction: the second item is empty and the
-        zxid is free.
-
-        `session_error` is the caller's error for an expired or moved session, or 0: it is
-        answered at the place where Apache ZooKeeper looks at the session.
+        `body` follows the RequestHeader. If it cannot be decoded, the transaction is empty and
+        `zxid` stays unused. `session_error` is the code for an expired or moved session, or 0; it
+        is returned at the point where Apache ZooKeeper checks the session.
         """
         state = self.state
         effects: list[Effect] = []
@@ -158,13 +147,13 @@ class Preparer:
         return txn.getvalue()
 
     def _write_digest(self, txn: BytesWriter) -> None:
-        """Write the digest of the tree as it is now behind the record, if there are digests."""
+        """Append the tree's current digest to a transaction, if digests are enabled."""
         if self._digested:
             write_i32_be(txn, DIGEST_VERSION)
             txn.write(self.state.digest.to_bytes(8, "big"))
 
     def _close_session(self, session: int, xid: int, zxid: int, time_ms: int) -> Prepared:
-        """Delete all ephemerals of the session. A list too large for the wire is left out."""
+        """Delete a session and its ephemerals. The transaction lists their paths if they fit."""
         state = self.state
         effects: list[Effect] = []
         owned = state.ephemerals(session)
@@ -182,7 +171,7 @@ class Preparer:
         return 0, txn, effects, None
 
     def _rewrite(self, body: bytes, xid: int, context: RequestContext) -> Prepared:
-        """Prepare one batch of a restore (rewrite.py). It has no results for the client."""
+        """Prepare a REWRITE, zkd's internal request for one batch of a restore's changes."""
         state = self.state
         effects: list[Effect] = []
         self.operations.check_session(context)

@@ -1,13 +1,12 @@
 """Quotas: limits and usage of subtrees.
 
-The limits of subtree P are the data of `/zookeeper/quota` + P + `/zookeeper_limits`, its usage that
-of `zookeeper_stats` beside it. Creating the first registers P, deleting it ends that. The usage is
-kept by every server for itself, outside transactions. Only the deepest registered subtree that
-holds a path is charged for it.
+The limits of subtree P are the data of /zookeeper/quota/P/zookeeper_limits, and its usage is the
+data of zookeeper_stats beside it. Each server updates the usage itself, outside transactions. A
+path counts only toward the deepest subtree with limits that holds it. Clients cannot write quota
+data that Apache ZooKeeper cannot parse; such data that is already stored counts as empty.
 
 Source: `Quotas.java`, `StatsTrack.java`, `DataTree.java`, `ZooKeeperServer.checkQuota` of Apache
-ZooKeeper; docs/development/client-protocol.md 13.2. Clients cannot write text that Apache ZooKeeper
-cannot parse (`is_readable`); where it is stored already it counts as empty.
+ZooKeeper; docs/development/client-protocol.md 13.2.
 """
 
 from __future__ import annotations
@@ -47,17 +46,14 @@ def stats_path(prefix: str) -> str:
 
 
 def subtree_of(parent: str) -> str | None:
-    """The subtree whose limits and usage are children of `parent`; None if it is no quota node.
-
-    "" for `/zookeeper/quota` itself: the whole tree.
-    """
+    """Return P for the path /zookeeper/quota + P ("" is the whole tree); None for other paths."""
     if parent == QUOTA:
         return ""
     return parent[len(QUOTA) :] if parent.startswith(_PREFIX) else None
 
 
 def is_quota_node(path: str) -> bool:
-    """True for a node that holds the limits or the usage of a subtree."""
+    """Return whether `path` is a zookeeper_limits or zookeeper_stats node of a quota."""
     slash = path.rfind("/")
     return path[slash + 1 :] in (LIMITS_NODE, STATS_NODE) and subtree_of(path[:slash]) is not None
 
@@ -67,15 +63,15 @@ _NUMBERS: Final = re.compile(rb"=([+-]?[0-9]+)").findall
 
 
 def is_readable(data: bytes | None) -> bool:
-    """True for data that every ZooKeeper server can read as limits or usage: pairs key=number,
-    separated by `,` or `;`, or nothing at all. A number must fit into 64 bits."""
+    """Return whether every ZooKeeper server can parse `data` as quota limits or usage: zero or more
+    pairs key=number (64 bits), separated by `,` or `;`."""
     if data is None or _READABLE(data) is None:
         return False
     return all(wrap_long(int(number)) == int(number) for number in _NUMBERS(data))
 
 
 def parse(data: bytes | None) -> dict[str, int]:
-    """Keys and values of a limits or stats text; an empty value is -1."""
+    """Parse quota data, such as `count=5,bytes=-1`; {} if it is invalid. An empty value is -1."""
     if not data:
         return {}
     values: dict[str, int] = {}
@@ -98,7 +94,7 @@ def render(values: dict[str, int]) -> bytes:
 
 
 def added(values: dict[str, int], count: int, size: int) -> dict[str, int]:
-    """The usage after `count` more nodes and `size` more bytes; the numbers wrap as Java's do."""
+    """Return a quota's usage plus `count` nodes and `size` bytes, wrapping like Java's long."""
     return {
         **values,
         "count": wrap_long(values.get("count", -1) + count),
@@ -117,7 +113,7 @@ class QuotaLimits:
 
     @classmethod
     def parse(cls, data: bytes | None) -> QuotaLimits:
-        """Read the limits from the data of a limits node."""
+        """Parse the data of a zookeeper_limits node."""
         values = parse(data)
         return cls(
             values.get("count", -1),
@@ -127,12 +123,9 @@ class QuotaLimits:
         )
 
     def exceeded(self, usage: dict[str, int], count: int, size: int) -> str | None:
-        """Return the kind of limit that `count` more nodes and `size` more bytes exceed: "hard",
-        "soft" or None.
-
-        A hard limit hides the soft one. The count is looked at first; a soft limit of it does not
-        keep a hard one of the bytes from being found.
-        """
+        """Return which limit `count` more nodes and `size` more bytes exceed: "hard", "soft" or
+        None. "hard" wins if both kinds are exceeded; a soft limit counts only without a hard
+        one."""
         soft = False
         for diff, limit, hard, used in (
             (count, self.count, self.count_hard, usage.get("count", -1)),
@@ -147,18 +140,17 @@ class QuotaLimits:
 
 
 class Quotas:
-    """The limits and the usage of the registered subtrees. The tree must call `created`, `changed`
-    or `deleted` for each change."""
+    """Tracks quota limits and usage. The tree must call `created`, `changed` or `deleted`."""
 
     def __init__(
         self, nodes: NodeStore, set_stat: Callable[[str, PNode, bytes, int], None]
     ) -> None:
-        """`set_stat`: as in `TreeState`, for the stats nodes."""
+        """`set_stat(path, node, stat, zxid)` must replace the stat of a zookeeper_stats node."""
         self._nodes = nodes
         self._set_stat = set_stat
         self.limits: dict[str, QuotaLimits] = {}
         self._lengths: set[int] = set()
-        """The lengths of the paths that are, or were, in `limits`."""
+        """The lengths of the paths that have or had a quota, to find such ancestors quickly."""
         self._usage: dict[str, dict[str, int]] = {}
         for path, data in nodes.base.quotas():
             prefix = subtree_of(path[: -len(_LIMITS)])
@@ -167,7 +159,7 @@ class Quotas:
                 self._lengths.add(len(prefix))
 
     def prefix_of(self, path: str) -> str | None:
-        """Return the registered subtree that is charged for `path`, or None."""
+        """Return the deepest subtree with a quota that contains `path`, or None."""
         limits = self.limits
         if not limits:
             return None
@@ -191,7 +183,7 @@ class Quotas:
         return None if verdict is None else (prefix, verdict)
 
     def created(self, path: str, data: bytes | None, zxid: int, effects: list[Effect]) -> None:
-        """Account for a created node, and append the QUOTA effects."""
+        """Update the quotas for a created node, and append the effects on zookeeper_stats."""
         subtree, limits = self._quota_node(path)
         if subtree is not None:
             if not limits:
@@ -204,7 +196,7 @@ class Quotas:
     def changed(
         self, path: str, data: bytes | None, grown: int, zxid: int, effects: list[Effect]
     ) -> None:
-        """Account for new data that is `grown` bytes longer, and append the QUOTA effects."""
+        """Update the quotas for a setData that adds `grown` bytes, and append the effects."""
         subtree, limits = self._quota_node(path)
         if subtree is not None:
             if not limits:
@@ -214,8 +206,7 @@ class Quotas:
         self._charge(path, 0, grown, zxid, effects)
 
     def deleted(self, path: str, size: int) -> str | None:
-        """Account for a deleted node. Return the subtree that the caller must `publish`, or
-        None."""
+        """Update the quotas for a deleted node; return the subtree whose usage changed, or None."""
         subtree, limits = self._quota_node(path)
         if subtree is not None:
             mapping: dict[str, QuotaLimits] | dict[str, dict[str, int]]
@@ -227,7 +218,7 @@ class Quotas:
         return prefix if prefix is not None and self._add(prefix, -1, -size) else None
 
     def publish(self, prefix: str, zxid: int, effects: list[Effect]) -> None:
-        """Bring the usage node of `prefix` up to date."""
+        """Write the usage of subtree `prefix` to its zookeeper_stats, and append the effect."""
         path = stats_path(prefix)
         try:
             node = self._nodes.get(path)
@@ -240,8 +231,7 @@ class Quotas:
             effects.append((fx.QUOTA, path, stat, data))
 
     def _quota_node(self, path: str) -> tuple[str | None, bool]:
-        """Return the subtree to whose quota this node belongs, or None, and whether it is the
-        limits node rather than the stats node."""
+        """Return the subtree that a quota node describes, or None, and whether it holds limits."""
         if path.endswith(_LIMITS):
             return subtree_of(path[: -len(_LIMITS)]), True
         if path.endswith(_STATS):
@@ -270,8 +260,7 @@ class Quotas:
         return True
 
     def usage_of(self, prefix: str) -> dict[str, int] | None:
-        """The usage of a registered subtree; None while its zookeeper_stats is missing (or what the
-        base holds of it is damaged, which the base has reported)."""
+        """Return a subtree's quota usage; None if its zookeeper_stats is missing or damaged."""
         usage = self._usage.get(prefix)
         if usage is None:
             path = stats_path(prefix)

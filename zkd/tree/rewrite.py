@@ -1,11 +1,9 @@
-"""zkd's internal write, which turns a live tree into the tree of a snapshot in batches.
+"""REWRITE, zkd's internal request with which a restore turns the live tree into a snapshot's tree.
 
-    body = parts: one byte that says what, the path, what else it needs
-
-Unlike clients' writes it sets versions and counters. The leader makes ordinary transactions of it,
-which every follower applies, Apache ZooKeeper's too: one multi, or one setACL (no multi holds that,
-so such a part is alone in its request). What clients have changed meanwhile so that a part no
-longer fits is left as it is: whoever compares the trees again will see it.
+The body is a sequence of steps: a type byte, a path, and arguments. Unlike a client's write, it
+sets versions and create counters (the stored cversion). The leader turns it into one ordinary multi
+or setACL, which Apache ZooKeeper's followers can apply too. A step that no longer fits, because a
+client has changed the tree, is skipped; the next comparison of the trees finds it.
 
     a parent's counter of creates never goes back: names of sequential nodes come from it
     a create advances that counter, because the cversion of clients is 2 * counter - children
@@ -13,9 +11,9 @@ longer fits is left as it is: whoever compares the trees again will see it.
     an ephemeral is never changed, and deleted only by DELETE_EPHEMERAL: it may be a held lock
     pzxid >= the zxid of every change of the children: watches that are set again depend on it
 
-Only the creates below a node that the restore has created with its counter leave the counter alone
-(KEEP_COUNTER). Such a create leaves pzxid alone, too (`DataTree.createNode`). Then, and where only
-the counter has to move, a child is created and deleted again in the same transaction.
+Only a create below a node that the restore has created with its counter leaves the counter alone
+(KEEP_COUNTER), and hence pzxid (`DataTree.createNode`). To advance only pzxid or the counter, a
+temporary child is created and deleted in the same transaction.
 """
 
 from __future__ import annotations
@@ -39,12 +37,12 @@ DELETE_EPHEMERAL: Final = b"e"
 CREATE: Final = b"c"
 SET_DATA: Final = b"s"
 SET_FULL: Final = b"f"
-"""SET_DATA with the data last and without their length: no longer than a client's setData."""
+"""The type of a restore's step that sets data, encoded to be no longer than a client's setData."""
 SET_COUNTER: Final = b"n"
 SET_ACL: Final = b"a"
 
 PASSING: Final = "zkd-restore"
-"""The name of the child that is created and deleted again to advance a counter or pzxid."""
+"""The name of the temporary child with which a restore advances a parent's cversion or pzxid."""
 KEEP_COUNTER: Final = 0
 
 _numbers: Final = Struct(">qiii")
@@ -59,7 +57,7 @@ _ttl_tail: Final = Struct(">iq").pack
 
 
 def delete(path: str, *, ephemeral: bool = False) -> bytes:
-    """Delete a node; one that has children stays. An ephemeral stays unless `ephemeral` is true."""
+    """Encode a restore's step that deletes a childless node; an ephemeral only with `ephemeral`."""
     return (DELETE_EPHEMERAL if ephemeral else DELETE) + string(path)
 
 
@@ -73,30 +71,30 @@ def create(
     counter: int = 0,
     parents_counter: int = KEEP_COUNTER,
 ) -> bytes:
-    """Create a node that is no ephemeral. `counter`: of creates below it, as in a raw stat.
-    The parent gets `parents_counter`, or its next counter if that is higher."""
+    """Encode a restore's step that creates a non-ephemeral node. `counter` is its stored cversion.
+    The parent's becomes `parents_counter`, but at least one higher; KEEP_COUNTER leaves it."""
     numbers = _numbers.pack(raw_owner, version, counter, parents_counter)
     return CREATE + string(path) + buffer(data) + buffer(acl) + numbers
 
 
 def set_data(path: str, data: bytes | None, version: int) -> bytes:
-    """Give a node data and a version, or its next version if that is higher."""
+    """Encode a restore's step that sets a node's data and version; the version always advances."""
     return SET_DATA + string(path) + buffer(data) + INT.pack(version)
 
 
 def set_counter(path: str, counter: int) -> bytes:
-    """Bring a node's counter of creates forward."""
+    """Encode a restore's step that advances a node's stored cversion to `counter`."""
     return SET_COUNTER + string(path) + INT.pack(counter)
 
 
 def set_acl(path: str, acl: bytes | None, aversion: int) -> bytes:
-    """Give a node an ACL and its version, as `set_data` does. The only part of its request."""
+    """Encode a restore's step that sets an ACL and aversion; it must be alone in its request."""
     return SET_ACL + string(path) + buffer(acl) + INT.pack(aversion)
 
 
 def shortened(part: bytes) -> list[bytes]:
-    """Parts that do the same, each of which fits into a request if a client could write the data.
-    SET_FULL is the last part of its request."""
+    """Convert a restore's create or setData that is too large for a request into smaller steps. The
+    step that carries the data must be the last of its request."""
     reader = Reader(part, 1)
     path = reader.string() or ""
     if part[:1] not in (CREATE, SET_DATA) or not (data := reader.buffer()):
@@ -116,12 +114,12 @@ def is_ahead(number: int, other: int) -> bool:
 
 
 def later(wanted: int, present: int) -> int:
-    """The wanted version if it is ahead of the present one, otherwise the next version."""
+    """Return the version `wanted` if it is ahead of `present`, otherwise the next version."""
     return wanted if is_ahead(wanted, present) else next_version(present)
 
 
 def path_of(part: bytes) -> str:
-    """Return the path that a part changes."""
+    """Return the path that an encoded step of a restore changes."""
     return Reader(part, 1).string() or ""
 
 
@@ -131,10 +129,8 @@ def path_of(part: bytes) -> str:
 def prepare(
     state: TreeState, body: bytes, context: RequestContext, effects: list[Effect]
 ) -> tuple[int, list[bytes]]:
-    """Make the changes; the type of the transaction, and its record in pieces.
-
-    Raises Malformed and ClientRefusal, and may have changed the state then: the caller undoes it.
-    """
+    """Apply a restore's request to the tree; return the transaction's type and its record in
+    pieces. After Malformed or ClientRefusal, the caller must roll back."""
     reader = Reader(body)
     if body[:1] == SET_ACL:
         return Op.SET_ACL, [_set_acl(state, reader, context, effects)]
@@ -164,7 +160,7 @@ def prepare(
 def _set_acl(
     state: TreeState, reader: Reader, context: RequestContext, effects: list[Effect]
 ) -> bytes:
-    """Apply a SET_ACL part and return the record of its transaction."""
+    """Apply a restore's step that sets an ACL, and return the record of the setACL transaction."""
     reader.raw(1)
     path, acl, aversion = reader.string(), reader.buffer(), reader.int_()
     if path is None or path == CONFIG or reader.remaining():
@@ -183,7 +179,7 @@ def _is_ephemeral(state: TreeState, path: str) -> bool:
 
 
 class _Rewrite:
-    """Applies the parts of one request and collects the operations of its multi."""
+    """Applies the steps of one restore request, and collects the operations of its multi."""
 
     def __init__(self, state: TreeState, context: RequestContext, effects: list[Effect]) -> None:
         self.state = state
@@ -193,7 +189,7 @@ class _Rewrite:
         self._parents: dict[str, None] = {}
         """The parents below which a node was created."""
         self._deleted: dict[str, int] = {}
-        """The last versions of deleted nodes. A client may have written one since the plan."""
+        """The versions of the nodes deleted so far; a recreated node must get a later version."""
 
     def create(self, path: str, reader: Reader) -> None:
         data, acl = reader.buffer(), reader.buffer()
@@ -278,7 +274,7 @@ class _Rewrite:
         return 0 if node is None else int(_fields(node.stat)[0])
 
     def pass_through(self, path: str, counter: int) -> None:
-        """Create and delete a child of a node, whose counter becomes at least this."""
+        """Advance a node's pzxid, and its cversion to `counter`, by way of a temporary child."""
         child = f"{path.rstrip(ROOT)}/{PASSING}"
         while self.state.get(child) is not None:
             child += "-"
@@ -286,7 +282,7 @@ class _Rewrite:
             self.delete(child)
 
     def settle(self) -> None:
-        """Bring pzxid forward where creates have not."""
+        """Advance the pzxid of each parent that got a child, if the create has not done so."""
         for path in self._parents:
             node = self.state.get(path)
             if node is not None and _fields(node.stat)[2] < self.context.zxid:

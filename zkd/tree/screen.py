@@ -1,8 +1,7 @@
 """The ACL check before a write is forwarded to the leader (`enableEagerACLCheck`).
 
-Refuses only what the leader would refuse too: for the node's ACL as it is here, and for an ACL that
-nobody could set. Everything else about a request is the leader's to say, and where this server is
-behind it, the ACL may have changed meanwhile.
+It refuses only a write that the local copy of the node's ACL forbids, or that sets an invalid ACL.
+The leader decides everything else. The local copy may be behind the leader's.
 
 Source: `ZooKeeperServer.java` (`authWriteRequest`).
 """
@@ -46,9 +45,8 @@ def refusal(
     registry: AclRegistry,
     limits: acls.AclLimits = acls.NO_LIMITS,
 ) -> int:
-    """Return the error code with which a write can be refused here, or 0 to forward it. `body` is
-    the frame behind the RequestHeader. An ACL beyond `limits` is not examined: the leader's limits
-    decide."""
+    """Check a write's ACLs locally: return NOAUTH or INVALIDACL, or 0 to forward it to the leader.
+    `body` follows the RequestHeader. An ACL beyond `limits` is left to the leader."""
     perm = SCREENED.get(op)
     if perm is None:
         return 0

@@ -7,32 +7,28 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class TreeSettings:
-    """Settings of validation and of the tree; the same on every member of an ensemble.
-
-    Each is one of Apache ZooKeeper's properties, with its default.
-    """
+    """Apache ZooKeeper's properties for validating writes; equal on all members of an ensemble."""
 
     digest_enabled: bool = True
     """`zookeeper.digest.enabled`: keep the tree's digest and append it to transactions."""
 
     extended_types_enabled: bool = False
-    """`zookeeper.extendedTypesEnabled`: TTL nodes."""
+    """`zookeeper.extendedTypesEnabled`: whether clients may create TTL nodes."""
 
     emulate_353: bool = False
-    """`zookeeper.emulate353TTLNodes`: owners as 3.5.3 wrote them, only with extended types."""
+    """`zookeeper.emulate353TTLNodes`: with extended types, read TTL nodes as 3.5.3 wrote them."""
 
     enforce_quota: bool = False
-    """`zookeeper.enforceQuota`: hard limits refuse."""
+    """`zookeeper.enforceQuota`: whether a write that exceeds a hard quota is refused."""
 
     skip_acl: bool = False
     """`zookeeper.skipACL`: no permission is checked."""
 
     close_session_txn: bool = True
-    """`zookeeper.closeSessionTxn.enabled`: closeSession carries the paths it deletes."""
+    """`zookeeper.closeSessionTxn.enabled`: whether closeSession lists the deleted ephemerals."""
 
     reconfig_enabled: bool = False
-    """`reconfigEnabled`."""
 
     txn_max_bytes: int = 2 * 0xFFFFF
-    """Longest transaction that every reader of the wire and of a log takes:
-    `jute.maxbuffer` + `zookeeper.jute.maxbuffer.extrasize`."""
+    """The maximum bytes of a transaction: `jute.maxbuffer` +
+    `zookeeper.jute.maxbuffer.extrasize`."""

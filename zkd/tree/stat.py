@@ -1,8 +1,7 @@
-"""Raw stats: 68 bytes as the server keeps them, and what a client sees of them.
+"""A znode's stat as the server stores it (a "raw" stat, 68 bytes), and as a client sees it.
 
-A raw stat differs from the client's in two fields: `cversion` counts creates only, and
-`ephemeralOwner` holds the marks of containers and TTL nodes.
-Source: `DataNode.copyStat` of Apache ZooKeeper.
+In a raw stat, `cversion` counts only creates, and `ephemeralOwner` also marks containers and TTL
+nodes. Source: `DataNode.copyStat` of Apache ZooKeeper.
 """
 
 from __future__ import annotations
@@ -27,36 +26,31 @@ OWNER: Final = 44
 DATA_LENGTH: Final = 52
 NUM_CHILDREN: Final = 56
 PZXID: Final = 60
-"""The offsets of the fields in a raw stat."""
+"""The byte offset of pzxid in a stored stat."""
 
 
 def owner(stat: bytes) -> int:
-    """The raw ephemeralOwner."""
+    """Return the stored ephemeralOwner, which also marks containers and TTL nodes."""
     return read_i64_be(stat, OWNER)
 
 
 def num_children(stat: bytes) -> int:
-    """The number of children."""
     return read_i32_be(stat, NUM_CHILDREN)
 
 
 def data_length(stat: bytes) -> int:
-    """The length of the data, 0 for none."""
     return read_i32_be(stat, DATA_LENGTH)
 
 
 def next_version(version: int) -> int:
-    """The version of data or ACL after one more change.
-
-    It wraps as Java's int does, but never becomes -1: a client that expects -1 expects any version.
-    """
+    """Return `version` + 1, wrapping like Java's int and skipping -1, which means "any version"."""
     if version == 0x7FFFFFFF:
         return -0x80000000
     return version + 1 if version != -2 else 0
 
 
 def of_new(zxid: int, time_ms: int, raw_owner: int, size: int) -> bytes:
-    """The raw stat of a node that has just been created, with this many bytes of data."""
+    """Return the stored stat of a new node with `size` bytes of data."""
     out = BytesWriter()
     write_i64_be(out, zxid)
     write_i64_be(out, zxid)
@@ -72,7 +66,7 @@ def of_new(zxid: int, time_ms: int, raw_owner: int, size: int) -> bytes:
 
 
 def with_data(old: bytes, zxid: int, time_ms: int, version: int, size: int) -> bytes:
-    """The raw stat after a setData."""
+    """Return the stored stat `old` as a setData of `size` bytes changes it."""
     out = BytesWriter()
     write_i64_be(out, read_i64_be(old, CZXID))
     write_i64_be(out, zxid)
@@ -88,12 +82,12 @@ def with_data(old: bytes, zxid: int, time_ms: int, version: int, size: int) -> b
 
 
 def with_data_length(old: bytes, size: int) -> bytes:
-    """Return the raw stat with another dataLength; its versions and times stay."""
+    """Return the stored stat with another dataLength; its versions and times stay."""
     return old[:DATA_LENGTH] + int_(size) + old[NUM_CHILDREN:]
 
 
 def with_children(old: bytes, cversion: int, children: int, pzxid: int) -> bytes:
-    """The raw stat of a parent after a child has come or gone."""
+    """Return a parent's stored stat after the creation or deletion of a child."""
     out = BytesWriter()
     write_i64_be(out, read_i64_be(old, CZXID))
     write_i64_be(out, read_i64_be(old, MZXID))
@@ -110,7 +104,7 @@ def with_children(old: bytes, cversion: int, children: int, pzxid: int) -> bytes
 
 
 def client_stat(stat: bytes, settings: TreeSettings) -> bytes:
-    """The `Stat` that a client gets for the raw `stat`."""
+    """Convert a stored stat to the encoded `Stat` that a client gets."""
     creates = read_i32_be(stat, CVERSION)
     children = read_i32_be(stat, NUM_CHILDREN)
     raw_owner = read_i64_be(stat, OWNER)

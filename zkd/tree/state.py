@@ -1,15 +1,12 @@
 """The tree after the last transaction, and the changes that transactions make to it.
 
 The same methods of `TreeState` change the tree when a request is prepared (operations.py) and when
-a committed transaction is replayed (`replay`), so both give the same effects, digests and counts.
+a transaction is replayed (`replay`), so both give the same effects, digests and counts. Replay
+validates nothing. After a fuzzy snapshot, a create may find its znode and a delete may find
+children; the tree is correct again after the last transaction that the snapshot includes.
 
-Replay checks nothing: the transaction was validated where it was prepared. A snapshot that was
-taken while its server worked may hold more than its name says, so a create may find its znode and
-a delete may find children. The tree is right again after the last transaction that it held.
-
-Source: `DataTree.java` of Apache ZooKeeper 3.9.5; docs/development/storage-formats.md 3. One thing
-differs: the counter of creates is compared as a 32-bit serial number, so that it continues after
-2147483647. In Apache ZooKeeper it stops there, and names are used again.
+Source: `DataTree.java` of Apache ZooKeeper 3.9.5; docs/development/storage-formats.md 3. Unlike
+there, cversion is compared as a 32-bit serial number, so it does not stop at 2147483647.
 """
 
 from __future__ import annotations
@@ -59,7 +56,7 @@ class Applied:
     )  # fmt: skip
 
     def __init__(self, body: bytes) -> None:
-        """Read the header. Raises Malformed."""
+        """Parse the header of the encoded transaction `body`. Raises Malformed."""
         if len(body) < HEADER_BYTES:
             raise Malformed(f"a transaction of {len(body)} bytes has no header")
         self.session: int = read_i64_be(body, 0)
@@ -70,32 +67,31 @@ class Applied:
         self.err = 0
         self.effects: list[Effect] = []
         self.results: list[int] | None = None
-        """The results of a multi, as RESULTS in zkd/base/bus/txns.py; otherwise None."""
+        """For a multi, each operation's result type, or error code if it failed; otherwise None."""
         self.digest: int | None = None
         """The tree digest in the transaction; None if it has none."""
 
 
 class TreeState:
-    """The nodes, sessions and quotas of one server after the transaction `zxid`. A `Preparer` or
-    `apply` changes them. Not for use by several threads."""
+    """A server's nodes, sessions and quotas after the transaction `zxid`. Not thread-safe."""
 
     def __init__(self, base: Base, *, cache_bytes: int, settings: TreeSettings) -> None:
-        """`cache_bytes` bounds the clean nodes; pinned ones come on top (`pinned_bytes`)."""
+        """`cache_bytes` limits the cache; changes that are not in the tree file come on top."""
         self.settings = settings
         self.nodes = NodeStore(base, cache_bytes, settings)
         self.zxid = base.zxid
         self.digest = base.digest
         """The tree's digest, an unsigned 64-bit number."""
         self.digest_known = settings.digest_enabled and base.digest != 0
-        """False if the base does not know its digest; `digest` then means nothing."""
+        """Whether `digest` is valid: digests are enabled, and the tree file has recorded one."""
         self.digest_mismatches = 0
         self.node_count = base.node_count
         self.data_bytes = base.data_bytes
         self.ephemerals_created = self.ephemerals_deleted = 0
-        """These and the TTL counters count only the changes made through this object."""
+        """The numbers of ephemerals created and deleted since this object was created."""
         self.ttl_created = self.ttl_deleted = 0
         self.sessions: dict[int, int] = dict(base.sessions())
-        """Timeouts in ms, by session id."""
+        """The timeout of each session in ms, by session ID."""
         self.lost_sessions: set[int] = set()
         """Sessions that have ended, but may still own ephemerals that could not be read."""
         self.quotas = Quotas(self.nodes, self.set_stat)
@@ -110,7 +106,7 @@ class TreeState:
         return self.nodes.get(path)
 
     def specials(self) -> list[tuple[str, int]]:
-        """Return the path and the raw owner of each container and TTL node."""
+        """Return the path and the stored ephemeralOwner of each container and TTL node."""
         return self.nodes.specials()
 
     # ---- transactions
@@ -120,11 +116,8 @@ class TreeState:
         return self.process(body).effects
 
     def process(self, body: bytes) -> Applied:
-        """Apply a committed transaction and return its outcome. Raises Malformed.
-
-        It is harmless to replay a transaction that the tree already holds. If the digest in the
-        transaction differs from the tree's, the mismatch is only counted.
-        """
+        """Apply a committed transaction and return its outcome. Raises Malformed. Replaying one
+        that the tree already holds is harmless. A digest mismatch is only counted."""
         applied = replay(self, body)
         if applied.zxid > self.zxid:
             self.reached(applied.zxid)
@@ -139,8 +132,7 @@ class TreeState:
         self.nodes.reached(zxid)
 
     def begin(self) -> None:
-        """Begin changes that `rollback` can undo. The caller must end them with `commit` or
-        `rollback`."""
+        """Begin a group of changes, which the caller must end with `commit` or `rollback`."""
         self.nodes.begin()
         self._saved_totals = self._totals()
 
@@ -192,10 +184,8 @@ class TreeState:
         time_ms: int,
         effects: list[Effect],
     ) -> None:
-        """Add a node that is absent, below `parent`, whose counter of creates becomes `cversion`.
-
-        The parent's counter and pzxid move together, and only forward.
-        """
+        """Create a node below `parent`. If `cversion` is ahead of the parent's stored cversion, it
+        replaces that, and the parent's pzxid advances."""
         node = self.nodes.vacant(path)
         self.nodes.save(path, node)
         self.nodes.save(parent_path, parent)
@@ -307,7 +297,7 @@ class TreeState:
         zxid: int,
         effects: list[Effect],
     ) -> None:
-        """Remove a node that exists. If it has children, `create` and `keep_children` follow."""
+        """Delete an existing node and append the effects. Only in a replay may it have children."""
         prefix = self._delete(path, node, parent_path, parent, zxid, effects)
         if prefix is not None:
             self.quotas.publish(prefix, zxid, effects)
@@ -321,8 +311,7 @@ class TreeState:
         zxid: int,
         effects: list[Effect],
     ) -> str | None:
-        """Remove a node, but leave the quota's stats node alone. Return the subtree whose usage the
-        caller must publish, or None."""
+        """Delete a node; return the subtree whose zookeeper_stats needs an update, or None."""
         self.nodes.save(path, node)
         self.nodes.save(parent_path, parent)
         old = node.stat
@@ -360,15 +349,14 @@ class TreeState:
         return None
 
     def raise_pzxid(self, path: str, node: PNode, zxid: int, effects: list[Effect]) -> None:
-        """Advance a parent's pzxid. This is all that a replayed delete does if it removes
-        nothing."""
+        """Advance a parent's pzxid to `zxid`, for a replayed delete that removes nothing."""
         if zxid > read_i64_be(node.stat, PZXID):
             stat = node.stat[:PZXID] + long(zxid)
             self.set_stat(path, node, stat, zxid)
             effects.append((fx.STAT, path, stat))
 
     def keep_children(self, path: str, children: int, zxid: int, effects: list[Effect]) -> None:
-        """Give a node the number of children of the node that a replayed create has replaced."""
+        """Restore numChildren of a node that a create replayed on a fuzzy snapshot replaced."""
         node = self.nodes.in_table(path)
         node.born = 0  # base may have these children
         node.top = None
@@ -377,12 +365,11 @@ class TreeState:
         effects.append((fx.STAT, path, stat))
 
     def create_session(self, session: int, timeout_ms: int, effects: list[Effect]) -> None:
-        """Add a session."""
         self.sessions[session] = timeout_ms
         effects.append((fx.SESSION, session, timeout_ms))
 
     def ephemerals(self, session: int) -> set[str]:
-        """The paths of a session's ephemerals, also if its ID looks like a TTL (ephemeral.py)."""
+        """Return the paths of a session's ephemerals, even if its ID looks like an encoded TTL."""
         if session < 0 and kind(session, self.settings) == TTL and session in self.sessions:
             return {path for path, raw in self.specials() if raw == session}
         return self.nodes.ephemerals(session)
@@ -392,9 +379,8 @@ class TreeState:
     ) -> None:
         """Remove a session and its ephemerals: first `paths`, in that order, then all others.
 
-        A path that is gone still moves its parent's pzxid, and so does one that has children in a
-        fuzzy snapshot, which stays. QUOTA comes last, once a subtree. An ephemeral that cannot be
-        read, or whose parent cannot, stays until the session is closed again (`closable_sessions`).
+        A path that is missing, or has children in a fuzzy snapshot, only advances its parent's
+        pzxid. An ephemeral that cannot be read stays until the session is closed again.
         """
         self.lost_sessions.discard(session)
         usage: dict[str, None] = {}
@@ -421,8 +407,7 @@ class TreeState:
             self.quotas.publish(prefix, zxid, effects)
 
     def closable_sessions(self) -> list[int]:
-        """Return the lost sessions that have an ephemeral that can be deleted now. Lost sessions
-        without ephemerals are forgotten."""
+        """Return the ended sessions that left an unreadable ephemeral which can be deleted now."""
         closable: list[int] = []
         for session in sorted(self.lost_sessions):
             paths = self.ephemerals(session)
@@ -433,7 +418,7 @@ class TreeState:
         return closable
 
     def _is_deletable(self, path: str) -> bool:
-        """Whether `close_session` would delete a node."""
+        """Return whether a node and its parent are readable, and the node has no children."""
         try:
             parent, node = self.get(path[: path.rfind("/")] or ROOT), self.get(path)
         except ClientRefusal:
@@ -445,7 +430,7 @@ class TreeState:
 
 
 def replay(state: TreeState, body: bytes) -> Applied:
-    """Apply one transaction. Raises Malformed, and then has changed nothing."""
+    """Apply an encoded transaction to the tree. Raises Malformed, with the tree unchanged."""
     txn = Applied(body)
     op = txn.type
     reader = Reader(body, HEADER_BYTES)
@@ -475,7 +460,7 @@ def replay(state: TreeState, body: bytes) -> Applied:
 
 
 def _replay_operation(state: TreeState, op: int, reader: Reader, txn: Applied) -> int:
-    """Apply an operation that may be a part of a multi; returns the type of its result."""
+    """Apply a create, delete, setData or check; return its result type for a multi's reply."""
     if op == Op.SET_DATA:
         _replay_set_data(state, reader, txn)
         return op
@@ -493,8 +478,7 @@ def _replay_operation(state: TreeState, op: int, reader: Reader, txn: Applied) -
 
 
 def _replay_multi(state: TreeState, reader: Reader, txn: Applied) -> list[int]:
-    """Apply the operations of a multi and return their results. If one is an error, none is
-    applied."""
+    """Apply a multi's operations, or none if one is an error, and return their results."""
     ops: list[int] = []
     parts: list[Reader] = []
     failed = -1

@@ -1,10 +1,8 @@
 """Each tenant's usage in znodes and bytes, and the writes that its limits refuse.
 
-    usage of a subtree = its count at one moment + the changes since that moment
-
-The changes are added at each write and undone with a multi that fails. The count may take seconds
-and is made elsewhere (`SubtreeCount`); until it is there, the tenant's usage is unknown and not
-limited. Nothing of this is stored or sent, so transactions and digests do not depend on it.
+A subtree's usage is one full count (`SubtreeCount`) plus the changes since. The count may take
+seconds; until it ends, the usage is not limited. Usage is neither stored nor sent, so transactions
+and digests do not depend on it.
 """
 
 from __future__ import annotations
@@ -18,8 +16,7 @@ from zkd.tree.tenants import Tenant, TenantIdentities
 
 
 class TenantRefusal(NamedTuple):
-    """A write that a tenant's key has refused. `setting`: znodes, bytes, metadata or paths.
-    `code`: the error for the client."""
+    """Why a write was refused: the tenant, its violated setting, and the client's error code."""
 
     tenant: Tenant
     setting: str
@@ -27,7 +24,7 @@ class TenantRefusal(NamedTuple):
 
 
 class TenantUsage:
-    """The usage of the tenants of one tree, which calls `charge` at every change."""
+    """Tracks each tenant's znodes and bytes, and checks writes against the tenants' limits."""
 
     def __init__(self, nodes: NodeStore) -> None:
         self._nodes = nodes
@@ -37,10 +34,10 @@ class TenantUsage:
         self._counts: dict[str, SubtreeCount] = {}
         self._changes: dict[str, tuple[int, int]] = {}
         self._identities: TenantIdentities | None = None
-        """None if no tenant confines its clients."""
+        """Finds a client's tenant; None if no tenant restricts its clients to its own subtrees."""
 
     def configure(self, tenants: tuple[Tenant, ...]) -> list[SubtreeCount]:
-        """Replace the tenants. Return a count for each new subtree, which the caller must run."""
+        """Replace the tenants. Return a job that counts each new subtree; the caller runs them."""
         self.owners.clear()
         self.owners.update({path: tenant for tenant in tenants for path in tenant.paths})
         self._lengths = sorted({len(path) for path in self.owners})
@@ -57,7 +54,7 @@ class TenantUsage:
         return list(new.values())
 
     def _subtree_of(self, path: str) -> str:
-        """The tenant's subtree that holds the path; "" if there is none."""
+        """Return the root of the tenant's subtree that contains `path`; "" if no subtree does."""
         size = len(path)
         for length in self._lengths:
             if length > size:
@@ -69,7 +66,7 @@ class TenantUsage:
         return ""
 
     def charge(self, path: str, znodes: int, size: int) -> None:
-        """Add `znodes` and `size` bytes to the usage at `path`. Both may be negative."""
+        """Add `znodes` and `size` bytes, possibly negative, to the tenant that owns `path`."""
         subtree = self._subtree_of(path)
         if subtree:
             self._nodes.save_entry(self._changes, subtree)
@@ -77,7 +74,7 @@ class TenantUsage:
             self._changes[subtree] = (old_znodes + znodes, old_size + size)
 
     def usage(self, tenant: Tenant) -> tuple[int, int] | None:
-        """Znodes and bytes in the tenant's subtrees; None while one of them is being counted."""
+        """Return a tenant's numbers of znodes and bytes; None while they are being counted."""
         znodes = size = 0
         for path in tenant.paths:
             counted = self._counts[path].result
@@ -97,9 +94,8 @@ class TenantUsage:
         metadata: int,
         identities: tuple[tuple[str, str], ...],
     ) -> TenantRefusal | None:
-        """Return why a client may not add `znodes` znodes and `size` bytes of data at `path`, or
-        None if it may. `metadata` is the length of the new path or ACL, whichever is longer; 0 if
-        neither grows."""
+        """Return which tenant's limit forbids adding `znodes` znodes and `size` bytes at `path`, or
+        None. `metadata` is the length of the new path or ACL, whichever is longer, or 0."""
         if znodes <= 0 and size <= 0 and not metadata:
             return None
         owner = self.owners.get(self._subtree_of(path))

@@ -11,7 +11,7 @@ IP: Final = "ip"
 DIGEST: Final = "digest"
 NO_LIMIT: Final = 0
 METADATA_BYTES: Final = 4096
-"""The default of `tenant.NAME.metadata` for a tenant whose znodes or bytes are limited."""
+"""The default limit in bytes for a znode's path and ACL, if its tenant limits znodes or bytes."""
 _REMEMBERED: Final = 4096
 
 
@@ -46,16 +46,16 @@ class Tenant:
 
 
 def is_unproved(scheme: str, id_: str) -> bool:
-    """Whether any client can take on this identity of a tenant: a digest user without a hash."""
+    """Return whether any client can claim this identity: a digest user name without a hash."""
     return scheme == DIGEST and ":" not in id_
 
 
 class TenantIdentities:
     """Finds the tenant of a client by its identities.
 
-    A login counts before an address, an earlier login before a later one, and a smaller network
-    before a larger one. `digest:alice` without a hash stands for that name with any password. Such
-    a name is only a claim: it adds the limits of its tenant, and never replaces other limits.
+    A login takes precedence over an address, an earlier login over a later one, and a smaller
+    network over a larger one. `digest:alice` without a hash matches any password, so it only adds
+    its tenant's limits, and never replaces other limits.
     """
 
     def __init__(self, tenants: Iterable[Tenant]) -> None:
@@ -74,7 +74,7 @@ class TenantIdentities:
         self._networks.sort(key=lambda entry: -entry[0].prefixlen)
 
     def tenant_of(self, identities: Iterable[tuple[str, str]]) -> Tenant | None:
-        """The tenant that one of these identities (scheme, id) proves, or None."""
+        """Return the tenant of a client with these authenticated (scheme, ID) pairs, or None."""
         by_address: Tenant | None = None
         for scheme, id_ in identities:
             if scheme == IP:
@@ -86,8 +86,7 @@ class TenantIdentities:
         return by_address
 
     def claimed_by(self, identities: Iterable[tuple[str, str]]) -> list[Tenant]:
-        """Return the tenants that these identities name without a proof, the lowest request rate
-        first."""
+        """Return the tenants that match by digest user name alone, lowest request limit first."""
         if not self._names:
             return []
         names = (id_.partition(":")[0] for scheme, id_ in identities if scheme == DIGEST)

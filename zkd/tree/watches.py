@@ -1,14 +1,9 @@
-"""Watches of the connections of one server.
+"""The watches of one server's client connections.
 
-Two tables, as in Apache ZooKeeper: *data* (getData, exists, addWatch) and *child* (getChildren,
-addWatch persistent). A connection has at most one watch per table, path and mode; standard ones are
-used up when they fire. Watchers are opaque hashable objects, here called connections.
-
-    data[path], child[path]    a connection (one standard watch, by far the most frequent), or
-    _Watchers _held[connection]          the paths it watches, per table
-
-A path that one connection watches alone costs no container of its own. Nothing happens for an
-effect whose paths nobody watches but one or two look-ups.
+As in Apache ZooKeeper, there are two tables: data (getData, exists, addWatch) and child
+(getChildren, persistent addWatch). A connection, any hashable object, has at most one watch per
+table, path and mode. To save memory, a path with a single one-time watch maps directly to its
+connection; any other path maps to `_Watchers`.
 
 Source: `WatchManager.java`, `WatchStats.java`, `PathParentIterator.java`, `DataTree.java` of Apache
 ZooKeeper 3.9.5; docs/development/client-protocol.md 12.
@@ -34,7 +29,7 @@ DATA: Final = 1
 CHILD: Final = 2
 PERSISTENT: Final = 3
 RECURSIVE: Final = 4
-"""Kinds of watches to add."""
+"""The kind of a persistent recursive watch, for `WatchManager.add`."""
 
 NODE_CREATED: Final = 1
 NODE_DELETED: Final = 2
@@ -42,9 +37,9 @@ NODE_DATA_CHANGED: Final = 3
 NODE_CHILDREN_CHANGED: Final = 4
 
 CROWD: Final = 8
-"""A path with this watchers watchers in one table is always a candidate for `busiest`."""
+"""The number of watchers from which a path is always considered for the most watched paths."""
 LOOKED_AT: Final = 5000
-"""The number of other paths of each table that `busiest` examines."""
+"""The maximum paths that the search for the most watched paths samples from each watch table."""
 
 _STANDARD: Final = 1
 _PERSISTENT: Final = 2
@@ -52,19 +47,19 @@ _RECURSIVE: Final = 4
 _ALL: Final = 7
 
 Event = tuple[int, str, str, list[C]]
-"""(type, path, path of the node that a watcher must be allowed to read, watchers)"""
+"""A watch event: (type, path, the path whose ACL must permit reading, connections to notify)."""
 
 
 class NoRoom(Exception):
-    """A watch of a setWatches can be neither set nor fired."""
+    """A limit prevents setWatches from restoring a watch that cannot be fired instead."""
 
 
 class AtLimit(NoRoom):
-    """NoRoom because of a limit of the `WatchManager` itself."""
+    """The limit of watches per connection or per path keeps setWatches from restoring a watch."""
 
 
 class _Watchers(Generic[C]):
-    """The watchers of a path, each with its modes; `path` is the one copy that all share."""
+    """The connections that watch one path, with their watch modes. All share the string `path`."""
 
     __slots__ = ("modes", "path")
 
@@ -74,7 +69,7 @@ class _Watchers(Generic[C]):
 
 
 class _WatchedPaths:
-    """The paths that one connection watches in each table."""
+    """The paths on which one connection has data watches and child watches."""
 
     __slots__ = ("child", "data")
 
@@ -84,18 +79,18 @@ class _WatchedPaths:
 
 
 class WatchManager(Generic[C]):
-    """The watches of watchers connections, by path. A limit of 0 means no limit."""
+    """The data and child watches of client connections, by path. A limit of 0 means no limit."""
 
     def __init__(self, *, connection_limit: int = 0, path_limit: int = 0) -> None:
         self.connection_limit = connection_limit
-        """The maximum number of watches of one connection, over both tables."""
+        """The maximum number of data and child watches of one connection."""
         self.path_limit = path_limit
-        """The maximum number of connections that watch one path, in each table."""
+        """The maximum number of connections with a data watch, or a child watch, on one path."""
         self.count = 0
-        """Watches in both tables; a connection counts once per path and table."""
+        """The number of data and child watches; a persistent watch counts as one of each."""
         self.refused = 0
         self.counted: Callable[[C, str, int], None] | None = None
-        """Called with connection, path and 1 or -1 for each change of `count`."""
+        """Called with (connection, path, 1 or -1) whenever a watch is added or removed."""
         self._data: dict[str, C | _Watchers[C]] = {}
         self._child: dict[str, C | _Watchers[C]] = {}
         self._held: dict[C, _WatchedPaths] = {}
@@ -103,12 +98,12 @@ class WatchManager(Generic[C]):
         """The number of recursive watches, by the length of their paths."""
         self._data_count = 0
         self._crowded: set[str] = set()
-        """Paths that have, or had, CROWD watchers in one table."""
+        """The paths that have or had many (CROWD) watchers, as candidates for the most watched."""
 
     # ---- setting and removing
 
     def add(self, conn: C, path: str, kind: int) -> None:
-        """Set a watch of a kind. Raises ClientRefusal(QUOTA_EXCEEDED) beyond a limit."""
+        """Add a watch. Raises ClientRefusal(QUOTA_EXCEEDED) if that would exceed a limit."""
         if self.connection_limit or self.path_limit:
             self._check_limits(conn, path, kind)
         held = self._held.get(conn)
@@ -182,14 +177,14 @@ class WatchManager(Generic[C]):
             self._refuse()
 
     def missing(self, conn: C, path: str, kind: int) -> int:
-        """Return by how much this watch would increase `count`: 0, 1 or 2."""
+        """Return how many entries adding this watch would create: 0, 1, or 2 (data and child)."""
         held = self._held.get(conn)
         data = kind != CHILD and (held is None or path not in held.data)
         child = kind in (CHILD, PERSISTENT) and (held is None or path not in held.child)
         return int(data) + int(child)
 
     def paths_of(self, conn: C) -> list[str]:
-        """The paths that a connection watches, once for each table."""
+        """Return the paths of a connection's data watches, followed by its child watches."""
         held = self._held.get(conn)
         return [] if held is None else [*held.data, *held.child]
 
@@ -198,10 +193,7 @@ class WatchManager(Generic[C]):
         raise ClientRefusal(Err.QUOTA_EXCEEDED)
 
     def check(self, conn: C, path: str, type_code: int) -> bool:
-        """Has the connection a watch of this `WatcherType` there?
-
-        Raises ClientRefusal(MARSHALLING_ERROR) for an unknown type.
-        """
+        """Answer checkWatches. Raises ClientRefusal if `type_code` is not a `WatcherType`."""
         data = self._modes(self._data, conn, path)
         child = self._modes(self._child, conn, path)
         if type_code == WatcherType.CHILDREN:
@@ -225,10 +217,7 @@ class WatchManager(Generic[C]):
         return _STANDARD if entry == conn else 0
 
     def remove(self, conn: C, path: str, type_code: int) -> bool:
-        """Remove the connection's watch of this `WatcherType`; False if it has none.
-
-        Raises ClientRefusal(MARSHALLING_ERROR) for an unknown type.
-        """
+        """Remove a watch; return False if absent. Raises ClientRefusal for an unknown type."""
         if not self.check(conn, path, type_code):
             return False
         if type_code in (WatcherType.CHILDREN, WatcherType.ANY, WatcherType.PERSISTENT):
@@ -238,7 +227,7 @@ class WatchManager(Generic[C]):
         return True
 
     def _remove(self, table: dict[str, C | _Watchers[C]], conn: C, path: str, modes: int) -> None:
-        """Take `modes` from the connection's watch, and the watch away if none is left."""
+        """Clear the bits `modes` of a connection's watch; remove the watch if no mode is left."""
         before = self._modes(table, conn, path)
         if not before & modes:
             return
@@ -294,10 +283,10 @@ class WatchManager(Generic[C]):
     # ---- firing
 
     def triggered(self, effect: Effect) -> Sequence[Event[C]]:
-        """The events that an effect fires, in order; standard watches are used up.
+        """Return the watch events that an effect fires, and remove the fired one-time watches.
 
-        Data table of the node, child table of the node, child table of the parent. A deletion that
-        a connection hears of from the data table is not sent again for the child table.
+        The order is: the node's data watches, its child watches, the parent's child watches. A
+        connection with both kinds of watch on a deleted node is notified once.
         """
         if not self.count:
             return ()
@@ -324,8 +313,7 @@ class WatchManager(Generic[C]):
         return events
 
     def _fire_data(self, path: str) -> list[C]:
-        """Fire a path's data watches and the recursive watches above it. Return each watcher
-        once."""
+        """Fire a path's data watches and recursive watches above it; return each watcher once."""
         watchers = self._fire(self._data, path) if path in self._data else []
         if not self._recursive:
             return watchers
@@ -339,7 +327,7 @@ class WatchManager(Generic[C]):
         return list(unique)
 
     def _fire(self, table: dict[str, C | _Watchers[C]], path: str) -> list[C]:
-        """Return all watchers of a path that is in the table, and remove their standard watches."""
+        """Return all watchers of a path that is in `table`, and remove their one-time watches."""
         entry = table[path]
         if not isinstance(entry, _Watchers):
             del table[path]
@@ -371,14 +359,11 @@ class WatchManager(Generic[C]):
         lookup: Callable[[str], bytes | None],
         fits: Callable[[str, int], bool] | None = None,
     ) -> list[tuple[int, str]]:
-        """Set watches again after a reconnect; events (type, path) for what happened meanwhile.
+        """Handle setWatches: restore a client's watches, and return the missed events (type, path).
 
-        `lookup` gives a node's raw stat. Changes made while the client was away and watched
-        persistently are left out.
-
-        A watch needs room within this manager's limits, and by `fits`, which gets its path and its
-        kind. A one-time watch on an existing node fires if there is none, so that its client reads
-        the node again. The other watches have no such event: they are set first, and raise NoRoom.
+        `lookup` returns a node's stat. Persistent watches get no missed events. If a limit or
+        `fits(path, kind)` refuses a one-time watch on an existing node, the watch fires, so that
+        its client reads again. Other watches are set first, and raise NoRoom if refused.
         """
         events: list[tuple[int, str]] = []
         last: list[tuple[str, int]] = []
@@ -428,7 +413,7 @@ class WatchManager(Generic[C]):
     def _restore(
         self, conn: C, path: str, kind: int, fits: Callable[[str, int], bool] | None
     ) -> None:
-        """Set one watch of a setWatches. `fits` is asked last, because it counts what it allows."""
+        """Set one watch of a setWatches, or raise NoRoom. `fits` is last, as it reserves room."""
         try:
             self._check_limits(conn, path, kind)
         except ClientRefusal:
@@ -440,13 +425,12 @@ class WatchManager(Generic[C]):
     # ---- statistics (Apache ZooKeeper's four-letter words show only the data table)
 
     def summary(self) -> tuple[int, int, int]:
-        """Return the numbers of connections, paths and watches in the data table, for `wchs`."""
+        """Return the numbers of connections, paths and watches for `wchs`: data watches only."""
         connections = sum(1 for held in self._held.values() if held.data)
         return connections, len(self._data), self._data_count
 
     def busiest(self, most: int) -> dict[str, int]:
-        """Return the `most` paths with the most watchers over both tables. The candidates are the
-        first LOOKED_AT paths of each table and all paths with CROWD watchers."""
+        """Return the `most` most watched paths with their counts; quiet paths are only sampled."""
         self._crowded = {
             path
             for path in self._crowded
@@ -459,7 +443,7 @@ class WatchManager(Generic[C]):
         return dict(nlargest(most, sizes.items(), key=lambda item: item[1]))
 
     def count_of(self, conn: C) -> int:
-        """The number of a connection's watches, over both tables."""
+        """Return the number of a connection's data and child watches."""
         held = self._held.get(conn)
         return 0 if held is None else len(held.data) + len(held.child)
 
@@ -471,7 +455,7 @@ class WatchManager(Generic[C]):
         return sorted(set(islice(held.data, most)) | set(islice(held.child, most)))[:most]
 
     def by_connection(self) -> dict[C, set[str]]:
-        """Paths of the data table that each connection watches: the word `wchc`."""
+        """Return the paths of each connection's data watches, for `wchc`."""
         return {conn: set(held.data) for conn, held in self._held.items() if held.data}
 
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     import socket
 
 LINGER_MS: Final = 500
-"""How long the messages of a closed outbox wait for their receiver."""
+"""The milliseconds for which a closed outbox still tries to deliver its queued messages."""
 
 
 class Bus:
@@ -33,8 +33,7 @@ class Bus:
         listener: socket.socket | None = None,
         transport: str = UNIX,
     ) -> None:
-        """`listener` accepts stream connections (`places.listen`). Raises ZMQError if the inbox
-        cannot be created."""
+        """`listener` is the bound Unix socket on which senders connect. Raises ZMQError."""
         self.name = name
         self.launch = launch
         self.runtime_dir = runtime_dir
@@ -44,21 +43,21 @@ class Bus:
         self._context: zmq.Context[Any] = zmq.Context()
         self.inbox = Inbox(self._context, runtime_dir, name, launch, listener)
         self._kept: dict[tuple[str, int], Outbox] = {}
-        """The outboxes of `send`. A socket for each message would fragment the C library's heap."""
+        """The outboxes of `send`, reused because a socket per message would fragment the heap."""
         self._lock = threading.Lock()
 
     def connect(self, name: str, launch: int) -> Outbox:
-        """Open an outbox for messages that clients wait for."""
+        """Open a low-latency outbox to a process, for messages that clients wait for."""
         if self._transport == ZEROMQ:
             return self.connect_queue(name, launch)
         return StreamOutbox(self.inbox, self.runtime_dir, name, launch)
 
     def connect_queue(self, name: str, launch: int) -> Outbox:
-        """Open an outbox for messages that may wait a moment."""
+        """Open a ZeroMQ outbox to a process, for messages that are not urgent."""
         return QueueOutbox(self._context, self.runtime_dir, name, launch)
 
     def send(self, name: str, launch: int, message: Message) -> None:
-        """Send a single message that may wait a moment. Any thread may call this method."""
+        """Send one message that is not urgent to a process. Any thread may call this method."""
         with self._lock:
             if (name, launch) not in self._kept:
                 self._kept[name, launch] = self.connect_queue(name, launch)
@@ -66,17 +65,16 @@ class Bus:
             self._keep_only(self.launches)
 
     def _keep_only(self, launches: dict[str, int], linger_ms: int = LINGER_MS) -> None:
-        """Close the outboxes of `send`, except those to these launches. The caller must hold the
-        lock."""
+        """Close the cached outboxes to all but these launches. The caller must hold the lock."""
         for key in self._kept.keys() - launches.items():
             self._kept.pop(key).close(linger_ms)
 
     def ask(self, name: str, launch: int, ident: int, form: dict[str, Any]) -> None:
-        """Send a QUERY; the REPLY has the same `ident`."""
+        """Send the packed query `form` to a process; its REPLY has the same `ident`."""
         self.send(name, launch, QueryMessage(ident, form, (self.name, self.launch)))
 
     def answer(self, message: QueryMessage, reply: Callable[[Query], Reply]) -> None:
-        """Answer a QUERY with what `reply` returns for its query."""
+        """Answer a QUERY: call `reply` with the unpacked query, and send the result."""
         self.reply(message, reply(unpack(message.form)))
 
     def reply(self, message: QueryMessage, answer: Reply) -> None:
@@ -85,8 +83,8 @@ class Bus:
         self.send(name, launch, ReplyMessage(message.ident, self.name, answer))
 
     def stay_reachable(self, runtime_dir: Path) -> None:
-        """Listen again, in this directory, if the sockets of the inbox have been removed. Stop
-        connecting to ended processes, and to the earlier directory."""
+        """Recreate the inbox's socket files in `runtime_dir` if they are missing. Close the
+        outboxes to ended processes, or all of them if the directory has changed."""
         with self._lock:
             self._keep_only(self.launches if runtime_dir == self.runtime_dir else {})
             self.runtime_dir = runtime_dir
@@ -94,8 +92,7 @@ class Bus:
             self.inbox.listen_again(runtime_dir)
 
     def close(self, linger_ms: int = LINGER_MS) -> None:
-        """Close the inbox and all outboxes. Messages of `send` wait up to `linger_ms` for their
-        receivers."""
+        """Close the inbox and the outboxes, allowing `linger_ms` to deliver queued messages."""
         with self._lock:
             self._keep_only({}, linger_ms)
         self.inbox.close()

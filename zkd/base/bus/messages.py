@@ -35,75 +35,74 @@ import marshal
 from typing import Any, Final, NamedTuple
 
 RequestItem = tuple[int, int, int, Any]
-"""(conn, xid, op, payload). op is the client's opcode or one of the codes below."""
+"""A request to the peer: (connection number, xid, opcode or negative internal code, payload)."""
 Answer = tuple[Any, ...]
-"""(conn, xid, after_zxid, kind, payload), with one of the kinds below."""
+"""The peer's answer to a request without a transaction: (conn, xid, after_zxid, kind, payload)."""
 Txn = tuple[Any, ...]
-"""A transaction, as in zkd/base/bus/txns.py."""
+"""A transaction as a plain tuple, whose indexes are in zkd/base/bus/txns.py."""
 
 # Codes of items in REQUESTS beside the client's own opcodes; negative, so that none can collide.
 NEW_SESSION: Final = -10
-"""payload = (timeout_ms, identities)"""
+"""The request code for creating a session; payload = (timeout_ms, identities)."""
 REATTACH: Final = -20
-"""payload = (session, password, timeout_ms, identities)"""
+"""The request code to resume a session; payload = (session, password, timeout_ms, identities)."""
 IDENTITIES: Final = -21
-"""payload = identities"""
+"""The request code for a change of a connection's identities; payload = the new identities."""
 CLIENT_SESSION: Final = -23
-"""payload = body: a client's own createSession, which Apache ZooKeeper answers like a handshake"""
+"""The request code for a createSession that a connected client sends; payload = its body."""
 GONE: Final = -22
-"""payload = reason; the connection has ended"""
+"""The request code that tells the peer that a client's connection has ended; payload = reason."""
 
 # Kinds in ANSWERS.
 SYNCED: Final = 1
-"""payload = None: the reply to sync may go out once after_zxid is applied."""
+"""The answer to sync: the front-end may reply once it has applied the answer's zxid."""
 ATTACHED: Final = 2
-"""payload = (session, timeout_ms, password). For a session of an ensemble, which needs a lease, a
-fourth item is its timeout in the tree."""
+"""The answer that a connection has its session; payload = (session, timeout_ms, password). For an
+ensemble's global session, a fourth item is the timeout that the tree records."""
 REFUSED: Final = 3
-"""payload = None: no such session, wrong password, or closing."""
+"""The answer that a client cannot have its session: unknown, wrong password, or closing."""
 THROTTLED: Final = 5
-"""payload = None: it has waited too long and was not done (throttled_op_wait_time)."""
+"""The answer to a request that was dropped after waiting longer than throttled_op_wait_time."""
 UNREADABLE: Final = 6
-"""payload = None: the request could not be decoded (or its transaction would have been too large);
-it has used no zxid."""
+"""The answer to a request that used no zxid, because it is undecodable or too large."""
 MOVED: Final = 4
-"""payload = reason: the connection is no longer the session's; close it."""
+"""The answer that a connection has lost its session and must be closed; payload = reason."""
 SESSION_CLOSED: Final = 7
-"""payload = None: the answer to closeSession of a session that no transaction knows (local)."""
+"""The answer to the closeSession of a local session, which needs no transaction."""
 DENIED: Final = 8
-"""payload = error code: not done, and no transaction says so."""
+"""The answer to a request that is refused without a transaction; payload = error code."""
 CLAIMED: Final = 9
-"""For connection 0, with the tag of a CLAIM as xid. payload = for each session its timeout in the
-tree, 0 if it is local, -1 if it is refused."""
+"""The answer to a `ClaimMessage`, which asks to keep sessions after an election; xid is its tag,
+and conn is 0. payload = each session's timeout: 0 for a local session, -1 for a refused one."""
 
 # The values of `writes` in BEGIN and GRANT.
 REFUSE: Final = 0
 ACCEPT: Final = 1
 HOLD: Final = 2
-"""Read no more writes from clients until the grant ends."""
+"""A grant's rule for writes: read no more writes from clients until the grant ends."""
 READ_ONLY: Final = 3
-"""The server is cut off: only read-only clients are served, and writes get NOTREADONLY."""
+"""A grant's rule without a quorum: serve only read-only clients; writes get NOTREADONLY."""
 HOLD_MULTIS: Final = 4
-"""Send no more large multis until the grant ends."""
+"""A grant's rule for writes: send the peer no more large multis until the grant ends."""
 
 NO_GRANT: Final = 0.0
-"""The deadline of a GRANT that ends a role: unanswered requests stay unanswered. With REFUSE all
-clients are closed at once; with HOLD they may wait for the next BEGIN. (A deadline that has merely
-passed may have waited in the inbox behind a later one.)"""
+"""The deadline that revokes a grant, at the end of a role; open requests stay unanswered. With the
+write rule REFUSE, all clients are closed; with HOLD, they may wait for the next role. (A deadline
+that has merely passed may have waited in the inbox behind a later one.)"""
 
 IMPOSSIBLE: Final = -1
-"""The zxid of a TRUNCATED that changed nothing, because the log has no such row or the tree may
-hold more. Only a snapshot can bring this server back."""
+"""The zxid by which storage reports that it cannot truncate the log: the log lacks that zxid, or
+the tree file may be beyond it. The server then needs a snapshot."""
 
 # The bits of `how` in CLAIM.
 LOCAL: Final = 1
-"""The session was local."""
+"""A flag of a session that is kept across an election: it was a local session."""
 REVALIDATE: Final = 2
-"""The leader has to be asked."""
+"""A flag of a session that is kept across an election: the leader must revalidate it."""
 REVIVE: Final = 4
-"""Create the session again if it has expired."""
+"""A flag of a session that is kept across an election: create it again if it has expired."""
 UNFENCED: Final = 8
-"""A write of the local session may still reach this leader."""
+"""A flag of a local session kept across an election: an old write may still reach the leader."""
 
 
 # From a front-end to the peer.
@@ -115,7 +114,7 @@ class JoinMessage(NamedTuple):
     name: str
     launch: int
     connections: list[tuple[int, int, Any]]
-    """(conn, session, identities) of the connections that the front-end already has."""
+    """(connection number, session, identities) of each client that the front-end already has."""
 
 
 class RequestsMessage(NamedTuple):
@@ -127,52 +126,52 @@ class RequestsMessage(NamedTuple):
 
 
 class TouchMessage(NamedTuple):
-    """Lists the sessions that were heard since the last TOUCH. It is also the heartbeat."""
+    """A front-end's heartbeat to the peer, with the sessions that were active since the last."""
 
     launch: int
     sent_ms: int
     touches: list[tuple[int, int]]
-    """(session, heard_ms)"""
+    """(session, monotonic time in ms at which its client was last heard) for each session."""
 
 
 class ConnClosedMessage(NamedTuple):
-    """The answer to CLOSE_CONN."""
+    """A front-end's confirmation that it has closed a connection, as CLOSE_CONN ordered."""
 
     launch: int
     conn: int
 
 
 class ConfirmMessage(NamedTuple):
-    """Has the leader confirm every earlier TOUCH (zkd/zab/sessions/leases.py)."""
+    """Asks for the leader's confirmation that it knows of all session activity reported so far."""
 
     launch: int
     asked_ms: int
     returning: list[tuple[int, bytes, int]]
-    """(session, password, timeout_ms) of the clients that wait for the confirmation before their
-    REATTACH. Their sessions are touched."""
+    """(session, password, timeout_ms) of each reconnecting client that waits for the leader's
+    confirmation. Their sessions are touched."""
 
 
 class ClaimMessage(NamedTuple):
-    """Asks for the sessions of kept connections in a new role. The answer is CLAIMED."""
+    """Asks the peer to take over the sessions of clients that stayed connected in an election."""
 
     launch: int
     serial: int
-    """The serial of the role's TERM."""
+    """The serial number of the peer's role (`TermMessage.serial`) that this request is for."""
     tag: int
     claims: list[tuple[int, int, int, Any, int]]
-    """(conn, session, timeout_ms, identities, how)"""
+    """For each client: (connection number, session, timeout_ms, identities, flags like LOCAL)."""
 
 
 class SpareMessage(NamedTuple):
-    """Reports that a partition has ended the connection of a session without ephemerals."""
+    """Tells the peer that a partition has disconnected a session that has no ephemerals."""
 
     session: int
     until: float
-    """If the client returns before this instant, an expired session is created again."""
+    """The monotonic time until which the session, if expired, is recreated for its client."""
 
 
 class RecallMessage(NamedTuple):
-    """Reports that a client returns to an observer that is cut off. The answer is RECALLED."""
+    """Asks the peer of an observer without a leader if it knows a returning client's session."""
 
     launch: int
     conn: int
@@ -184,14 +183,13 @@ class RecallMessage(NamedTuple):
 
 
 class TxnsMessage(NamedTuple):
-    """One batch of transactions. If they are large, front-ends get only the headers of the
-    bodies."""
+    """A batch of transactions from the peer. Of large bodies, front-ends get only the headers."""
 
     incarnation: int
     seq: int
     txns: list[Txn]
     data_in_bodies: bool = False
-    """The effects point into the bodies for their data (zkd/base/bus/txns.py). Only for storage."""
+    """Whether the effects hold offsets into the bodies instead of data; only sent to storage."""
 
 
 class CommittedMessage(NamedTuple):
@@ -205,23 +203,22 @@ class CommittedMessage(NamedTuple):
 
 
 class BeginMessage(NamedTuple):
-    """Lets a front-end serve. In an ensemble each role begins with a BEGIN of its own, in the same
-    incarnation, and ends with a GRANT of NO_GRANT."""
+    """Lets a front-end start to serve clients. In an ensemble, the peer sends one for each role."""
 
     incarnation: int
     peer_launch: int
     committed: int
     """The front-end drops the transactions that it holds above this zxid."""
     seq: int
-    """The number of the next TXNS."""
+    """The sequence number of the peer's next batch of transactions."""
     alone: bool
-    """True: DURABLE commits transactions. False: only COMMITTED does."""
+    """Whether the server is standalone, so that a transaction is committed once it is durable."""
     deadline: float
     writes: int
     forget: bool
-    """Unanswered requests will never be answered: close their connections."""
+    """Whether to close the connections with open requests, which will never be answered."""
     pending: list[Txn]
-    """The transactions that take the place of the dropped ones."""
+    """The transactions above `committed`, which replace those that the front-end holds."""
 
 
 class AnswersMessage(NamedTuple):
@@ -229,15 +226,13 @@ class AnswersMessage(NamedTuple):
 
     incarnation: int
     seq: int
-    """The number of the next TXNS."""
+    """The sequence number of the peer's next batch of transactions."""
     answers: list[Answer]
 
 
 class GrantMessage(NamedTuple):
-    """Lets a front-end serve until the instant `deadline`. The peer renews it long before.
-
-    Without a grant a front-end closes its clients, because the server may have lost its quorum or
-    the peer may hang."""
+    """Lets a front-end serve until `deadline`, in monotonic time; the peer renews it long before.
+    Without a grant, clients are closed: the quorum may be lost, or the peer may hang."""
 
     incarnation: int
     deadline: float
@@ -258,7 +253,7 @@ class RejoinMessage(NamedTuple):
 
 
 class ConfiguredMessage(NamedTuple):
-    """The content of /zookeeper/config from the next BEGIN on."""
+    """Gives a front-end the content of /zookeeper/config for the peer's next role."""
 
     text: bytes
     version: int
@@ -266,37 +261,38 @@ class ConfiguredMessage(NamedTuple):
 
 
 class ConfirmedMessage(NamedTuple):
-    """The answer to CONFIRM, as `Confirmed` in zkd/zab/outputs.py."""
+    """Tells a front-end that the leader knows of the session activity reported up to `asked_ms -
+    late_ms`, and that a quorum has followed the leader since."""
 
     asked_ms: int
     late_ms: int
 
 
 class TermMessage(NamedTuple):
-    """Describes the role of the next BEGIN, unless that role is read-only."""
+    """Tells a front-end the epoch and kind of the peer's next role; not sent for read-only mode."""
 
     serial: int
     epoch: int
     relayed: bool
-    """The leader is reached through another member."""
+    """Whether this server reaches the leader through another member."""
     observes: bool
     after: int
-    """The zxid before the pending transactions of the BEGIN, some of which may be committed."""
+    """The zxid that precedes the role's pending transactions, some of which may be committed."""
 
 
 class FreshMessage(NamedTuple):
-    """Precedes each BEGIN and each GRANT of an observer."""
+    """Tells an observer's front-end how current its data is; precedes each BEGIN and GRANT."""
 
     at: float
-    """The last instant at which the observer had everything that the leader had committed."""
+    """The last monotonic time at which the observer had everything that the leader committed."""
 
 
 class RecalledMessage(NamedTuple):
-    """The answer to RECALL."""
+    """Tells a front-end whether an observer without a leader knows a returning client's session."""
 
     conn: int
     known: bool
-    """The session exists, as far as this server knows, and the password is right."""
+    """Whether the session exists, as far as this server knows, and the password is right."""
     local: bool
 
 
@@ -304,13 +300,13 @@ class RecalledMessage(NamedTuple):
 
 
 class OpenMessage(NamedTuple):
-    """Asks for a new incarnation. The answer is OPENED or FAILED."""
+    """The peer's request to storage to begin a new incarnation. The answer is OPENED or FAILED."""
 
     peer_launch: int
 
 
 class EpochsMessage(NamedTuple):
-    """Orders storage to write both epochs, after all earlier transactions. The answer is SAVED."""
+    """Orders storage to write acceptedEpoch and currentEpoch, after all earlier transactions."""
 
     incarnation: int
     accepted: int
@@ -325,24 +321,24 @@ class TruncateMessage(NamedTuple):
 
 
 class InstallMessage(NamedTuple):
-    """Orders storage to replace the tree, the log and both epochs in one step. The new tree is the
-    next generation, which is finished at `zxid`. The answer is INSTALLED."""
+    """Orders storage to install a snapshot, which is already stored as the next tree file at
+    `zxid`. The tree, the log and both epochs are replaced in one step."""
 
     incarnation: int
     zxid: int
     rows: list[tuple[int, bytes]]
-    """(zxid, body): the whole new log. The rows are pending until COMMITTED."""
+    """(zxid, body) of each transaction of the new log; they are not committed yet."""
     fuzzy_upto: int
     """The new tree may already hold changes of the rows up to this zxid."""
     accepted: int
     current: int
     put_aside: str = ""
-    """The reason to put the present data aside first; "" to discard it."""
+    """Why storage must keep a copy of the data that it replaces; "" to discard the data."""
 
 
 class LearnersNeedMessage(NamedTuple):
-    """Keeps the rows of the log above `zxid`, which are yet to be sent to a learner. It holds until
-    the next LEARNERS_NEED or the end of the incarnation."""
+    """Orders storage not to purge the log above `zxid`, which a learner still needs. The order
+    holds until the next one, or until the incarnation ends."""
 
     incarnation: int
     zxid: int
@@ -352,7 +348,7 @@ class LearnersNeedMessage(NamedTuple):
 
 
 class OpenedMessage(NamedTuple):
-    """The answer to OPEN: the state on disk. The last four fields are for an ensemble."""
+    """Storage's report of the state on disk to the peer, at the start of an incarnation."""
 
     peer_launch: int
     incarnation: int
@@ -362,10 +358,10 @@ class OpenedMessage(NamedTuple):
     accepted: int
     current: int
     must_synchronize: str
-    """Why this server may not vote before a snapshot has come; "" if it may. With a reason,
-    `durable` may be below `committed`: the log has lost its end."""
+    """Why this server may not vote until it has received a snapshot; "" if it may. If set,
+    `durable` may be below `committed`, because the log has lost its end."""
     committed: int
-    """At least `tree_zxid`. It is not kept over a restart of storage."""
+    """The last zxid that storage knows to be committed: at least `tree_zxid`. Not persistent."""
 
 
 class DurableMessage(NamedTuple):
@@ -378,11 +374,11 @@ class DurableMessage(NamedTuple):
     durable: int
     tree_zxid: int
     tree_version: int
-    """Readers of the tree should refresh when this number has changed."""
+    """A number that changes with the tree file; readers of the file should then refresh."""
 
 
 class FailedMessage(NamedTuple):
-    """Reports that this incarnation accepts nothing more."""
+    """Storage's report that it has failed, and accepts nothing more in this incarnation."""
 
     peer_launch: int
     incarnation: int
@@ -391,7 +387,7 @@ class FailedMessage(NamedTuple):
 
 
 class SavedMessage(NamedTuple):
-    """Reports that EPOCHS is durable."""
+    """Storage's report that acceptedEpoch and currentEpoch are durable."""
 
     incarnation: int
     accepted: int
@@ -399,14 +395,14 @@ class SavedMessage(NamedTuple):
 
 
 class TruncatedMessage(NamedTuple):
-    """Reports that the log durably ends at `zxid`, unless `zxid` is IMPOSSIBLE."""
+    """Storage's report that the log is durably truncated to `zxid`; IMPOSSIBLE if it cannot be."""
 
     incarnation: int
     zxid: int
 
 
 class InstalledMessage(NamedTuple):
-    """Reports that INSTALL is durable."""
+    """Storage's report that a snapshot is durably installed."""
 
     incarnation: int
     zxid: int
@@ -417,38 +413,38 @@ class InstalledMessage(NamedTuple):
 
 
 class CountsMessage(NamedTuple):
-    """The number of connections that each address has to the front-end `name`."""
+    """Tells other front-ends how many connections each client address has to front-end `name`."""
 
     name: str
     counts: dict[str, int]
 
 
 class TenantsMessage(NamedTuple):
-    """Each tenant's use of its limits on the front-end `name`."""
+    """Tells other front-ends each tenant's request rate and watches on front-end `name`."""
 
     name: str
     reports: dict[str, tuple[float, bool, int]]
-    """(requests a second, whether some have waited, watches), by tenant."""
+    """By tenant: (requests per second, whether requests were delayed, number of watches)."""
 
 
 # To and from the admin process.
 
 
 class CallersMessage(NamedTuple):
-    """Names the senders of transactions, as in zkd/ops/archive/callers.py."""
+    """Tells the admin process which clients have sent transactions, for the server's history."""
 
     launch: int
     callers: list[tuple[Any, ...]]
 
 
 class TracesMessage(NamedTuple):
-    """Traced requests, as in zkd/telemetry/traces.py."""
+    """Passes a front-end's traces of sampled requests to the admin process."""
 
     samples: list[tuple[Any, ...]]
 
 
 class KeepMessage(NamedTuple):
-    """Keeps the rows of the log above `zxid`, which are not in the history yet."""
+    """Orders storage to keep the log above `zxid`, which the admin process has yet to archive."""
 
     zxid: int
 
@@ -457,13 +453,13 @@ class KeepMessage(NamedTuple):
 
 
 class QueryMessage(NamedTuple):
-    """A question or an order. The REPLY has the same `ident`."""
+    """Asks a process for information, or gives it an order. The REPLY has the same `ident`."""
 
     ident: int
     form: dict[str, Any]
-    """The result of `pack` in zkd/base/bus/queries.py."""
+    """The query, encoded as a dictionary by `queries.pack`."""
     reply_to: tuple[str, int]
-    """(name, launch)"""
+    """The name and launch of the process that gets the reply."""
 
 
 class ReplyMessage(NamedTuple):
@@ -475,7 +471,7 @@ class ReplyMessage(NamedTuple):
 
 
 Message = tuple[Any, ...]
-"""Any of the messages above."""
+"""Any message between the processes of a server."""
 
 KINDS: Final[dict[type, int]] = {
     JoinMessage: 1,
@@ -520,19 +516,19 @@ KINDS: Final[dict[type, int]] = {
 """The number that stands for each type of message on the bus."""
 _TYPES: Final = {kind: message_type for message_type, kind in KINDS.items()}
 _new_tuple: Final[Any] = tuple.__new__
-"""Makes a message without the call of its interpreted constructor."""
+"""Creates a named tuple without calling its slow constructor, which is written in Python."""
 _dumps: Final = marshal.dumps
 _loads: Final = marshal.loads
 _VERSION: Final = 2
-"""Later versions of marshal look for repeated objects, which takes longer than it saves."""
+"""The marshal format of messages. Later ones look for repeated objects, which is slower."""
 
 
 def encode(message: Message) -> bytes:
-    """Return the frame of a message."""
+    """Encode a message for the bus."""
     return _dumps((KINDS[type(message)],) + message, _VERSION)
 
 
 def decode(frame: bytes | memoryview) -> Any:
-    """Return the message in a frame. The receiver dispatches on its type."""
+    """Decode a message from the bus into its named tuple."""
     items: tuple[Any, ...] = _loads(frame)
     return _new_tuple(_TYPES[items[0]], items[1:])

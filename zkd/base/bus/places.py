@@ -1,8 +1,5 @@
-"""The paths of the processes' inboxes in the server's private runtime directory.
-
-Apart from the sockets themselves, so that the supervisor can bind a child's listener before it
-forks without having ZeroMQ in its address space.
-"""
+"""The paths of the processes' sockets in the server's private runtime directory. This module does
+not import ZeroMQ, so the supervisor can use it to bind a child's listener before the fork."""
 
 from __future__ import annotations
 
@@ -14,17 +11,17 @@ from typing import Final
 UNIX: Final = "unix"
 ZEROMQ: Final = "zeromq"
 TRANSPORTS: Final = (UNIX, ZEROMQ)
-"""The values of `bus.transport`, which selects the sockets for the messages of a write."""
+"""The values of `bus.transport`: the kind of socket that carries writes between processes."""
 SOCKETS_NAME = "run"
 """The directory in dataDir that holds the sockets if no other place can."""
 SOCKETS_RECORD = "runtime.dir"
 """The file in dataDir that names the directory of the sockets while the server runs."""
 SOCKET_PATH_MAX = 107
-"""Longest path of a Unix socket in bytes (unix(7))."""
+"""The maximum length of a Unix socket's path in bytes (unix(7))."""
 SOCKET_NAME_MAX = 27
-"""Longest name of a socket inside the directory, with the slash before it."""
+"""The maximum length in bytes of a bus socket's file name, including the slash before it."""
 _descriptors: dict[Path, int] = {}
-"""Open directories whose paths are too long for a socket; a forked process inherits them."""
+"""The descriptors of directories whose paths are too long for a socket; forks inherit them."""
 
 
 def short_enough(directory: Path) -> bool:
@@ -33,11 +30,10 @@ def short_enough(directory: Path) -> bool:
 
 
 def reach(directory: Path) -> str:
-    """Return a name of the directory that is short enough to append a socket's name.
+    """Return a path to the directory that is short enough to append a socket's name.
 
-    The name of a long path is /proc/self/fd/N, which is valid in this process and in its forks. It
-    stays the same when the directory is removed and made again, because ZeroMQ connects again by
-    it. Raises OSError if the directory has never been there.
+    A long path becomes /proc/self/fd/N, valid in this process and its forks. N stays the same if
+    the directory is recreated, because ZeroMQ reconnects by it. Raises OSError if it never existed.
     """
     if short_enough(directory):
         return str(directory)
@@ -67,8 +63,7 @@ def direct_place(runtime_dir: Path, name: str, launch: int) -> str:
 
 
 def trusted_place(runtime_dir: Path, name: str) -> str:
-    """Return the path of a front-end's socket for trusted clients, such as the admin process. It is
-    the same in all launches."""
+    """Return the path of a front-end's socket for trusted clients, such as the admin process."""
     return f"{reach(runtime_dir)}/{name.replace(' ', '-')}.trusted"
 
 
@@ -78,8 +73,7 @@ def trusted_places(runtime_dir: Path) -> list[Path]:
 
 
 def is_there(path: str) -> bool:
-    """Whether a socket exists. Each process asks once a second, and pathlib would intern the name
-    each time, until Python doubles its table of interned strings."""
+    """Return whether a path exists. pathlib would intern each name, and so grow Python's table."""
     return os.path.exists(path)  # noqa: PTH110
 
 
@@ -99,10 +93,7 @@ def listen(runtime_dir: Path, name: str, launch: int) -> socket.socket:
 
 
 def is_answered(path: Path) -> bool:
-    """Whether a process listens on a socket; False for anything that is no socket.
-
-    `path` is short enough for a socket. Raises PermissionError.
-    """
+    """Return whether a process listens on the Unix socket at `path`. Raises PermissionError."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as probe:
         try:
             probe.connect(str(path))

@@ -20,11 +20,11 @@ Part = Literal[
 
 
 class Statistics(NamedTuple):
-    """Ask a process for its basic figures, and for the optional parts that it has."""
+    """Ask a process for its basic statistics, and for the costly ones that `parts` names."""
 
     parts: Collection[Part] = ()
     steps: Sequence[int] = ()
-    """The zxids for which to report when they passed the peer and the storage process."""
+    """The zxids for which to report the times at which the peer and storage handled them."""
     clients: Sequence[int] = ()
     """The sessions for which to report the address from which they are or were connected."""
     owners: Sequence[int] = ()
@@ -35,13 +35,13 @@ class Statistics(NamedTuple):
 
 
 class Reset(NamedTuple):
-    """Set counters to zero: crst, srst and orst."""
+    """Reset statistics, for the commands crst, srst and orst."""
 
     scope: Literal["connections", "server", "observers"]
 
 
 class SetTraceMask(NamedTuple):
-    """Set the mask that gtmk shows."""
+    """Set the trace mask, which the four-letter word gtmk shows."""
 
     mask: int
 
@@ -53,7 +53,7 @@ class ShedConnections(NamedTuple):
 
 
 class MoveLeader(NamedTuple):
-    """Make another member the leader. `move_refused` in this or a later reply is a refusal."""
+    """Make server `to` the leader. A refusal is `move_refused` in this or a later reply."""
 
     to: int
 
@@ -73,7 +73,7 @@ class Znodes(NamedTuple):
 
 
 class Children(NamedTuple):
-    """Ask for a page of children, without data, and whether more follow."""
+    """Ask for up to `limit` children of `path` that sort after `after`, and whether more follow."""
 
     path: str
     after: str
@@ -81,8 +81,8 @@ class Children(NamedTuple):
 
 
 class ListSessions(NamedTuple):
-    """Ask for the sessions of up to `limit` connections with numbers above `after`, and for the
-    number of the last of these connections, which is 0 if no more follow."""
+    """Ask for a page of sessions: those of up to `limit` connections numbered above `after`. The
+    reply has the `after` of the next page, or 0 at the end."""
 
     after: int
     limit: int
@@ -126,9 +126,8 @@ class CloseSession(NamedTuple):
 
 
 class AskMembers(NamedTuple):
-    """A question as in zkd/base/jute/member_questions.py. The admin process replies with this
-    server's answer in `body`. A member's peer replies with the other members' answers in
-    `bodies`."""
+    """Passes on the encoded question `body` between ensemble members. The admin process replies
+    with this server's answer (`body`), the peer with the other members' answers (`bodies`)."""
 
     body: bytes
     timeout_s: float
@@ -155,7 +154,7 @@ _NAMES: Final[dict[type, str]] = {kind: name for name, kind in (_ORDERS | _CONSO
 
 
 def pack(query: Query) -> dict[str, Any]:
-    """Return the form of a query on the bus."""
+    """Encode a query as the dictionary that a QUERY message carries."""
     if isinstance(query, Statistics):
         lists = {"zxids": query.steps, "clients": query.clients, "owners": query.owners}
         parts = sorted([*query.parts, "steps"] if query.steps else query.parts)
@@ -169,7 +168,7 @@ def pack(query: Query) -> dict[str, Any]:
 
 
 def unpack(form: Mapping[str, Any]) -> Query:
-    """Return the query that has this form on the bus."""
+    """Decode a query from the dictionary that a QUERY message carries."""
     if "members" in form:
         return AskMembers(*form["members"][:3])
     if "console" in form:

@@ -1,5 +1,4 @@
-"""Sending one query (zkd/base/bus/queries.py) to several processes, and collecting their
-replies."""
+"""Sends one query to several processes, and collects their replies."""
 
 from __future__ import annotations
 
@@ -15,7 +14,7 @@ if TYPE_CHECKING:
     from zkd.base.bus.bus import Bus
 
 ANSWER_LIMIT_S: Final = 1.0
-"""The time that the processes have to answer."""
+"""The seconds that the processes have to answer a query."""
 
 
 class OpenQuestion:
@@ -34,7 +33,7 @@ class OpenQuestion:
 
 
 class Questions:
-    """The questions that this process has asked and that are still open."""
+    """The queries that this process has sent to other processes, and whose replies it awaits."""
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
@@ -44,8 +43,8 @@ class Questions:
     def ask(
         self, query: Query, names: Iterable[str], then: Callable[[OpenQuestion], None]
     ) -> OpenQuestion:
-        """Ask the processes with these names. `then` is called once: when all have answered, or by
-        `end`."""
+        """Send a query to the named processes. `then` is called once: when all have answered, or
+        when the question is ended early."""
         question = OpenQuestion(next(self._idents), names, then)
         self._open[question.ident] = question
         form = pack(query)
@@ -56,7 +55,7 @@ class Questions:
         return question
 
     def take_reply(self, message: ReplyMessage) -> None:
-        """Handle a REPLY."""
+        """Record a process's reply, and complete its question if no other reply is missing."""
         question = self._open.get(message.ident)
         if question is not None:
             question.missing.discard(message.name)
@@ -65,17 +64,16 @@ class Questions:
                 self.end(question)
 
     def end(self, question: OpenQuestion) -> None:
-        """End a question without waiting for the missing answers."""
+        """Stop waiting for a question's missing answers, and call its callback."""
         if self._open.pop(question.ident, None) is not None:
             question.then(question)
 
     def next_deadline(self) -> float:
-        """Return the time.monotonic() at which the caller must call `end_late`; infinity if no
-        question is open."""
+        """Return the earliest monotonic deadline of the open questions; infinity without any."""
         return min((question.deadline for question in self._open.values()), default=float("inf"))
 
     def end_late(self) -> None:
-        """End the questions whose time is over."""
+        """Complete the questions whose deadline has passed, without their missing answers."""
         now = time.monotonic()
         for question in list(self._open.values()):
             if now >= question.deadline:

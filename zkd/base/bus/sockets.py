@@ -36,26 +36,21 @@ from zkd.base.bus.messages import Message, encode
 from zkd.base.bus.places import direct_place, is_there, listen, place
 
 RECONNECT_MS: Final = 5
-"""How soon a connect to a ZeroMQ inbox that is not bound yet is tried again."""
+"""The milliseconds between attempts to connect to a ZeroMQ inbox that is not bound yet."""
 READ_BYTES: Final = 1 << 18
-"""The maximum number of bytes of one read from a stream. The rest of a longer message is read into
-a buffer of its own."""
+"""The size in bytes of an inbox's read buffer. A longer message gets a buffer of its own."""
 SEND_BUFFER_BYTES: Final = 1 << 20
-"""The size of a stream's send buffer; Linux may allow less (net.core.wmem_max). A sender with more
-unread data has to be woken repeatedly."""
+"""The bytes of send buffer requested for a Unix socket; more unread data costs extra wakeups."""
 APART_BYTES: Final = 1 << 16
-"""The size from which a message is sent with sendmsg, to avoid the copy that puts its length in
-front."""
+"""The bytes from which a message is sent with sendmsg, to avoid a copy for its length prefix."""
 EMPTY: Final = b""
 LENGTH_BYTES: Final = 4
 RING: Final = bytes(LENGTH_BYTES)
 """An empty frame, which only wakes the receiver."""
 UNHEARD: Final = 0xFFFFFFFF
-"""A mark in the place of a length: the receiver can stop polling this stream, because the sender
-rings a bell."""
+"""A special length prefix: the receiver may stop polling this socket, as another will wake it."""
 LEAST_ROOM: Final = 1 << 14
-"""The minimum number of free bytes in the shared buffer for a read; with fewer, a new buffer is
-used."""
+"""The minimum free bytes in the inbox's buffer for a read; with fewer, a new one is allocated."""
 
 
 def _length(data: memoryview, at: int) -> int:
@@ -64,18 +59,18 @@ def _length(data: memoryview, at: int) -> int:
 
 
 class _Stream:
-    """The receiving end of one sender's `StreamOutbox`."""
+    """The receiving end of one sender's Unix stream socket, with its partly received message."""
 
     __slots__ = ("have", "long", "rest", "sock")
 
     def __init__(self, sock: socket.socket) -> None:
         self.sock = sock
         self.rest = b""
-        """The first bytes of a length that has not arrived completely."""
+        """The received bytes of an incomplete length prefix."""
         self.long: memoryview | None = None
         """The buffer of a message that has not arrived completely; None between messages."""
         self.have = 0
-        """The number of bytes that `long` already holds."""
+        """The number of bytes received so far of the incomplete message."""
 
 
 class Inbox:
@@ -103,20 +98,20 @@ class Inbox:
         self._full: dict[int, StreamOutbox] = {}
         """The outboxes that wait until their sockets are writable, by file descriptor."""
         self._unheard: list[_Stream] = []
-        """The streams that are not polled. They are read whenever anything else arrives."""
+        """The connections that are not polled, but read whenever any other message arrives."""
         self._ready: deque[Any] = deque()
         self._buffer = memoryview(bytearray(READ_BYTES))
         self.unread = False
         """Whether the last `recv` may have left bytes in a socket."""
         self._used = 0
-        """The number of bytes at the start of `_buffer` that hold messages in `_ready`."""
+        """The number of bytes at the start of the read buffer that hold undelivered messages."""
         if listener is not None:
             self._epoll.register(listener.fileno(), select.EPOLLIN)
         self.fd = self._epoll.fileno()
-        """A file descriptor that is readable when `recv` has something to do."""
+        """A file descriptor that is readable when messages or new connections are waiting."""
 
     def listen_again(self, runtime_dir: Path) -> None:
-        """Listen again at each path in this directory whose socket has been removed. Existing
+        """Recreate the inbox's socket files in this directory if they are missing. Existing
         connections stay. Raises OSError or ZMQError."""
         path = place(runtime_dir, self._name, self._launch)
         if not is_there(path):
@@ -132,8 +127,8 @@ class Inbox:
             before.close()
 
     def recv(self, timeout_s: float = 0.0) -> Any:
-        """Return the next frame, which the caller must decode before the next call. Return EMPTY if
-        none arrives in time, or if a sender has only connected."""
+        """Return the next encoded message, which is valid only until the next call; b"" if none
+        arrives in time, or if a sender has only connected."""
         ready = self._ready
         while not ready:
             self.unread = False
@@ -153,13 +148,12 @@ class Inbox:
         return ready.popleft()
 
     def read(self) -> Any:
-        """Return the next frame that the last `recv` has already read, or EMPTY. This makes no
-        system call, so the caller must call `recv` again soon."""
+        """Return the next encoded message that is already buffered, or b"", without a system call.
+        The caller must call `recv` again soon."""
         return self._ready.popleft() if self._ready else EMPTY
 
     def _take(self, stream: _Stream) -> bool:
-        """Read from a stream and split the bytes into frames. Return True if the socket may hold
-        more."""
+        """Read from a sender's socket, and queue the messages. Return True if more may wait."""
         if stream.long is not None:
             self.unread = True
             return self._take_long(stream, stream.long)
@@ -207,8 +201,7 @@ class Inbox:
         return more
 
     def _take_long(self, stream: _Stream, message: memoryview) -> bool:
-        """Read more of an incomplete message into its buffer. Return True if the message is
-        complete now, so the socket may hold more."""
+        """Read more of an incomplete message; return True if it is now complete."""
         try:
             size = stream.sock.recv_into(message[stream.have :])
         except BlockingIOError:
@@ -241,7 +234,7 @@ class Inbox:
             self._accept(self._listener)
 
     def _receive(self) -> None:
-        """Read all messages that ZeroMQ has, because its descriptor signals only later ones."""
+        """Queue all messages that wait in ZeroMQ, whose descriptor signals only later ones."""
         with contextlib.suppress(zmq.Again):
             while True:
                 self._ready.append(self.socket.recv(zmq.DONTWAIT))
@@ -258,8 +251,7 @@ class Inbox:
         return True
 
     def wait_for(self, outbox: StreamOutbox, full: bool) -> None:
-        """With `full`, flush the outbox whenever its socket is writable; otherwise stop doing
-        so."""
+        """Start (if `full`) or stop flushing the outbox whenever its socket becomes writable."""
         fd = outbox.sock.fileno()
         if full and fd not in self._full:
             self._full[fd] = outbox
@@ -285,7 +277,6 @@ class Outbox:
         self.launch = launch
 
     def send(self, message: Message) -> None:
-        """Queue a message."""
         self.send_frame(encode(message))
 
     def send_frame(self, frame: bytes) -> None:
@@ -297,8 +288,7 @@ class Outbox:
         raise NotImplementedError
 
     def send_unheard(self, frame: bytes) -> None:
-        """Queue an encoded message without waking the receiver, which reads it with the next
-        message from any sender."""
+        """Queue an encoded message without waking the receiver; the next wakeup delivers it."""
         self.send_frame(frame)
 
     def close(self, linger_ms: int = 0) -> None:
@@ -363,8 +353,7 @@ class StreamOutbox(Outbox):
             self._ring()
 
     def _get_bell(self) -> None:
-        """Connect the second socket, which wakes the receiver. If that fails, the receiver keeps
-        polling the stream."""
+        """Open a second socket for wakeups, so that the receiver need not poll the first one."""
         bell = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             bell.connect(self._place)
@@ -376,7 +365,7 @@ class StreamOutbox(Outbox):
         self._write(UNHEARD.to_bytes(LENGTH_BYTES, "little"))
 
     def _ring(self) -> None:
-        """Wake the receiver. A full bell socket is no error: the receiver has unread rings."""
+        """Wake the receiver. A full socket is no error: earlier wakeups are still unread."""
         assert self._bell is not None
         with contextlib.suppress(OSError):
             self._bell.send(RING)
@@ -416,7 +405,7 @@ class StreamOutbox(Outbox):
             self._inbox.wait_for(self, True)
 
     def _write_apart(self, length: bytes, frame: bytes) -> None:
-        """Send a long frame and its length without joining them."""
+        """Send a length prefix and a long message without copying them into one buffer."""
         sent = 0
         if self._open and not self._waiting:
             try:

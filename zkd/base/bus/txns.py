@@ -1,7 +1,5 @@
-"""The layout of a transaction that is sent between the processes of a server.
-
-A transaction is a plain tuple that is read by the indexes below, because each request marshals one:
-a named type would about double the cost of that."""
+"""The layout of a transaction on the bus: a plain tuple, whose indexes this module defines. A named
+type would take about twice as long to marshal."""
 
 from __future__ import annotations
 
@@ -11,33 +9,33 @@ from zkd.base.bus.messages import Txn, TxnsMessage, encode
 
 ZXID: Final = 0
 LAUNCH: Final = 1
-"""The launch of the front-end that sent the request; 0 if no client of this server sent it."""
+"""The field with the launch of the front-end that sent the request; 0 if not from this server."""
 CONN: Final = 2
-"""The number of the client's connection in that front-end."""
+"""The field with the number of the client's connection in the front-end that sent the request."""
 XID: Final = 3
 ERR: Final = 4
-"""0, or the code of an error transaction."""
+"""The field with the code of an error transaction; 0 for any other transaction."""
 BODY: Final = 5
-"""The bytes that go into the log and to other servers: TxnHeader, record, perhaps TxnDigest."""
+"""The field with the bytes for the log and other servers: TxnHeader, record, optional TxnDigest."""
 EFFECTS: Final = 6
-"""The transaction's changes to the tree, in order (zkd/tree/effects.py)."""
+"""The field with the transaction's effects, in order (zkd/tree/effects.py)."""
 RESULTS: Final = 7
-"""None except for a multi. For a successful multi: the type of each operation's result, whose path
-and stat are in EFFECTS. For a failed one: each operation's error code, which is never positive."""
+"""The field with a multi's results; otherwise None. On success: each operation's result type (path
+and stat are in the effects). On failure: each operation's error code, which is never positive."""
 
 LARGE_BYTES: Final = 4096
-"""The average size of bodies from which a batch is large. Each receiver then gets only the parts
-that it needs, because a copy of a large value takes longer than trimming its transaction."""
+"""The average bytes per transaction from which each receiver gets only the parts of a batch that it
+needs. Copying a large value takes longer than trimming its transaction."""
 APART_BYTES: Final = 512
-"""Data that is shorter than this is always sent twice: in the body and in the effect."""
+"""The size in bytes from which a znode's data may be sent to storage once instead of twice."""
 RECORD: Final = 32
-"""The offset of the record in a body. Most records begin with a path and data."""
+"""The byte offset of the record in an encoded transaction, which is the size of the TxnHeader."""
 DATA: Final = 3
 """The index of the data in the effects that have data (zkd/tree/effects.py)."""
 
 
 def body_bytes(batch: list[Txn]) -> int:
-    """Return the total length of the bodies."""
+    """Return the total bytes of the encoded transactions in a batch."""
     size = 0
     for txn in batch:
         body: bytes = txn[BODY]
@@ -46,30 +44,29 @@ def body_bytes(batch: list[Txn]) -> int:
 
 
 def are_large(batch: list[Txn]) -> bool:
-    """Return whether the average body has LARGE_BYTES or more."""
+    """Return whether the batch's encoded transactions average LARGE_BYTES bytes or more."""
     return body_bytes(batch) >= LARGE_BYTES * len(batch)
 
 
 def for_storage(incarnation: int, seq: int, batch: list[Txn]) -> bytes:
-    """Encode the TXNS for storage. Unless the batch is large, front-ends get the same frame."""
+    """Encode a batch's TXNS message for storage; a large batch has its data only in the bodies."""
     if are_large(batch):
         return encode(TxnsMessage(incarnation, seq, without_data(batch), data_in_bodies=True))
     return encode(TxnsMessage(incarnation, seq, batch))
 
 
 def of_message(message: TxnsMessage) -> list[Txn]:
-    """Return the transactions of a TXNS from `for_storage`, with the data in their effects."""
+    """Return a TXNS message's transactions, with any omitted data restored in their effects."""
     return with_data(message.txns) if message.data_in_bodies else message.txns
 
 
 def without_bodies(batch: list[Txn]) -> list[Txn]:
-    """Cut each body down to its header, which is all that a front-end reads."""
+    """Return the transactions with each body cut to its TxnHeader, all that a front-end reads."""
     return [txn[:BODY] + (txn[BODY][:RECORD], txn[EFFECTS], txn[RESULTS]) for txn in batch]
 
 
 def without_data(batch: list[Txn]) -> list[Txn]:
-    """Replace the data of each first effect with its offsets in the body, if the body has the same
-    data."""
+    """Return the transactions with each first effect's data replaced by its offsets in the body."""
     return [_with_offsets(txn) for txn in batch]
 
 
@@ -86,7 +83,7 @@ def _with_offsets(txn: Txn) -> Txn:
 
 
 def with_data(batch: list[Txn]) -> list[Txn]:
-    """Reverse `without_data`."""
+    """Return the transactions with the offsets in their effects replaced by the body's data."""
     return [_with_bytes(txn) for txn in batch]
 
 

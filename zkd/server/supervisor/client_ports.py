@@ -18,15 +18,13 @@ PLACES: Final = ("listen_address", "listen_port", "secure_listen_address", "secu
 
 
 def places(config: Config) -> tuple[str | int, ...]:
-    """Where clients are served: address and port, and both for TLS. All ways to name every address
-    of the machine are the same place."""
+    """Return the plain and TLS client addresses and ports, with "" for any wildcard address."""
     found = (getattr(config, name) for name in PLACES)
     return tuple("" if place in WILDCARDS else place for place in found)
 
 
 def resolve(config: Config) -> dict[str, list[SocketAddress]]:
-    """The addresses to bind for the plain port and the port for TLS, by the port's key. Raises
-    OperatorError."""
+    """Return the addresses to bind for clientPort and secureClientPort. Raises OperatorError."""
     return {
         key: network.places_to_bind(host, port, f"{key}Address") if port >= 0 else []
         for key, host, port in (
@@ -39,16 +37,14 @@ def resolve(config: Config) -> dict[str, list[SocketAddress]]:
 def listen(
     config: Config, ports: dict[str, list[SocketAddress]]
 ) -> list[tuple[list[socket.socket], list[socket.socket]]]:
-    """Return each front-end's sockets for the plain port and for the TLS port. Raises an
-    OperatorError that names the process that has a port."""
+    """Bind the client ports; return each front-end's (plain, TLS) sockets. Raises OperatorError."""
     plain, secure = (_port(config, wanted, key) for key, wanted in ports.items())
     return list(zip(plain, secure, strict=True))
 
 
 def listen_for_admin(config: Config) -> list[socket.socket]:
-    """The admin server's sockets, which listen before any client is served: whoever waits for the
-    client port may then ask the admin server. None if the port cannot be had; the admin process
-    logs the reason and tries again."""
+    """Bind the admin port, so that it listens as early as the client port. Return no sockets if
+    that fails; the admin process then logs the reason and tries again."""
     if not config.admin_enable_server:
         return []
     try:
@@ -59,11 +55,8 @@ def listen_for_admin(config: Config) -> list[socket.socket]:
 
 
 def _port(config: Config, wanted: list[SocketAddress], key: str) -> list[list[socket.socket]]:
-    """The sockets of each front-end, all on one port.
-
-    The port is first bound without SO_REUSEPORT: otherwise a second server of the same user would
-    silently share it.
-    """
+    """Bind one client port, and return the sockets of each front-end. A trial without SO_REUSEPORT
+    comes first: otherwise a second server of the same user would silently share the port."""
     try:
         free, backlog = network.unused(wanted), listen_backlog(config)
         return [network.listen(free, backlog, shared=True) for _ in range(config.frontends)]

@@ -1,8 +1,5 @@
-"""The steps of a start that can refuse a configuration, run without serving.
-
-`zkd config check` calls the functions that the processes call. A step creates no file and takes no
-port, so the check can run beside the server that it is about to replace.
-"""
+"""`zkd config check`: runs the steps of a start that can refuse a configuration, without serving.
+No step creates a file or keeps a port, so the check can run beside a running server."""
 
 from __future__ import annotations
 
@@ -42,8 +39,8 @@ UNIT_DIRECTORIES = (STATE, Path("/run/zkd"))
 
 
 def findings(config: Config, *, with_plugins: bool) -> Iterator[Finding]:
-    """An error for each step that would end the start, and a warning for each that would leave a
-    port closed. `with_plugins`: false if the plugins are already known to fail."""
+    """Try the steps of a start. Yield an error for each that would prevent it, and a warning for
+    each that would leave a port closed. `with_plugins` is false if plugins are known to fail."""
     if owner := _other_owner(config):
         what = f"the server's files were not checked, because only {owner} can use dataDir"
         mend = f"run the check as {owner} or as root"
@@ -76,7 +73,7 @@ def findings(config: Config, *, with_plugins: bool) -> Iterator[Finding]:
 
 
 def _other_owner(config: Config) -> str:
-    """The server's user, if that is an ordinary user whose dataDir the caller cannot use."""
+    """Return the name of dataDir's non-root owner if this user cannot write there; otherwise ""."""
     with suppress(OSError):
         owner = config.data_dir.stat().st_uid
         if owner not in (0, os.geteuid()) and not os.access(config.data_dir, os.W_OK):
@@ -85,7 +82,7 @@ def _other_owner(config: Config) -> str:
 
 
 def _is_left_to_systemd(error: OperatorError) -> bool:
-    """Whether the error concerns a directory that the units create or give to their user."""
+    """Return whether the error is a denied access to a directory that systemd will provide."""
     if not error.what.endswith(os.strerror(errno.EACCES)):
         return False
     made = next((one for one in UNIT_DIRECTORIES if Path(error.where).is_relative_to(one)), None)
@@ -117,7 +114,7 @@ def _data(config: Config) -> None:
 
 
 def _ports(config: Config) -> None:
-    """Another process may have a port now. It may be the server that this one will replace."""
+    """Check that the ports resolve and do not collide; a running server may still hold them."""
     wanted = client_ports.resolve(config)
     if config.distributed:
         wanted |= _member_ports(config)
@@ -145,7 +142,7 @@ def _low_ports(config: Config) -> None:
 
 
 def _member_ports(config: Config) -> dict[str, list[SocketAddress]]:
-    """A member with several addresses starts if the machine has one of them."""
+    """Resolve this member's quorum and election addresses; OperatorError if none is local."""
     key = f"server.{config.my_id}"
     quorum: list[SocketAddress] = []
     election: list[SocketAddress] = []

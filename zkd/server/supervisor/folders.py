@@ -1,9 +1,7 @@
 """The directories that the supervisor maintains: for the bus's sockets, and for temporary files.
 
-Directories vanish while a server runs: a user logs out, a job cleans up. The supervisor makes the
-directory again, in another place if it has to, and says where it is together with the launches of
-the processes; each process then listens there again (`Child.stay_reachable`). Connections between
-the processes need no directory and are not interrupted.
+The socket directory can vanish, for example at a logout. The supervisor recreates it, elsewhere if
+necessary, and each process listens there again. Existing connections are not interrupted.
 """
 
 from __future__ import annotations
@@ -34,7 +32,7 @@ CHECK_EVERY_S: Final = 1.0
 
 
 class SocketFolder:
-    """The directory of the bus's sockets. `path` is its present place."""
+    """Maintains the directory of the bus's sockets, whose current location is `path`."""
 
     def __init__(self, config: Config, log: Log) -> None:
         self._config = config
@@ -43,10 +41,10 @@ class SocketFolder:
         self._next_check = 0.0
         self._is_recorded = False
         self._refusal = ""
-        """The last fault that was logged."""
+        """The last logged reason why the directory could not be recreated."""
 
     def make(self) -> None:
-        """Make the directory for a server that starts. Raises OperatorError."""
+        """Create the socket directory at the server's start. Raises OperatorError."""
         wanted = self._config.runtime_dir
         others = () if "runtime.dir" in self._config.raw else self._others()
         self.path = make_runtime_dir((wanted, *others), self._config.data_dir)
@@ -61,8 +59,7 @@ class SocketFolder:
         self._write_holder()
 
     def _write_holder(self) -> None:
-        """Write into the directory which server uses it. dataDir may be missing, or be replaced at
-        any time."""
+        """Record in the socket directory which server uses it, as dataDir may be replaced."""
         with contextlib.suppress(OSError):
             holder.state(self.path, self._config.data_dir)
             holder.state_whereabouts(self.path, self._config)
@@ -72,7 +69,7 @@ class SocketFolder:
         yield from other_places(data_dir, os.environ, os.getuid())
 
     def listen(self, name: str, launch: int) -> socket.socket:
-        """The listener of a process's direct inbox. Raises OSError if no directory will do."""
+        """Bind the Unix socket on which a child receives bus messages. Raises OSError."""
         self.keep()
         try:
             return places.listen(self.path, name, launch)
@@ -82,14 +79,13 @@ class SocketFolder:
             return places.listen(self.path, name, launch)
 
     def has_sockets_of(self, launches: Mapping[str, int]) -> bool:
-        """Return whether the sockets of these launches exist, so that a new process can connect to
-        them."""
+        """Return whether the bus sockets of all these process launches exist."""
         self.keep()
         paths = (places.direct_place(self.path, name, launch) for name, launch in launches.items())
         return all(map(os.path.exists, paths))
 
     def check(self, now: float) -> bool:
-        """Call `keep` at most once a second, and return its result."""
+        """At most once a second, recreate the directory if it is gone; return True if recreated."""
         if now < self._next_check:
             return False
         self._next_check = now + CHECK_EVERY_S
@@ -98,8 +94,7 @@ class SocketFolder:
         return has_moved
 
     def keep(self) -> bool:
-        """Create the directory again if it is gone. Return True if the children need its new
-        path."""
+        """Recreate the socket directory if it is gone. Return True if it was recreated."""
         try:
             status = self.path.lstat()
             if stat.S_ISDIR(status.st_mode):
@@ -112,7 +107,7 @@ class SocketFolder:
         return self._move(reason)
 
     def _move(self, reason: str) -> bool:
-        """Make the directory in the first place that will do; False if there is none."""
+        """Recreate the socket directory in the first usable location; return False if all fail."""
         before = self.path
         data_dir = self._config.data_dir
         wanted = (self._config.runtime_dir, default_runtime_dir(data_dir, os.environ))
@@ -150,7 +145,7 @@ class SocketFolder:
             self._log.warning("runtime_dir.not_recorded", reason=str(error))
 
     def remove(self) -> None:
-        """Remove what this server has left there, after the end of its processes."""
+        """Remove the socket directory and its record in dataDir, after all children have ended."""
         if self._is_recorded:
             with contextlib.suppress(OSError):
                 (self._config.data_dir / SOCKETS_RECORD).unlink()
@@ -174,12 +169,11 @@ _USUAL_TEMPORARY = ("/tmp", "/var/tmp", "/usr/tmp")
 
 @contextlib.contextmanager
 def temporary_folder(data_dir: Path) -> Iterator[None]:
-    """Give this process and its children a directory for temporary files in dataDir, if the usual
-    ones cannot be written. Enter this context before the first use of `tempfile`.
+    """Provide a directory for temporary files in dataDir if the usual ones are read-only or full.
 
-    A container's root file system is often read-only, and /tmp may be full. Plugins and libraries
-    find the directory by `tempfile`, TMPDIR and SQLITE_TMPDIR. It is locked while a process of the
-    server runs, so that the next start can remove what a killed server left."""
+    Enter this context before the first use of `tempfile`. It sets TMPDIR and SQLITE_TMPDIR. The
+    directory is locked while in use, so that the next start can remove what a killed server left.
+    """
     _remove_stale_temporary_folders(data_dir)
     if _has_temporary_folder():
         yield

@@ -1,12 +1,8 @@
 """The supervisor, which forks the processes of a server, monitors them and restarts each singly.
 
-It imports once what they share and then forks, so they start quickly and share pages. To be able to
-fork again at any time it has no thread, no event loop, no ZeroMQ context and no SQLite connection:
-it uses only poll, signals, one control channel a child (see server/child.py) and, where systemd
-asks for it, a datagram.
-
-It holds the listening sockets, one a front-end with SO_REUSEPORT, and the admin server's, so
-that connections queue up while a process is being started again.
+It imports their common modules before it forks, so they start quickly and share pages. To be able
+to fork at any time, it has no thread, event loop, ZeroMQ context or SQLite connection. It holds the
+listening sockets, so that connections queue up while a process restarts.
 """
 
 from __future__ import annotations
@@ -57,17 +53,16 @@ from zkd.telemetry.logs.format import conceal
 from zkd.telemetry.metrics import descriptors
 
 STOP_LIMIT_S = 1.7
-"""The time that each kind of child has to stop, so that a late kind takes no time from storage. The
-sum stays below the 10 s that the systemd unit and Docker allow."""
+"""The seconds that each kind of child has to stop before it is killed. The sum for all kinds stays
+below the 10 s that the systemd unit and Docker allow."""
 STORAGE_PATIENCE = 3
-"""The factor on the watchdog's limit for storage, which may be waiting for the disk."""
+"""The multiple of the watchdog's timeout that storage gets, because it may wait for the disk."""
 LONG_START_S = 2.0
-"""The duration of storage's start after which the other processes receive its progress, to show it
-in their status."""
+"""The seconds after which storage's startup progress is sent to the other processes for display."""
 QUICK_DEATH_S = 1.0
 RESTART_DELAY_MAX_S = 5.0
 SOCKETS_WITHIN_S = 3.0
-"""How long a restart waits for other processes to make their sockets again."""
+"""The maximum seconds that a child's restart waits for the others to recreate removed sockets."""
 RETRY_PAUSE_S = 0.01
 DATA_ORDER = ("frontend", "peer", "storage")
 STOP_ORDER = (*DATA_ORDER, "admin")
@@ -81,8 +76,8 @@ UNUSED_SIGNALS: Final = (
 )
 """The signals that mean nothing to zkd. By default each of them would end a process."""
 _TERMINAL_SIGNALS: Final = (signal.SIGTTIN, signal.SIGTTOU)
-"""The signals that stop a background process that writes to a terminal with `stty tostop`. They are
-ignored, because after a handler the write would be retried forever."""
+"""The signals by which a terminal stops a background process. They are ignored, because after a
+handler the interrupted write would be retried forever."""
 
 
 class Supervisor:
@@ -94,8 +89,7 @@ class Supervisor:
         read_again: Callable[[], configuration.Config],
         ready: Callable[[], None] | None = None,
     ) -> None:
-        """`read_again` reads the configuration once more, for SIGHUP. `ready` is called when all
-        processes have started."""
+        """`read_again` rereads the configuration; `ready` is called once all children are up."""
         self._ready = ready
         self.config = config
         self._read_again = read_again
@@ -105,7 +99,7 @@ class Supervisor:
         self.systemd = Systemd(os.environ)
         self.workers: list[Worker] = []
         self._restart_wanted = ""
-        """The reason to restart all processes that hold data; "" if there is none."""
+        """The reason for a pending restart of front-ends, peer and storage; otherwise ""."""
         self._members_changed = False
         """Whether the peer has reported a new configuration of the ensemble."""
         self._reloader = Reloader(config, read_again, self.workers, self.systemd, self.log)
@@ -122,8 +116,7 @@ class Supervisor:
     # -- starting ------------------------------------------------------------------------------
 
     def run(self) -> int:
-        """Start all children and watch them until a signal stops the server. Return the exit
-        status."""
+        """Start and monitor the children until a signal stops the server; return the exit code."""
         self._ports = client_ports.resolve(self.config)
         for i, (plain, secure) in enumerate(client_ports.listen(self.config, self._ports)):
             self.workers.append(Worker(f"frontend {i + 1}", index=i, plain=plain, secure=secure))
@@ -155,13 +148,13 @@ class Supervisor:
             self._end_events()
 
     def _feed_events(self, process: str) -> None:
-        """Send the notable events of this process to the event file."""
+        """Send this process's notable log events to the server's event file."""
         config = self.config
         server = config.name if config.standalone else f"server {config.my_id}"
         logs.feed_events(Feed(self._events.put, server, process))
 
     def _end_events(self) -> None:
-        """Write the entries that came after the admin process had stopped."""
+        """Write the last events to the event file, since its writer, the admin process, is gone."""
         logs.tick_events(ending=True)
         logs.feed_events(None)
         config = self.config
@@ -220,7 +213,7 @@ class Supervisor:
         self.log.debug("process.started", name=worker.name, pid=pid, life=worker.launch)
 
     def _child(self, worker: Worker, control: socket.socket, direct: socket.socket) -> int:
-        """Run a child, from the fork to its exit status."""
+        """In a newly forked child, set up the process, run it, and return its exit status."""
         signal.set_wakeup_fd(-1)
         for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
             signal.signal(number, signal.SIG_IGN)
@@ -317,8 +310,8 @@ class Supervisor:
             logs.tick_events()
 
     def _take_members(self) -> None:
-        """Use the ensemble's new configuration here and in every child. The processes restart only
-        if they cannot follow it while they run, for example to listen on other ports."""
+        """Read the ensemble's changed membership, and pass it to all children. They restart only if
+        they cannot apply it while running, for example to listen on other ports."""
         self._members_changed = False
         old = self.config
         try:
@@ -337,8 +330,7 @@ class Supervisor:
             self._listen_elsewhere(new)
 
     def _listen_elsewhere(self, new: configuration.Config) -> None:
-        """Move the front-ends to the new client ports. They keep the old ports if the new ones
-        cannot be bound."""
+        """Move the front-ends to the client ports of `new`; keep the old ones if binding fails."""
         try:
             ports = client_ports.resolve(new)
         except OperatorError as e:
@@ -466,8 +458,8 @@ class Supervisor:
             self._ready()
 
     def _reap(self) -> OperatorError | None:
-        """Collect the children that have ended, and schedule their restarts. Return the error of a
-        child that has refused the server's first start, or None."""
+        """Reap the children that have ended, and schedule their restarts. Return a child's error if
+        it prevents the server's initial start; otherwise None."""
         refusal = None
         changed = False
         for worker in self.workers:
@@ -508,8 +500,7 @@ class Supervisor:
         return refusal
 
     def _restart_due(self) -> bool:
-        """Start the children whose restart is due, and send the new launches to all. Return whether
-        any was due."""
+        """Start the children whose restart is due, and notify the rest; return whether any was."""
         now = time.monotonic()
         due = [
             worker
@@ -527,9 +518,8 @@ class Supervisor:
         return True
 
     def _can_be_reached(self, due: list[Worker], now: float) -> bool:
-        """Return whether the running children have sockets where the new ones will connect.
-
-        If sockets have been removed, the new processes wait until they have been made again."""
+        """Return whether the children `due` may start: the running children's bus sockets exist, or
+        the wait for those sockets to be recreated has timed out."""
         living = {worker.name: worker.launch for worker in self.workers if worker.pid}
         if self.sockets.has_sockets_of(living) or now - due[0].restart_at > SOCKETS_WITHIN_S:
             return True
@@ -538,7 +528,7 @@ class Supervisor:
         return False
 
     def _start_again(self, worker: Worker) -> None:
-        """Start a process that has ended; if the machine cannot do it now, try again later."""
+        """Restart a child that has ended; after an OSError, schedule another attempt."""
         try:
             self._start(worker)
         except OSError as error:
@@ -547,7 +537,7 @@ class Supervisor:
             worker.restart_at = time.monotonic() + RESTART_DELAY_MAX_S
 
     def _patience_s(self) -> dict[str, float]:
-        """How long each kind of process may be silent."""
+        """Return the seconds that each kind of child may be silent before it is killed."""
         limit_s = self.config.watchdog_timeout / 1000
         return dict.fromkeys(STOP_ORDER, limit_s) | {"storage": limit_s * STORAGE_PATIENCE}
 
@@ -566,8 +556,7 @@ class Supervisor:
                 worker.killed = now  # `heard` stays, so systemd's watchdog is not fed
 
     def _report(self) -> None:
-        """Feed systemd's watchdog, and update its status line with the port, the role and the
-        zxid."""
+        """Feed systemd's watchdog, and show the port, the role and the zxid in its status line."""
         now = time.monotonic()
         self.systemd.look(now, self.workers, self._patience_s())
         if self.announced and all(worker.ready for worker in self.workers):
@@ -597,7 +586,7 @@ class Supervisor:
     # -- stopping ------------------------------------------------------------------------------
 
     def _stop_all(self) -> int:
-        """Stop the children in STOP_ORDER. A late child is killed, which loses no data."""
+        """Stop front-ends, peer, storage and admin in turn. Killing a slow one loses no data."""
         began = time.monotonic()
         self.systemd.tell("STOPPING=1")
         self.log.info("server.stopping")
@@ -607,8 +596,7 @@ class Supervisor:
         return 0
 
     def _give_to_owner(self) -> None:
-        """Give the files that root has created to the server's own user, who may run it next
-        time."""
+        """Give the files that root has created in the data directories to the server's own user."""
         for folder in {self.config.data_dir, self.config.data_log_dir}:
             give_to_owner(folder)
 
@@ -622,8 +610,7 @@ class Supervisor:
                 self._wait_gone(worker, deadline)
 
     def _restart_data(self) -> None:
-        """Restart all processes that hold data, for example because a restore replaces the
-        files."""
+        """Restart the front-ends, peer and storage, for example when a restore replaces files."""
         reason, self._restart_wanted = self._restart_wanted, ""
         self.log.warning("server.begins_anew", reason=reason)
         self._stop(DATA_ORDER)
@@ -640,16 +627,15 @@ class Supervisor:
 
 
 def _nothing(number: int, frame: FrameType | None) -> None:
-    """The handler of signals without a meaning."""
+    """Ignore a signal."""
 
 
 def _catch(
     more: Iterable[signal.Signals] = (),
     handler: Callable[[int, FrameType | None], object] = _nothing,
 ) -> None:
-    """Install `handler` for UNUSED_SIGNALS and `more`, and ignore the terminal's stop signals.
-
-    A handler that does nothing is better than SIG_IGN, which started programs would inherit."""
+    """Install `handler` for the signals that zkd does not use and for `more`; ignore SIGTTIN and
+    SIGTTOU. A handler that does nothing is better than SIG_IGN, which programs would inherit."""
     for number in (*UNUSED_SIGNALS, *more):
         signal.signal(number, handler)
     for number in _TERMINAL_SIGNALS:

@@ -1,10 +1,9 @@
 """Reloads of the configuration.
 
-The supervisor imports no plugin, so it cannot judge `plugin.*` keys. It offers them to the
-processes whose plugins can reload or check settings (zkd/plugins/running.py), and continues its
-loop until they have answered. If none reports an error, zkd's own keys come into force, with the
-keys of each plugin that all processes have reloaded. After an error no key does. In both cases all
-processes then receive the `plugin.*` keys in force, which undoes a partial reload.
+The supervisor imports no plugin, so it offers the `plugin.*` keys to the children that run plugins,
+and awaits their answers without blocking. If none reports an error, zkd's own keys take effect,
+with the keys of each plugin that all children have reloaded. After an error no key does. Either
+way, all children then receive the `plugin.*` keys in force, which undoes a partial reload.
 """
 
 from __future__ import annotations
@@ -27,9 +26,9 @@ from zkd.telemetry import logs
 from zkd.telemetry.logs.format import conceal
 
 ANSWERS_WITHIN_S: Final = 25.0
-"""The time that the processes have to answer. It is shorter than the wait of `zkd reload`."""
+"""The seconds that children have to reload their plugins; less than `zkd reload` waits."""
 KEYS_BYTES_MAX: Final = 60_000
-"""The maximum size of the keys as JSON: they must fit in one packet of the control channel."""
+"""The maximum bytes of the old and new `plugin.*` keys as JSON, to fit in one packet to a child."""
 
 
 class ReloadRound:
@@ -38,7 +37,7 @@ class ReloadRound:
     def __init__(
         self, number: int, old: Config, new: Config, workers: Iterable[Worker], now: float
     ) -> None:
-        """Raises OperatorError if the keys cannot be sent to the processes."""
+        """Compare the configurations. Raises OperatorError if the `plugin.*` keys are too large."""
         self.number = number
         self.changed, self._fixed = differences(old, new)
         self.asked = [worker for worker in workers if worker.pid and worker.reloads_plugins]
@@ -53,7 +52,7 @@ class ReloadRound:
             raise OperatorError(what, mend="restart the server")
 
     def hear(self, worker: Worker, message: Mapping[str, Any]) -> None:
-        """Take the answer of a process."""
+        """Record a child's answer: whether its plugins have accepted their new settings."""
         if message["plugins_answer"] != self.number:
             return
         self._waiting.pop(worker.name, None)
@@ -63,7 +62,7 @@ class ReloadRound:
             self.refusal = self.refusal or OperatorError(**message["refusal"])
 
     def is_over(self, now: float) -> bool:
-        """Return whether the outcome is known. A process that has ended is not waited for."""
+        """Return whether all running children have answered, or the reload has timed out."""
         waiting = [
             worker.name for worker in self.asked if self._waiting.get(worker.name) == worker.launch
         ]
@@ -74,7 +73,7 @@ class ReloadRound:
 
     @property
     def in_force(self) -> dict[str, str]:
-        """The `plugin.*` keys after the reload: the new keys of plugins that all have reloaded."""
+        """The `plugin.*` keys after the reload; new only for plugins that every child reloaded."""
         keys = self._before
         for plugin, outcomes in self._outcomes.items():
             if outcomes == {RELOADED} and self.refusal is None:
@@ -83,14 +82,14 @@ class ReloadRound:
 
     @property
     def changed_keys(self) -> tuple[str, ...]:
-        """The keys whose new values are in force."""
+        """The configuration keys that this reload has changed."""
         before, after = self._before, self.in_force
         ours = sorted(key for key in {*before, *after} if before.get(key) != after.get(key))
         return (*self.changed.keys, *ours)
 
     @property
     def needs_restart(self) -> tuple[str, ...]:
-        """The keys whose new values are not in force."""
+        """The changed configuration keys that take effect only after a restart."""
         is_outdated = any(OUTDATED in outcomes for outcomes in self._outcomes.values())
         is_whole = self.in_force == self.offered and not is_outdated
         keys = dict.fromkeys((*self._fixed, *["plugin.*"] * is_outdated))
@@ -98,7 +97,7 @@ class ReloadRound:
 
 
 class Reloader:
-    """Runs one reload after the other, and changes `config` in place when one succeeds."""
+    """Runs reloads of the configuration one at a time, and updates `config` in place on success."""
 
     def __init__(
         self,
@@ -114,20 +113,20 @@ class Reloader:
         self._systemd = systemd
         self._log = log
         self.wanted = False
-        """Set at SIGHUP. The reload begins when the present one has ended."""
+        """Whether SIGHUP has requested a reload that has not begun yet."""
         self.refused = False
         """Whether the last reload was refused."""
         self._count = 0
         self._round: ReloadRound | None = None
-        """The reload that waits for plugins."""
+        """The reload in progress, which waits for the answers of the children's plugins."""
 
     def hear(self, worker: Worker, message: Mapping[str, Any]) -> None:
-        """Take a child's answer to the offer of the `plugin.*` keys."""
+        """Record a child's answer: whether its plugins have accepted their new settings."""
         if self._round is not None:
             self._round.hear(worker, message)
 
     def advance(self) -> None:
-        """Begin a reload that is wanted, and end the reload whose outcome is known."""
+        """Finish the current reload if its outcome is known, and begin a requested one."""
         self._end()
         if self.wanted and self._round is None:
             self._begin()
@@ -151,7 +150,7 @@ class Reloader:
             worker.send(plugins_offer=started.number, keys=started.offered)
 
     def _end(self) -> None:
-        """Put the new configuration in force here and in every child, unless a plugin refuses."""
+        """Once all children have answered, apply the new configuration, unless a plugin refused."""
         ended = self._round
         if ended is None or not ended.is_over(time.monotonic()):
             return

@@ -1,8 +1,5 @@
-"""Notifications to systemd (sd_notify(3)) and its watchdog (sd_watchdog_enabled(3)).
-
-The watchdog is fed only while every process lives and has been heard of in time: a server whose
-processes hang, or die as often as they are started, is killed and started anew as a whole.
-"""
+"""Notifications to systemd (sd_notify(3)). Its watchdog is fed only while all children run and
+respond, so systemd restarts a server whose processes hang or keep dying."""
 
 from __future__ import annotations
 
@@ -21,25 +18,25 @@ from zkd.base.system.files import replace_bytes
 from zkd.server.supervisor.workers import Worker
 
 QUICK_DEATHS_MAX: Final = 10
-"""A process counts as dead after this number of exits soon after its start."""
+"""The number of consecutive exits of a child at startup at which systemd's watchdog is not fed."""
 STATUS_EVERY_S: Final = 5.0
 EXTENSION_S: Final = 60
-"""The time by which each report of a starting process extends the wait for READY=1."""
+"""The seconds by which systemd's start timeout is extended while the children make progress."""
 RELOAD_WITHIN_S: Final = 30.0
 _LOOK_AGAIN_S: Final = 0.02
 
 _DATAGRAM: Final = socket.SOCK_DGRAM | socket.SOCK_CLOEXEC | socket.SOCK_NONBLOCK
-"""A receiver that has stopped reading must not block the supervisor."""
+"""The socket type for sd_notify: non-blocking, so that systemd cannot stall the supervisor."""
 
 
 def _reload_answer(environ: Mapping[str, str]) -> Path | None:
-    """The file in which `zkd reload` finds the result; None outside of a unit."""
+    """Return the file that passes a reload's result to `zkd reload`; None without systemd."""
     directory = environ.get("RUNTIME_DIRECTORY", "").partition(":")[0]
     return Path(directory, "reload.json") if directory else None
 
 
 def request_reload(pid: int, environ: Mapping[str, str]) -> dict[str, Any]:
-    """Have the server `pid` reload, and return its answer. Raises OperatorError if it refuses."""
+    """Send the server SIGHUP, and return the reload's result. Raises OperatorError on refusal."""
     answer = _reload_answer(environ)
     if answer is None:
         mend = "run `systemctl reload zkd`; without systemd, send SIGHUP to the server"
@@ -64,7 +61,7 @@ def request_reload(pid: int, environ: Mapping[str, str]) -> dict[str, Any]:
 
 
 class Systemd:
-    """The service manager, if there is one."""
+    """Reports the server's state to systemd; does nothing if systemd has not started the server."""
 
     def __init__(self, environ: Mapping[str, str]) -> None:
         address = environ.get("NOTIFY_SOCKET", "")
@@ -72,7 +69,7 @@ class Systemd:
         usec = environ.get("WATCHDOG_USEC", "")
         mine = environ.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
         self._every_s = int(usec) / 3e6 if usec.isdigit() and mine else 0.0
-        """The interval for feeding the watchdog: a third of its limit; 0 without a watchdog."""
+        """The seconds between watchdog notifications: a third of its timeout; 0 if disabled."""
         self._feed_at = self._status_at = self._extend_at = 0.0
         self._status = ""
         self._reload_answer = _reload_answer(environ)
@@ -95,29 +92,27 @@ class Systemd:
             self.tell(f"STATUS={text}")
 
     def reloaded(self, **result: object) -> None:
-        """Answer the unit's ExecReload."""
+        """Write a reload's result to the file for which `zkd reload` (ExecReload) waits."""
         if self._reload_answer is not None:
             with contextlib.suppress(OSError):
                 replace_bytes(self._reload_answer, json.dumps(result).encode(), sync="nothing")
 
     def starting(self, workers: Iterable[Worker]) -> None:
-        """Extend systemd's timeout for the start, unless a child keeps dying. Call this whenever a
-        starting child is heard."""
+        """Extend systemd's start timeout on a child's sign of life, unless a child keeps dying."""
         now = time.monotonic()
         if now >= self._extend_at and not any(worker.quick_deaths for worker in workers):
             self._extend_at = now + EXTENSION_S / 4
             self.tell(f"EXTEND_TIMEOUT_USEC={EXTENSION_S * 1_000_000}")
 
     def look(self, now: float, workers: Iterable[Worker], patience_s: Mapping[str, float]) -> None:
-        """Feed the watchdog if all `workers` live; `patience_s`: how long each kind may be
-        silent."""
+        """Feed systemd's watchdog if due, unless a child is dead or silent beyond `patience_s`."""
         due = self._every_s and now >= self._feed_at
         if due and all(alive(worker, now, patience_s) for worker in workers):
             self._feed_at = now + self._every_s
             self.tell("WATCHDOG=1")
 
     def serving(self, now: float, text: str) -> None:
-        """Set the status line of a running server, at most every STATUS_EVERY_S."""
+        """Set systemd's status line of a running server, at most every STATUS_EVERY_S seconds."""
         if now >= self._status_at:
             self._status_at = now + STATUS_EVERY_S
             self.status(text)

@@ -1,8 +1,4 @@
-"""The supervisor's child processes: their state, their entry points and what they share.
-
-As the supervisor itself this module makes no thread, no event loop, no ZeroMQ context and no SQLite
-connection: each child makes its own after the fork. The libraries are loaded before it.
-"""
+"""The supervisor's child processes: their state, their entry points and their shared imports."""
 
 from __future__ import annotations
 
@@ -23,7 +19,7 @@ if TYPE_CHECKING:
     from zkd.telemetry.logs import Log
 
 STACKS_WITHIN_S = 1.0
-"""The time that a child has to send its stacks. A later child is not running Python code."""
+"""The seconds that a child has to send its stack traces before it counts as unresponsive."""
 
 
 @dataclass
@@ -41,18 +37,18 @@ class Worker:
     started: float = 0.0
     heard: float = 0.0
     killed: float = 0.0
-    """The time at which the watchdog last killed the child."""
+    """The monotonic time at which the supervisor last killed the child for being silent."""
     ready: bool = False
     reloads_plugins: bool = False
     """Whether the child has plugins that must be asked in a reload."""
     loading: tuple[str, ...] = ()
     """The plugins that the child is loading, except built-in ones."""
     hung_plugins: tuple[str, ...] = ()
-    """The plugins that the child skips, because the watchdog killed it while they were loaded."""
+    """The plugins that the child skips, because it hung while loading them."""
     quick_deaths: int = 0
     restart_at: float = 0.0
     stacks_due: float = 0.0
-    """The deadline for the child's answer to SIGQUIT; 0 if no answer is awaited."""
+    """The deadline for the stack traces that the child was asked for; 0 if none are awaited."""
     about: str = ""
     """The child's text for systemd's status line."""
     refusal: dict[str, str] | None = None
@@ -70,8 +66,8 @@ class Worker:
                 self.control.send(json.dumps(message).encode())
 
     def note_end(self) -> None:
-        """Decide which plugins the next launch skips. After an end for another reason it tries all
-        again, so a process that refuses to run without a plugin recovers when the plugin does."""
+        """After the child's exit, decide which plugins its next launch skips: those that hung while
+        loading. Any other exit clears the list, so that a repaired plugin is tried again."""
         has_hung = self.loading and self.killed > self.started
         self.hung_plugins = (*self.hung_plugins, *self.loading) if has_hung else ()
 
@@ -104,7 +100,7 @@ class StackLogger:
                 worker.stacks_due = time.monotonic() + STACKS_WITHIN_S
 
     def log_overdue(self) -> None:
-        """Log the stack of each child that has not answered `ask_all` in time."""
+        """Log the main thread's stack of each child that has not sent its stacks in time."""
         for worker in self._workers:
             if worker.stacks_due and time.monotonic() >= worker.stacks_due:
                 worker.stacks_due = 0.0
@@ -112,18 +108,17 @@ class StackLogger:
                     self.log_silent(worker)
 
     def log_silent(self, worker: Worker) -> None:
-        """Log the stack of the main thread of a child that does not run Python code now."""
+        """Log the main thread's stack of an unresponsive child, obtained through faulthandler."""
         stack = self.silent.of(worker.pid)
         self.log(worker.name, worker.pid, "MainThread", stack)
 
     def log(self, name: str, pid: int, thread: str, stack: str) -> None:
-        """Log the stack of one thread."""
         per = (name, thread)
         self._log.warning("process.stack", per=per, name=name, pid=pid, thread=thread, stack=stack)
 
 
 def main_of(kind: str) -> Callable[[Child], None]:
-    """The entry point of a process; imported in the child, after the fork."""
+    """Import and return the main function of a kind of process. Call this after the fork."""
     if kind == "frontend":
         from zkd.server.frontend.process import main
     elif kind == "peer":
@@ -136,8 +131,7 @@ def main_of(kind: str) -> Callable[[Child], None]:
 
 
 def preload() -> None:
-    """Import the modules that several children need. None of them starts a thread or keeps a file
-    open."""
+    """Import the children's common modules before the fork; none leaves a thread or open file."""
     import asyncio
 
     import zkd.base.bus.sockets

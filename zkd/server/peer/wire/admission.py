@@ -22,17 +22,17 @@ LOOKUPS_MAX: Final = 8
 _CLOSE_WITHIN_S: Final = 1.0
 
 Allows = Callable[[Mapping[str, Any], str], bool]
-"""Returns whether a certificate names a member, or the given remote address of its connection."""
+"""Takes a certificate and its sender's IP address; returns whether it names a member or that IP."""
 
 
 class Gate(asyncio.Protocol):
-    """Holds an accepted TLS connection until its certificate is admitted."""
+    """Keeps an accepted TLS connection from `protocol` until its certificate has been checked."""
 
     def __init__(self, protocol: asyncio.Protocol, allows: Allows) -> None:
         self._protocol = protocol
         self._allows = allows
         self._held: Any = None
-        """The transport of a connection that waits for `decide`."""
+        """The connection's transport, if it is paused until the certificate is checked."""
         self._address = ""
         self._names: list[tuple[str, str]] = []
         self._serves = False
@@ -50,8 +50,8 @@ class Gate(asyncio.Protocol):
         self._open(transport)
 
     async def decide(self, timeout_s: float, *, explain: bool) -> None:
-        """Admit the connection, or raise ConnectionRefusedError. `explain`: send the reason for a
-        refusal to the other side."""
+        """Finish checking the certificate: admit the connection, or raise ConnectionRefusedError.
+        With `explain`, a refused peer is sent the reason."""
         transport = self._held
         if transport is None:
             return
@@ -100,8 +100,7 @@ class Gate(asyncio.Protocol):
 
 
 def is_same_machine(address: str, other: str) -> bool:
-    """Return whether two addresses are equal or both loopback. A connection to any loopback address
-    comes from 127.0.0.1."""
+    """Return whether two IP addresses are equal, or are both loopback addresses."""
     first, second = parse_ip(address.strip()), parse_ip(other.strip())
     if first is None or second is None:
         return False

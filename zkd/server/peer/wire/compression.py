@@ -24,22 +24,21 @@ from zkd.base.jute.codec import Malformed
 from zkd.base.jute.quorum import Kind, Packet
 
 FRAME_BYTES: Final = 32 << 10
-"""The maximum size of a frame's content."""
+"""The maximum number of uncompressed bytes in one frame."""
 LEVEL: Final = 6
 MASKED_ID_MAX: Final = 1024
-"""The maximum number of bytes of an ID that are kept out of the window."""
+"""The maximum number of bytes of a `digest` or `auth` ID that are excluded from compression."""
 
 _RAW: Final = -15
 _HEAD: Final = Struct(">HHI")
 _PATCH: Final = Struct(">HH")
 _END_OF_FLUSH: Final = b"\0\0\xff\xff"
 _MASKED: Final = (b"\0\0\0\x06digest", b"\0\0\0\x04auth")
-"""The schemes as they are encoded in ACLs and in authinfo. The length of the ID follows each."""
+"""The encoded names of the schemes whose IDs may be secret, and so are never compressed."""
 
 
 def stored(data: bytes) -> bytes:
-    """Return frames that contain `data` uncompressed. They may be mixed with a Deflater's
-    frames."""
+    """Return `data` as uncompressed frames, which may be mixed with compressed frames."""
     pieces = (data[at : at + FRAME_BYTES] for at in range(0, len(data), FRAME_BYTES))
     return b"".join(_HEAD.pack(0, len(piece), crc32(piece)) + piece for piece in pieces)
 
@@ -52,8 +51,8 @@ def _id_starts(data: bytes, scheme: bytes) -> Iterator[int]:
 
 
 def _masked_ids(data: bytes) -> Iterator[tuple[int, int]]:
-    """Yield the start and the end of each masked ID, in order and without overlaps. A value that
-    imitates an ID cannot hide a real ID."""
+    """Yield the start and end of each `digest` or `auth` ID in `data`, in order, without overlaps.
+    A value that imitates an ID cannot hide a real ID."""
     covered = 0
     for at in heapq.merge(*(_id_starts(data, scheme) for scheme in _MASKED)):
         size = min(int.from_bytes(data[at - 4 : at], "big"), MASKED_ID_MAX)
@@ -64,7 +63,7 @@ def _masked_ids(data: bytes) -> Iterator[tuple[int, int]]:
 
 
 class Deflater:
-    """Turns bytes into frames, only as many at a time as `take` asks for."""
+    """Compresses a byte stream into frames, a limited amount for each call of `take`."""
 
     def __init__(self) -> None:
         self._stream = zlib_ng.compressobj(LEVEL, zlib_ng.DEFLATED, _RAW)
@@ -73,14 +72,13 @@ class Deflater:
         """The number of bytes that were fed and are not deflated yet."""
 
     def feed(self, data: bytes) -> None:
-        """Queue `data`, which must not end within an ACL or an authinfo. Call this only when
-        `waiting` is 0."""
+        """Queue `data` for compression. `waiting` must be 0, and `data` must not end within an ACL
+        or an authinfo."""
         assert not self.waiting
         self._frames, self.waiting = self._deflate(data), len(data)
 
     def take(self, size: int) -> bytes:
-        """Deflate the next waiting bytes, fewer than `size` + FRAME_BYTES, and return their
-        frames."""
+        """Compress about `size` queued bytes (rounded up to whole frames); return the frames."""
         count = -(-min(size, self.waiting) // FRAME_BYTES)
         frames = b"".join([next(self._frames) for _ in range(count)])
         self.waiting = max(0, self.waiting - count * FRAME_BYTES)
@@ -89,7 +87,7 @@ class Deflater:
         return frames
 
     def frames(self, data: bytes) -> bytes:
-        """Return the frames of all of `data`."""
+        """Compress all of `data`, and return the frames."""
         self.feed(data)
         return self.take(len(data))
 
@@ -111,14 +109,14 @@ class Deflater:
 
 
 class Inflater:
-    """Turns frames into bytes, only as many at a time as `take` asks for."""
+    """Decompresses received frames into bytes, a limited amount for each call of `take`."""
 
     def __init__(self) -> None:
         self._stream = zlib_ng.decompressobj(_RAW)
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> None:
-        """Add bytes of frames, in pieces of any size."""
+        """Buffer received bytes, which need not end at a frame boundary."""
         self._buffer += data
 
     @property
@@ -130,8 +128,8 @@ class Inflater:
         )
 
     def take(self, size: int) -> bytes:
-        """Inflate complete frames to fewer than `size` + FRAME_BYTES bytes. Raises Malformed, after
-        which the stream is unusable."""
+        """Decompress buffered frames until `size` bytes are reached, and return the bytes. Raises
+        Malformed, after which the stream is unusable."""
         parts: list[bytes] = []
         while size > 0 and self.ready:
             deflated, literal, checksum = _HEAD.unpack_from(self._buffer)
@@ -178,11 +176,11 @@ def _damaged(what: str) -> Malformed:
 
 
 LONGEST_S: Final = 0.05
-"""The maximum time for which a small write is delayed."""
+"""The maximum seconds for which a small write is delayed to share a TCP segment with others."""
 SHORTEST_S: Final = 0.002
-"""The shortest delay that the event loop can time."""
+"""The minimum delay of a write, in seconds: the event loop cannot time a shorter one."""
 ENOUGH_BYTES: Final = 8 << 10
-"""The number of bytes that fill a segment after compression, and are therefore never delayed."""
+"""The size from which a write is never delayed, because it fills a TCP segment when compressed."""
 
 
 class Linger:
@@ -199,13 +197,12 @@ class Linger:
         self._awaited_until = 0.0
 
     def received(self, packets: Iterable[Packet], now: float) -> None:
-        """Note the observer's packets. For one round trip after a request, no write is delayed."""
+        """Suspend delays for one round trip if the observer has sent any packet but PING."""
         if any(packet[0] != Kind.PING for packet in packets):
             self._awaited_until = now + self._round_trip_s
 
     def wait_s(self, queued_bytes: int, now: float) -> float:
-        """Return how long the queued bytes have to wait. If that is 0, the caller must write
-        them."""
+        """Return the seconds to delay the queued bytes; at 0, the caller must write them."""
         left = self._next_write - now
         if left >= SHORTEST_S and queued_bytes < ENOUGH_BYTES and now >= self._awaited_until:
             return left

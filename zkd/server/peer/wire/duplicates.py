@@ -1,13 +1,11 @@
 """Detects two servers that claim the same server ID.
 
-A server that connects again has usually lost its old connection or its machine, so the new
-connection replaces the old connection. This is Apache ZooKeeper's rule, and it also serves a server
-that has moved. But if the old connection still works, two servers have the ID. A keep-alive probe,
-which no server notices, tests the old connection.
+As in Apache ZooKeeper, a server's new connection replaces its old one, which is usually dead. But
+if the old connection still answers a TCP keep-alive probe, two servers have the ID.
 
-The connection from the configured address is then kept. If the addresses do not decide, the newer
-connection is kept. The log names both addresses. On the election port (`Duplicates`), both servers
-also get a warning for their own logs. The quorum port applies the same rules (quorum_port.py).
+The connection from the configured address is then kept, or else the newer connection. The log names
+both addresses. On the election port (`Duplicates`), both servers also get a warning for their own
+logs. The quorum port applies the same rules (quorum_port.py).
 """
 
 from __future__ import annotations
@@ -35,33 +33,31 @@ REASON = "another server has the same server ID"
 
 
 STOOD_S: Final = 2.0
-"""The age of a connection above which its replacement is suspicious. Younger connections replace
-each other when two servers start at the same time."""
+"""Replacing a connection older than this many seconds starts a check for a duplicate server ID.
+Younger connections replace each other when two servers start at the same time."""
 OFTEN: Final = 3
-"""The number of replaced connections within OFTEN_S above which a replacement is suspicious."""
+"""More reconnections of one server ID within OFTEN_S seconds start a check for a duplicate ID."""
 OFTEN_S: Final = 60.0
 NAME_AGAIN_S: Final = 60.0
-"""The minimum time between two reports about the same server ID."""
+"""The minimum seconds between two log entries about the same duplicate server ID."""
 RESOLVE_S: Final = 2.0
 NOT, HOST, EXACT = 0, 1, 2
-"""How well an address matches a member's configured addresses: not at all, by host, with the
-port."""
+"""How well an address matches a member's configured address: not, by host, by host and port."""
 
 _WARNING: Final = Struct(">4s16sH")
 _MARK: Final = b"twin"
 
 
 def encode_warning(other: Address) -> bytes:
-    """Encode the warning that the server at `other` has the receiver's ID.
-
-    The message is shorter than any notification, so Apache ZooKeeper logs and drops it."""
+    """Encode the warning that the server at `other` has the receiver's server ID. It is shorter
+    than any notification, so Apache ZooKeeper logs and drops it."""
     ip = ip_address(other[0].partition("%")[0])
     packed = ip if isinstance(ip, IPv6Address) else IPv6Address(f"::ffff:{ip}")
     return _WARNING.pack(_MARK, packed.packed, other[1])
 
 
 def read_warning(message: bytes) -> Address | None:
-    """Return the address in a warning; None if the message is not a warning."""
+    """Return the address in a warning of a duplicate server ID; None for any other message."""
     if len(message) != _WARNING.size or message[:4] != _MARK:
         return None
     _, packed, port = _WARNING.unpack(message)
@@ -70,24 +66,24 @@ def read_warning(message: bytes) -> Address | None:
 
 
 class Replacements:
-    """The recent replacements of open connections with one server ID."""
+    """Records when new connections with one server ID replaced open ones, to detect duplicates."""
 
     def __init__(self) -> None:
         self._times: list[float] = []
         self.named_at = -inf
         self.checking = False
-        """Whether the election port is checking for a duplicate of this ID."""
+        """Whether the election port is checking if two servers use this server ID."""
 
     def due(self, now: float) -> bool:
-        """Return whether a duplicate ID may be reported now. If so, start the next interval."""
+        """Return whether this duplicate server ID may be logged again; if so, record the time."""
         if now - self.named_at < NAME_AGAIN_S:
             return False
         self.named_at = now
         return True
 
     def doubtful(self, now: float, stood_s: float) -> bool:
-        """Record the replacement of a connection of age `stood_s`, and return whether to check for
-        a duplicate ID."""
+        """Record that a new connection replaces one that is `stood_s` seconds old. Return whether
+        to suspect a duplicate server ID."""
         self._times = [time for time in self._times if now - time < OFTEN_S]
         self._times.append(now)
         return stood_s > STOOD_S or len(self._times) > OFTEN
@@ -105,24 +101,24 @@ async def fit(address: Address, configured: Iterable[Address]) -> int:
 
 
 class DuplicatesPort(Protocol):
-    """The part of the election port that `Duplicates` uses."""
+    """The interface of the election port that the detection of duplicate server IDs needs."""
 
     @property
     def connections(self) -> Collection[ElectionConnection]:
-        """All connections of the port."""
+        """The election port's open connections, including those in their handshake."""
 
     def addresses(self, sid: int) -> Sequence[Address]:
         """Return a member's election addresses; empty for a server that is in no configuration."""
 
     @property
     def tasks(self) -> Tasks:
-        """The tasks that end with the port."""
+        """The port's background tasks, which are canceled when it closes."""
 
     async def open(self, peer: ElectionPeer, addresses: Sequence[Address]) -> ElectionConnection:
         """Connect to one of the addresses and complete the handshake. Raises OSError."""
 
     def welcome(self, peer: ElectionPeer, connection: ElectionConnection, initial: Initial) -> None:
-        """Accept a connection as the peer's newest connection."""
+        """Let an accepted connection replace the peer's previous connection."""
 
 
 class Duplicates:
@@ -136,11 +132,11 @@ class Duplicates:
         self._port = port
         self._my_id = settings.my_id
         self.replacements: defaultdict[int, Replacements] = defaultdict(Replacements)
-        """By the ID of a member."""
+        """The recent reconnections of each member, by server ID."""
 
     def examines(self, peer: ElectionPeer, new: ElectionConnection, initial: Initial) -> bool:
-        """Start a check if `new` suspiciously replaces the peer's connection. Return True if the
-        check has taken over `new`, and False if the caller must welcome `new`."""
+        """Check in the background for a duplicate server ID if it is suspicious that `new` replaces
+        the peer's connection. Return False if the caller must still admit `new`."""
         old, now = peer.connection, self._loop.time()
         if old is None or old.same_server(new) or not self._port.addresses(peer.sid):
             return False
@@ -205,7 +201,8 @@ class Duplicates:
             new.say(to_new)
 
     async def _warn_there(self, sid: int, address: Address, warning: bytes) -> None:
-        """Warn a server with a lower ID, which does not read the connection that it has opened."""
+        """Connect to a server to send it the warning of a duplicate ID. A server with a lower ID
+        does not read the connection that it has opened."""
         try:
             connection = await self._port.open(ElectionPeer(sid), [address])
         except OSError:
@@ -213,8 +210,7 @@ class Duplicates:
         connection.say_last(warning, "it has been warned")
 
     def warned(self, peer: ElectionPeer, message: bytes) -> bool:
-        """Return whether a message warns that another server has this server's ID. If so, log
-        it."""
+        """If `message` warns that another server has this server's ID, log it and return True."""
         other = read_warning(message)
         if other is not None:
             self._name_other(other, peer.sid)

@@ -1,8 +1,7 @@
 """One connection on the election port, the port's settings, and the state kept for each peer.
 
-A connection begins with a handshake (the initial message, then SASL if configured), which is
-limited in size and in time. After the handshake, the connection belongs to one peer, or to a `Talk`
-of questions between members, or it is closed.
+A connection begins with a handshake (the initial message, then SASL if configured), limited in size
+and time. Afterward it carries either one peer's notifications or questions between members.
 """
 
 from __future__ import annotations
@@ -20,15 +19,15 @@ from zkd.server.peer.wire.reachability import ANSWER_S, acknowledges, unanswered
 from zkd.server.peer.wire.sockets import PLAIN, Address, Exchange, Security, SocketOptions, log
 
 REFUSAL_MAX = 1000
-"""The maximum number of bytes of another server's refusal that are shown."""
+"""The maximum bytes that are logged of the reason for which another server refuses this server."""
 PREAMBLE_MAX = 64 << 10
-"""The maximum size of a handshake in bytes."""
+"""The maximum number of bytes that a peer may send before its handshake is complete."""
 UNSENT_HIGH = 64 << 10
-"""The number of bytes in the transport's buffer above which notifications wait in their slot."""
+"""The maximum unsent bytes of a connection; above it, only the newest notification is kept."""
 
 
 def _end(transport: asyncio.BaseTransport, name: str) -> Address:
-    """Return the socket's address "peername" or "sockname"."""
+    """Return the remote (`name` is "peername") or local ("sockname") address of a transport."""
     host, port, *_ = transport.get_extra_info(name) or ("", 0)
     return host, port
 
@@ -59,15 +58,15 @@ class ElectionPeer:
 
     sid: int
     slot: bytes | None = None
-    """The newest notification for this peer, until it is sent."""
+    """The newest unsent notification for this peer; a newer one replaces it."""
     last: bytes | None = None
     """The last notification that was sent; it is repeated on a new connection."""
     heard: bytes = b""
-    """The last notification received over `connection`."""
+    """The last notification received over the current connection to this peer."""
     connection: ElectionConnection | None = None
     dialing: bool = False
     announced: tuple[Address, ...] = ()
-    """The addresses in the peer's initial message, which are used for one attempt."""
+    """The addresses from the peer's initial message, tried first at the next attempt to connect."""
     expected: bool = False
     """Whether the peer waits for this server to connect back."""
     failures: int = 0
@@ -76,7 +75,7 @@ class ElectionPeer:
 
 
 class Talk(Protocol):
-    """One end of a connection that carries questions instead of notifications."""
+    """The handler of an election port connection that carries members' questions, not votes."""
 
     def began(self, connection: ElectionConnection) -> None:
         """Begin to use the connection: TLS and the login are done."""
@@ -85,11 +84,11 @@ class Talk(Protocol):
         """Handle received bytes. Raises Malformed."""
 
     def ended(self, connection: ElectionConnection) -> None:
-        """Handle the end of the connection, which may come without `began`."""
+        """Handle the end of the connection, even if its handshake never completed."""
 
 
 class ConnectionEvents(Protocol):
-    """The calls that a connection makes to its election port, in this order."""
+    """The callbacks of a connection to its election port, listed in the order of their calls."""
 
     closed: bool
 
@@ -103,10 +102,10 @@ class ConnectionEvents(Protocol):
         """Assign an accepted, authenticated connection to the peer that it names, or refuse it."""
 
     def asked(self, connection: ElectionConnection, sid: int) -> Talk | None:
-        """Return the handler of an accepted connection for questions; None if it was refused."""
+        """Return a handler for a connection that server `sid` opened to ask questions, or None."""
 
     def settled(self, peer: ElectionPeer, connection: ElectionConnection) -> None:
-        """Make `connection` the connection that carries the peer's notifications."""
+        """Use `connection` for the peer's notifications from now on."""
 
     def received(self, peer: ElectionPeer, message: bytes) -> None:
         """Handle a message that has arrived on a peer's connection."""
@@ -116,7 +115,7 @@ class ConnectionEvents(Protocol):
 
 
 class ElectionConnection(asyncio.Protocol):
-    """One connection on the election port. If it was accepted, `peer` is None until it is known."""
+    """One connection on the election port: first its handshake, then notifications or questions."""
 
     def __init__(
         self,
@@ -128,7 +127,7 @@ class ElectionConnection(asyncio.Protocol):
         host: str,
         talk: Talk | None = None,
     ) -> None:
-        """`talk` is given for a connection that this server opens for questions; it has no peer."""
+        """An outgoing connection has `peer` (for votes) or `talk` (the handler for questions)."""
         self._loop = loop
         self._settings = settings
         self._events = events
@@ -137,7 +136,7 @@ class ElectionConnection(asyncio.Protocol):
         self.host = host
         self.reason = ""
         self.rejection = ""
-        """Why TLS or the login has failed on a connection that was opened here."""
+        """Why TLS or SASL has failed on a connection that this server opened; otherwise empty."""
         self._awaits_first = False
         """Whether this server has connected with TLS and has received nothing yet."""
         self._opened_at = 0.0
@@ -157,7 +156,7 @@ class ElectionConnection(asyncio.Protocol):
         self.port_known = self._outgoing
         self.remote: Address = ("", 0)
         self.local: Address = ("", 0)
-        """The addresses of the socket's two ends."""
+        """This server's end of the socket."""
         self._paused = False
         self._says_last = False
         self._waits = False
@@ -272,7 +271,7 @@ class ElectionConnection(asyncio.Protocol):
             self.data_received(b"")
 
     def _exchanged(self, exchange: Exchange) -> bool:
-        """Feed the received bytes to the login, and return whether the login is over."""
+        """Feed the received bytes to the SASL login, and return whether the login is over."""
         data, self._before = self._before, b""
         answer = exchange.feed(data)
         if answer and self._transport is not None:
@@ -323,7 +322,8 @@ class ElectionConnection(asyncio.Protocol):
             self._transport.pause_reading()
 
     def stop_waiting(self) -> None:
-        """Resume reading. The held notifications count if this connection has become the peer's."""
+        """Resume reading after `wait`. Notifications received meanwhile are delivered only if this
+        is now the peer's current connection."""
         self._waits = False
         if self._transport is not None and not self.reason:
             self._transport.resume_reading()
@@ -349,7 +349,7 @@ class ElectionConnection(asyncio.Protocol):
             self._events.received(peer, message)
 
     def flush(self) -> None:
-        """Send the notification in the peer's slot, unless the transport's buffer is full."""
+        """Send the peer's pending notification, unless the transport's buffer is full."""
         peer = self.peer
         if peer is None or peer.slot is None or self._paused or self._transport is None:
             return
@@ -373,12 +373,12 @@ class ElectionConnection(asyncio.Protocol):
         return self._transport is None or self._transport.is_closing()
 
     async def works(self) -> bool:
-        """Return whether the kernel at the other end still knows this connection."""
+        """Return whether the other machine answers a TCP keep-alive probe on this connection."""
         transport = self._transport
         return transport is not None and await acknowledges(transport, ANSWER_S)
 
     def say_last(self, message: bytes, reason: str) -> None:
-        """Send a last message and close; abort after ANSWER_S if the peer does not read."""
+        """Send a last message and close; abort after ANSWER_S seconds if it is not read."""
         self._says_last = True
         self.reason = self.reason or reason
         if self._transport is not None and not self.ended:
@@ -387,18 +387,16 @@ class ElectionConnection(asyncio.Protocol):
             self._loop.call_later(ANSWER_S, self._transport.abort)
 
     def say(self, message: bytes) -> None:
-        """Send a message that bypasses the slot. It is dropped if the transport's buffer is
-        full."""
+        """Send a message that is not a notification; drop it if the send buffer is full."""
         if self._transport is not None and not (self._paused or self.ended):
             self._transport.write(election.frame(message))
 
     def write(self, data: bytes) -> None:
-        """Send bytes of a `Talk`, unless the connection has ended."""
+        """Send encoded questions or answers, unless the connection has ended."""
         if self._transport is not None and not (self.reason or self.ended):
             self._transport.write(data)
 
     def unsent_bytes(self) -> int:
-        """Return the number of bytes in the transport's buffer."""
         if self._transport is None or self.reason or self.ended:
             return 0
         return self._transport.get_write_buffer_size()
@@ -407,7 +405,7 @@ class ElectionConnection(asyncio.Protocol):
         return unanswered_ms(self._transport)
 
     def abort(self, reason: str) -> None:
-        """Close the connection at once, unless it is still sending the message of `say_last`."""
+        """Close the connection at once, unless `say_last` is still sending a last message."""
         if self._says_last and not self._events.closed:
             return
         self.reason = self.reason or reason

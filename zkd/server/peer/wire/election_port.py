@@ -33,21 +33,21 @@ from zkd.server.peer.wire.election_connection import (
 from zkd.server.peer.wire.sockets import Address, log
 
 HANDSHAKES_MAX = 128
-"""The maximum number of connections whose handshake is not complete."""
+"""The maximum number of connections whose handshake is not complete; more are refused."""
 STRANGERS_MAX = 64
-"""The maximum number of peers that are in no configuration."""
+"""The maximum number of servers outside the configuration that the election port accepts."""
 
 
 class ElectionEvents(Protocol):
-    """The receiver of the port's messages. It is called from the loop, never from `send`."""
+    """Receives the election port's messages, always from the event loop, never within `send`."""
 
     def on_message(self, sid: int, message: bytes) -> None:
         """Handle a message from server `sid`, which may be this server."""
 
 
 class ElectionNet:
-    """An election port with its connections. It implements `ConnectionEvents` and `DuplicatesPort`.
-    Call its methods only in the loop's thread."""
+    """The election port: listens, connects to the other servers, and carries notifications. It
+    implements `ConnectionEvents` and `DuplicatesPort`, and is not thread-safe."""
 
     def __init__(
         self,
@@ -74,7 +74,7 @@ class ElectionNet:
         self._rejections: dict[int, str] = {}
         self._duplicates = Duplicates(loop, settings, self)
         self.admit_asker: Callable[[ElectionConnection, int], Talk | None] | None = None
-        """The handler of `asked`; None: connections for questions are refused."""
+        """Creates the handler of a connection on which a member asks questions; None: refuse."""
         self.closed = False
 
     async def start(self) -> None:
@@ -101,7 +101,6 @@ class ElectionNet:
 
     @property
     def listening(self) -> list[Address]:
-        """The addresses on which the port listens."""
         return self._acceptor.addresses if self._acceptor else []
 
     # -- for the election ----------------------------------------------------------------------
@@ -128,7 +127,7 @@ class ElectionNet:
             self._connect(peer)
 
     def delivered(self) -> bool:
-        """Return whether some peer's slot is empty (`QuorumCnxManager.haveDelivered`). If so, a
+        """Return whether some peer has no unsent notification (Apache's `haveDelivered`). If so, a
         stalled election sends its vote again; otherwise it calls `connect_all`."""
         return any(peer.slot is None for peer in self._peers.values())
 
@@ -139,18 +138,15 @@ class ElectionNet:
                 self._connect(peer)
 
     def connected(self) -> frozenset[int]:
-        """Return the IDs of the connected peers."""
         return frozenset(sid for sid, peer in self._peers.items() if peer.connection)
 
     def connected_at(self, sid: int) -> float:
-        """Return the loop's time at which the connection to a peer was established; 0 without a
-        connection."""
+        """Return the event loop's time at which a peer connected; 0 if it is not connected."""
         peer = self._peers.get(sid)
         return peer.connection.settled_at if peer and peer.connection else 0.0
 
     def last_notification(self, sid: int) -> bytes:
-        """Return the last notification on the current connection to a peer; empty if none has
-        arrived."""
+        """Return the last notification received on the current connection to a peer, or b""."""
         peer = self._peers.get(sid)
         return peer.heard if peer and peer.connection else b""
 
@@ -170,7 +166,7 @@ class ElectionNet:
         return self._connections
 
     def set_members(self, members: Mapping[int, Sequence[Address]]) -> None:
-        """Use these addresses for later attempts to connect. Existing connections stay."""
+        """Set the members' election addresses for later connections; existing ones stay."""
         self._members = {sid: tuple(addresses) for sid, addresses in members.items()}
         for peer in list(self._peers.values()):
             self._forget_stranger(peer)
@@ -243,7 +239,7 @@ class ElectionNet:
         return connection
 
     async def open_for_questions(self, addresses: Sequence[Address], talk: Talk) -> None:
-        """Connect for questions. Raises OSError if that fails; later events go to `talk`."""
+        """Open a connection for questions to a member, with `talk` as handler. Raises OSError."""
         await self._open(addresses, None, talk)
 
     async def _open(
@@ -281,7 +277,7 @@ class ElectionNet:
         self._forget_stranger(peer)
 
     def _note_rejection(self, peer: ElectionPeer, reason: str) -> None:
-        """Keep the reason for `rejection`, and log it if it is new. An empty reason clears it."""
+        """Record why TLS or SASL fails with a peer ("" if it works); log a reason that is new."""
         before = self._rejections.pop(peer.sid, "")
         if reason and peer.sid in self._members:
             self._rejections[peer.sid] = reason
@@ -289,7 +285,7 @@ class ElectionNet:
                 log.warning("election.rejected", per=peer.sid, sid=peer.sid, reason=reason)
 
     def _pause(self, peer: ElectionPeer) -> None:
-        """Delay the next attempt. The delay doubles until a connection is established."""
+        """Delay the next attempt to connect to a peer, twice as long after each failure."""
         first, longest = self.settings.back_off_s
         pause = min(longest, first * 2**peer.failures)
         peer.failures = min(peer.failures + 1, 30)

@@ -1,4 +1,4 @@
-"""Streams transactions from the log to a learner that is behind, and follows such transfers."""
+"""Streams transactions from the log to a learner that is behind, and tracks the progress."""
 
 from __future__ import annotations
 
@@ -23,26 +23,26 @@ from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader
 
 BATCH_BYTES = 128 << 10
-"""The approximate size of the transactions in one write."""
+"""The approximate number of bytes of transactions in one write to a learner."""
 
 
 class PurgeHolds:
-    """The rows of the log that transfers to learners still need. The storage process limits how
-    long the purge waits for them (zkd/storage/txnlog/keeper.py)."""
+    """Keeps the log from being purged of transactions that are still to be sent to learners. The
+    storage process limits how long a purge waits (zkd/storage/txnlog/keeper.py)."""
 
     def __init__(self, report: Callable[[int], None]) -> None:
-        """`report` gets the lowest held zxid whenever that changes; MAX_ZXID if nothing is held."""
+        """`report` is called with the zxid above which the log must be kept; MAX_ZXID if none."""
         self._report = report
         self._reported = MAX_ZXID
         self._holds: dict[Hashable, int] = {}
 
     def hold(self, transfer: Hashable, after: int) -> None:
-        """Keep the rows above `after` until `release` or `clear`."""
+        """Keep the transactions after zxid `after` in the log until `transfer` is released."""
         self._holds[transfer] = after
         self._changed()
 
     def release(self, transfer: Hashable) -> None:
-        """End the hold of a transfer, if it has one."""
+        """Allow the purge of the transactions that were kept for `transfer`."""
         self._holds.pop(transfer, None)
         self._changed()
 
@@ -58,7 +58,7 @@ class PurgeHolds:
 
 
 def _rows(log: LogReader, after: int, upto: int) -> Iterator[tuple[int, bytes]]:
-    """Yield the rows as `LogReader.read` does, but report a damaged page like a damaged row."""
+    """Yield zxid and body of each transaction in (after, upto]. Damage raises LogCorrupt."""
     try:
         yield from log.read(after, upto)
     except apsw.CorruptError as error:
@@ -69,11 +69,9 @@ def _rows(log: LogReader, after: int, upto: int) -> Iterator[tuple[int, bytes]]:
 
 
 def history(log_dir: Path, after: int, upto: int, *, vfs: str = "") -> Producer:
-    """Return a producer of PROPOSAL and COMMIT for each transaction in (after, upto]. The log must
-    be durable up to `upto`.
-
-    The producer raises LogCorrupt if rows were purged or are damaged, and OperatorError if the last
-    row is missing."""
+    """Return a coroutine function that writes PROPOSAL and COMMIT for each transaction in (after,
+    upto] to a learner. The log must be durable up to `upto`. The coroutine raises LogCorrupt for
+    purged or damaged rows, and OperatorError if the last row is missing."""
 
     async def produce(writer: LinkWriter) -> None:
         with closing(LogReader(log_dir / LOG_NAME, vfs=vfs)) as log:
@@ -100,18 +98,19 @@ def history(log_dir: Path, after: int, upto: int, *, vfs: str = "") -> Producer:
 
 
 PROGRESS_S: Final = 0.25
-"""The interval at which the progress of a transfer is checked or reported."""
+"""The seconds between two checks or reports of the progress of a transfer to a learner."""
 _ACKED: Final = Struct("=120xQ")
-"""tcpi_bytes_acked (include/uapi/linux/tcp.h)."""
+"""Extracts tcpi_bytes_acked from Linux's struct tcp_info (include/uapi/linux/tcp.h)."""
 _INT: Final = Struct("=i")
 
 
 class TransferProgress:
-    """Calls `Link.progressed` whenever a learner has acknowledged more of a history or a snapshot.
+    """Keeps a learner's link from timing out while the learner receives a DIFF or a snapshot.
 
     A learner of Apache ZooKeeper sends nothing until it has received everything, and the kernel may
-    buffer megabytes for it. So the sender asks its kernel how many bytes were acknowledged. Later
-    packets, such as PING, do not count: a frozen learner's kernel would acknowledge them."""
+    buffer megabytes for it. So TCP acknowledgments of the transfer count as signs of life. Those of
+    later packets, such as PING, do not: a frozen learner's kernel would acknowledge them.
+    """
 
     def __init__(self, link: Link) -> None:
         self._link = link
@@ -134,7 +133,7 @@ class TransferProgress:
             self._link.loop.call_later(PROGRESS_S, self._poll)
 
     def _counts(self) -> tuple[int, int]:
-        """Return the number of acknowledged bytes, and of bytes that the kernel still holds."""
+        """Return the socket's counts of bytes that TCP has acknowledged, and has not yet."""
         sock = self._link.socket()
         if sock is None:
             return 0, 0

@@ -38,7 +38,7 @@ from zkd.server.peer.wire.reachability import acknowledges, unanswered_ms
 from zkd.server.peer.wire.sockets import Address, Exchange, discard_unsent, log
 
 QUEUE_BYTES_MAX = 256 << 20
-"""The default limit for the bytes that wait for a peer. A slower peer is disconnected."""
+"""The default limit for the unsent bytes of a quorum connection; a slower peer is disconnected."""
 FIRST_MAX = 4096
 """The maximum size in bytes of a learner's first packet."""
 EXCHANGE_MAX = 64 << 10
@@ -48,8 +48,8 @@ CLOSE_WITHIN_S = 2.0
 
 
 class _ReadTimer:
-    """Resets a link whose peer is silent for `timeout_s`. Time does not count while the link does
-    not wait for data, or while this process is stalled."""
+    """Resets a quorum connection whose peer is silent for `timeout_s` seconds. Time does not count
+    while the connection does not wait for data, or while this process is stalled."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, timeout_s: float | None) -> None:
         self._loop = loop
@@ -58,11 +58,11 @@ class _ReadTimer:
         self._handle: asyncio.TimerHandle | None = None
 
     def heard(self) -> None:
-        """Count the silence from now on."""
+        """Restart the read timeout, because the peer has shown a sign of life."""
         self._heard_at = self._loop.time()
 
     def start(self, link: Link) -> None:
-        """Start the timer again. Only its handle refers to the link, so `stop` leaves no cycle."""
+        """(Re)start the timer. Only its handle refers to `link`, so `stop` leaves no cycle."""
         self.stop()
         self.heard()
         if self.timeout_s is not None:
@@ -96,15 +96,15 @@ class _ReadTimer:
 
 
 class Traffic:
-    """The packet counters of one link, for the admin command `observers`."""
+    """The packet counters of one quorum connection, for the admin command `observers`."""
 
     __slots__ = ("established_ms", "received", "requests", "sent")
 
     def __init__(self) -> None:
         self.established_ms = int(time.time() * 1000)
-        """The Unix time at which the link was created."""
+        """The Unix time in milliseconds at which the connection was created."""
         self.received = self.sent = self.requests = 0
-        """`sent` leaves out histories and snapshots. `requests` is a part of `received`."""
+        """Packet counts. `sent` excludes DIFFs and snapshots; `received` includes `requests`."""
 
     def reset(self) -> None:
         self.received = self.sent = self.requests = 0
@@ -117,10 +117,10 @@ class Traffic:
 
 
 class LinkEvents(Protocol):
-    """The receiver of a link's events. It is called from the loop, never from a sending method."""
+    """Receives the events of a quorum connection, from the event loop, never during a send."""
 
     def on_packets(self, link: Link, packets: list[Packet]) -> None:
-        """Handle received packets. A SNAP is always the last of its list: see `begin_stream`."""
+        """Handle received packets. After a SNAP, always the last, call `Link.begin_stream`."""
 
     def on_closed(self, link: Link, reason: str) -> None:
         """Handle the end of the link. This is called once, whichever side has ended the link."""
@@ -152,14 +152,14 @@ class Link(asyncio.Protocol):
         self.ready: asyncio.Future[None] = loop.create_future()
         """Done when the login is over; has a ConnectionError if the link ends before that."""
         self.ended: asyncio.Future[None] = loop.create_future()
-        """Done as soon as `closed` is true."""
+        """A future that completes when the connection is closed."""
         self.closed = False
         self.reason = ""
         """The first reason that was given for ending the link."""
         self.failure: Exception | None = None
-        """The error with which a producer has ended the link."""
+        """The error that ended the connection while a DIFF or a snapshot was being sent."""
         self.unfinished = False
-        """Whether the peer has shown progress without completing a packet. The owner resets it."""
+        """Whether the peer has shown life without completing a packet. The owner clears it."""
         self.traffic = Traffic()
         self.writer = LinkWriter(loop)
         self._queue_bytes_max = queue_bytes_max
@@ -170,7 +170,7 @@ class Link(asyncio.Protocol):
         self._login = None if exchange is None else _Login(exchange)
         self._decoder = PacketDecoder(FIRST_MAX if learner_first else limit)
         self._later_limit = limit if learner_first else None
-        """The decoder's limit after the first packet; None if that needs no check any more."""
+        """The packet size limit to apply after a learner's first packet; None once it applies."""
         self._inflater: Inflater | None = None
         self._inflate_scheduled = False
         self._stream: Callable[[bytes], None] | None = None
@@ -178,7 +178,7 @@ class Link(asyncio.Protocol):
     # -- sending -------------------------------------------------------------------------------
 
     def send(self, data: bytes) -> None:
-        """Queue encoded packets, which leave after this iteration of the loop."""
+        """Queue encoded packets, which are written after this iteration of the event loop."""
         self.put(data)
         self.writer.flush_soon()
 
@@ -196,13 +196,13 @@ class Link(asyncio.Protocol):
         self.writer.flush()
 
     def produce(self, producer: Producer) -> None:
-        """Queue a producer. Packets that are sent after this call follow its output."""
+        """Queue a coroutine function that writes a DIFF or a snapshot; later packets follow it."""
         if not self.closed:
             self.writer.add_producer(partial(self._produce, producer))
             self.writer.flush_soon()
 
     async def _produce(self, producer: Producer, writer: LinkWriter) -> None:
-        """Run a producer, and end the link if the producer fails."""
+        """Run a coroutine that writes a DIFF or a snapshot; end the connection if it fails."""
         reason = ""
         try:
             await producer(writer)
@@ -251,7 +251,7 @@ class Link(asyncio.Protocol):
             self._transport.resume_reading()
 
     def progressed(self) -> None:
-        """Count it as a sign of life that the peer has taken more of a snapshot or a history."""
+        """Restart the read timeout, because the peer has received more of a snapshot or DIFF."""
         self._timer.heard()
         self.unfinished = True
 
@@ -331,8 +331,8 @@ class Link(asyncio.Protocol):
     # -- frames --------------------------------------------------------------------------------
 
     def compress(self, count: Callable[[int, int], None]) -> None:
-        """Use frames in both directions from now on; nothing may be queued. `count` gets the
-        number of bytes before and after each compression."""
+        """Compress both directions from now on; the send queue must be empty. `count` is called
+        with the number of bytes before and after each compression."""
         self.writer.compress(count)
         self._inflater = Inflater()
 
@@ -349,7 +349,7 @@ class Link(asyncio.Protocol):
             self.loop.call_soon(self._inflate)
 
     def _inflate(self) -> None:
-        """Decode one slice of the received frames. The socket is not read while more wait."""
+        """Decompress and handle about WRITE_BYTES of input; pause reading while more remains."""
         self._inflate_scheduled = False
         inflater, transport = self._inflater, self._transport
         if inflater is None or transport is None or not self.is_reading():
@@ -372,8 +372,8 @@ class Link(asyncio.Protocol):
     # -- the stream of a snapshot --------------------------------------------------------------
 
     def begin_stream(self, on_bytes: Callable[[bytes], None] | None = None) -> tuple[bytes, int]:
-        """Return the bytes that were read beyond a SNAP, and the socket (-1 under TLS). Further
-        bytes go to `on_bytes`; without `on_bytes`, the caller must read the socket itself."""
+        """Switch from packets to the raw snapshot after a SNAP. Return the bytes already read, and
+        the socket (-1 under TLS). More bytes go to `on_bytes`, or else the caller reads them."""
         assert self._decoder.stopped
         assert self._transport is not None
         rest = self._decoder.take_rest()
@@ -384,13 +384,13 @@ class Link(asyncio.Protocol):
         return rest, plain_fileno(self._transport)
 
     def pause_stream(self, paused: bool) -> None:
-        """Pause or resume the calls of `on_bytes`."""
+        """Pause or resume reading the raw bytes of a snapshot."""
         assert self._transport is not None
         if not self.closed:
             (self._transport.pause_reading if paused else self._transport.resume_reading)()
 
     def end_stream(self, rest: bytes) -> None:
-        """Read packets again, beginning with `rest`, which was read beyond the stream's end."""
+        """Return to reading packets after a snapshot; `rest` was already read beyond its end."""
         self._stream = None
         self._timer.heard()
         if self.closed:
@@ -416,7 +416,7 @@ class Link(asyncio.Protocol):
         return self._transport.get_extra_info("socket")
 
     async def works(self, within_s: float) -> bool:
-        """Return whether the kernel at the other end still knows this connection."""
+        """Return whether the other machine answers a TCP keep-alive probe within `within_s`."""
         return self._transport is not None and await acknowledges(self._transport, within_s)
 
     def unanswered_ms(self) -> int:
@@ -431,10 +431,11 @@ class Link(asyncio.Protocol):
     # -- the end -------------------------------------------------------------------------------
 
     def close(self, reason: str) -> None:
-        """End the link after the queued packets, without waiting for producers.
+        """Close the connection after the queued packets, without finishing a DIFF or snapshot.
 
-        Only this side's half is closed until the peer closes the other half. The kernel answers
-        bytes for a closed socket with a reset, and the peer would then lose its unread packets."""
+        The socket stays half open until the peer closes it. The kernel answers bytes for a closed
+        socket with a reset, and the peer would then lose its unread packets.
+        """
         if self.closed:
             return
         self.reason = self.reason or reason

@@ -1,4 +1,4 @@
-"""The outgoing direction of a link: a queue of packets and producers, optionally compressed."""
+"""The send queue of a quorum connection, with optional compression."""
 
 from __future__ import annotations
 
@@ -9,19 +9,17 @@ from collections.abc import Awaitable, Callable
 from zkd.server.peer.wire.compression import Deflater, Linger, stored
 
 WRITE_BYTES = 1 << 20
-"""The approximate maximum size of one write to the transport, and of one inflated slice."""
+"""The approximate maximum of bytes in one write to the transport, or in one decompression."""
 COMPRESS_BYTES = 128 << 10
-"""The bytes that a link compresses in one iteration of the loop, which also sends heartbeats."""
+"""The maximum bytes compressed per connection and event loop turn, so heartbeats stay on time."""
 HIGH_WATER = 256 << 10
 """The number of bytes in the transport's buffer at which writing pauses."""
 
 
 class LinkWriter:
-    """The outgoing direction of a link.
-
-    Items leave in the order in which they were queued. An item is either encoded packets or a
-    `Producer`. Only a running producer may call `write`, `drained` and `fileno`, which raise
-    ConnectionError if the link has ended."""
+    """The send queue of a quorum connection. An item is encoded packets, or a `Producer`: a
+    coroutine function that writes a DIFF or a snapshot. Only a running producer may call `write`,
+    `drained` and `fileno`, which raise ConnectionError if the connection has ended."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -33,13 +31,13 @@ class LinkWriter:
         self.backlog_bytes = 0
         """The number of queued bytes that the transport does not have yet."""
         self.producing: asyncio.Task[None] | None = None
-        """The running producer. The queue waits until it returns."""
+        """The task that is writing a DIFF or a snapshot; the queue waits until it ends."""
         self._flush_scheduled = False
         self._paused = False
         self._writable = asyncio.Event()
         self._compression: _Compression | None = None
         self.linger: Linger | None = None
-        """The rule by which a compressed link delays small writes; None: it never does."""
+        """Delays small writes on a compressed connection to combine them; None: no delay."""
 
     def open(self, transport: asyncio.Transport) -> None:
         """Begin to write: the login is over."""
@@ -48,18 +46,18 @@ class LinkWriter:
         self.flush()
 
     def compress(self, count: Callable[[int, int], None]) -> None:
-        """Write frames from now on (see `Link.compress`)."""
+        """Compress all further output; `count` gets the sizes before and after compression."""
         self._compression = _Compression(count)
 
     def write_last(self) -> None:
-        """Write the queue before the link is closed, without waiting for the next iteration."""
+        """Write the queued packets at once, because the connection is about to be closed."""
         if self.producing is None:
             self.flush()
         if self._compression is not None and self._transport is not None:
             self._flush_frames(self._transport, self._compression, WRITE_BYTES)
 
     def end(self, reason: str) -> None:
-        """Drop the queue, and wake a producer that waits."""
+        """Drop the queue when the connection ends, and wake a task that waits to write."""
         self._open, self._end_reason = False, reason
         self._queue.clear()
         self.backlog_bytes = 0
@@ -75,7 +73,7 @@ class LinkWriter:
 
     @property
     def queued_items(self) -> int:
-        """The number of items that wait for the peer, including a partly written one."""
+        """The number of queue entries that are not completely sent."""
         deflating = self._compression is not None and self._compression.deflater.waiting > 0
         return len(self._queue) + (deflating or self.queued_bytes > self.backlog_bytes)
 
@@ -87,7 +85,7 @@ class LinkWriter:
         self._queue.append(producer)
 
     def flush_soon(self) -> None:
-        """Flush after this iteration of the loop, so that its items leave in one write."""
+        """Schedule a flush after this event loop iteration, to combine packets in one write."""
         if not self._flush_scheduled:
             self._flush_scheduled = True
             self._loop.call_soon(self.flush)
@@ -119,8 +117,8 @@ class LinkWriter:
         self.flush()
 
     def _next_batch(self) -> bytes:
-        """Take whole items from the queue, which must not be empty. If the first item is a
-        producer, start it and return b""."""
+        """Remove and return about WRITE_BYTES of packets from the non-empty queue. If a writer of a
+        DIFF or snapshot comes first, start it and return b""."""
         queue = self._queue
         batch: list[bytes] = []
         size = 0
@@ -157,7 +155,7 @@ class LinkWriter:
                 return
 
     def _deflate(self, compression: _Compression, limit: int) -> bytes:
-        """Return the frames of as many waiting bytes as `limit` still allows in this iteration."""
+        """Compress and return pending output, up to `limit` bytes per event loop iteration."""
         deflater = compression.deflater
         before = deflater.waiting
         frames = deflater.take(limit - compression.spent)
@@ -175,7 +173,7 @@ class LinkWriter:
         self.flush()
 
     def _lingers(self, compression: _Compression) -> bool:
-        """Return whether the queue has to wait for more items. If so, schedule a flush."""
+        """Return whether to delay a small write for more packets; if so, schedule a flush."""
         if self.linger is None or not self._queue:
             return False
         wait_s = self.linger.wait_s(self.backlog_bytes, self._loop.time())
@@ -220,7 +218,7 @@ class LinkWriter:
                 transport.set_write_buffer_limits(high=HIGH_WATER, low=0)
 
     def fileno(self) -> int | None:
-        """Return the socket, to which another process may write after `drained`; None under TLS."""
+        """Return the socket's descriptor, for a child to write to when drained; None under TLS."""
         fd = plain_fileno(self._live_transport())
         return None if fd < 0 else fd
 
@@ -232,20 +230,20 @@ class LinkWriter:
 
 
 Producer = Callable[[LinkWriter], Awaitable[None]]
-"""A coroutine function that writes a history or a snapshot, at the pace at which the peer reads.
-OSError, OperatorError and apsw.Error end the link, with their text as the reason."""
+"""A coroutine function that writes a DIFF or a snapshot, as fast as the peer reads. If it raises
+OSError, OperatorError or apsw.Error, the connection ends with that reason."""
 
 
 class _Compression:
-    """The state that a writer has once its link is compressed."""
+    """The compressor of one connection's output, and the state that paces it."""
 
     def __init__(self, count: Callable[[int, int], None]) -> None:
         self.deflater = Deflater()
         self.count = count
         self.spent = 0
-        """The bytes compressed in this iteration. If not 0, `_next_iteration` is scheduled."""
+        """The bytes compressed in this event loop iteration; if not 0, a reset is scheduled."""
         self.lingering = False
-        """Whether `_lingered` is scheduled."""
+        """Whether a timer is set to flush a delayed small write."""
 
 
 def plain_fileno(transport: asyncio.Transport) -> int:

@@ -42,13 +42,13 @@ MAGIC: Final = bytes.fromhex("5f2435013501edcc")
 IN_PROGRESS, SUCCESS, ERROR = 0, 1, -1
 TOKEN_MAX: Final = 60 << 10
 _NO_SUCH_NAME: Final = (1, 4, socket.EAI_NONAME)
-"""The errors for an unknown name. The first two are HOST_NOT_FOUND and NO_DATA of netdb.h."""
+"""The errors for an unknown host name: HOST_NOT_FOUND and NO_DATA of netdb.h, and EAI_NONAME."""
 STEPS_MAX: Final = 6
-"""The maximum number of tokens that one side may send; Kerberos needs three."""
+"""The maximum number of SASL tokens that one side of a login may send; Kerberos needs three."""
 LAST_WORD_S: Final = 0.05
-"""The pause between sending the error status and closing the connection."""
+"""The seconds between reporting a failed SASL login to the peer and closing the connection."""
 NAME_WAIT_S: Final = 2.0
-"""How long a login waits for the first canonical name of a host."""
+"""The maximum seconds that a Kerberos login waits for the first reverse DNS lookup of a host."""
 
 
 def packet(status: int, token: bytes | None) -> bytes:
@@ -57,7 +57,7 @@ def packet(status: int, token: bytes | None) -> bytes:
 
 
 class _Side(ABC):
-    """The `Exchange` of either side: reads packets, and steps the mechanism in a thread."""
+    """The base of both sides of a quorum SASL login: reads packets, runs each step in a thread."""
 
     _threads: ThreadPoolExecutor | None = None
 
@@ -125,7 +125,7 @@ class _Side(ABC):
 
 
 class ServerLogin(_Side):
-    """The login of an accepted connection."""
+    """The accepting side of a SASL login between servers."""
 
     def __init__(
         self,
@@ -135,8 +135,8 @@ class ServerLogin(_Side):
         *,
         required: bool,
     ) -> None:
-        """`begin` creates the mechanism for a first token. `refusal` returns why an authenticated
-        peer may not join, or "". Both are called in a thread."""
+        """`begin` creates the SASL mechanism for the first token. `refusal` returns why an
+        authenticated peer may not join, or "". Both are called in a thread."""
         super().__init__(loop)
         self._begin = begin
         self._refusal = refusal
@@ -179,8 +179,8 @@ class ServerLogin(_Side):
         return packet(SUCCESS, answer)
 
     def _failed(self, reason: str) -> bytes:
-        """Return the error packet. Close the connection soon if a login is required; otherwise
-        admit the peer."""
+        """Handle a failed login, and return the error packet for the peer. If a login is required,
+        close the connection soon; otherwise admit the peer."""
         if self._required:
             self._failure = reason
             self._loop.call_later(LAST_WORD_S, self.woken)
@@ -191,13 +191,13 @@ class ServerLogin(_Side):
 
 
 class ClientLogin(_Side):
-    """The login of a connection that this server has opened."""
+    """The connecting side of a SASL login between servers."""
 
     _threads = ThreadPoolExecutor(thread_name_prefix="outgoing login")
-    """A pool of its own: steps that wait for a KDC must not delay accepted connections."""
+    """The threads for outgoing logins, whose waits for a KDC must not delay incoming logins."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, begin: Callable[[], Mechanism]) -> None:
-        """`begin` creates the mechanism, and is called in a thread."""
+        """`begin` creates the SASL mechanism, and is called in a thread."""
         super().__init__(loop)
         self._begin = begin
         self._mechanism: Mechanism | None = None
@@ -239,7 +239,7 @@ class ClientLogin(_Side):
 
 
 class QuorumLogins:
-    """Creates the logins between servers from the configuration."""
+    """Creates the SASL logins between servers from the configuration."""
 
     def __init__(self, config: Config, loop: asyncio.AbstractEventLoop) -> None:
         """Read the credentials. Raises OperatorError if required credentials are missing."""
@@ -305,8 +305,7 @@ class QuorumLogins:
         return {self._canonical(host).lower() for host in hosts}
 
     def _canonical(self, host: str, wait_s: float = NAME_WAIT_S) -> str:
-        """Return the name that a host has in principals. While DNS is down, return its last known
-        name."""
+        """Return a host's name in Kerberos principals; while DNS is down, the last known name."""
         if not self._config.kerberos_canonicalize_host_names:
             return host
         name = self._names.setdefault(host, Known(lambda: canonical_name(host), 0))
@@ -328,8 +327,7 @@ class QuorumLogins:
 
 
 def canonical_name(host: str) -> str:
-    """Return a host's name by reverse DNS, or `host` if it has none. Raises OSError if DNS is
-    down."""
+    """Return a host's reverse DNS name, or `host` if it has none. Raises OSError if DNS is down."""
     try:
         return socket.gethostbyaddr(host)[0]
     except (socket.herror, socket.gaierror) as error:

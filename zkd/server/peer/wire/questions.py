@@ -1,7 +1,7 @@
-"""Connections for questions between members (docs/development/quorum-protocol.md 21).
+"""Connections on which members ask each other questions (docs/development/quorum-protocol.md 21).
 
-They use the TLS, the admission and the login of the election port. `Asking` is the side that asks,
-`Askers` the side that answers. member/questions.py connects both to the bus.
+They use the TLS and SASL of the election port. `Asking` is the side that asks, `Askers` the side
+that answers. member/questions.py connects both to the bus.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ OPEN_MAX: Final = 32
 """The maximum number of unanswered questions to one member."""
 PING_EVERY_S: Final = 1.0
 PING_FOR_S: Final = 60.0
-"""A late member is pinged for this long after the last question."""
+"""The seconds after the last question during which an unresponsive member is still pinged."""
 HOLD_REFUSED_S: Final = 30.0
-"""How long a member is held after TLS or the login has failed."""
+"""The seconds for which a member is not asked again after TLS or SASL with it has failed."""
 HOLD_UNKNOWN_S: Final = 600.0
-"""How long a member is held that closes the connection without sending anything."""
+"""The seconds for which a member is not asked again after it closes connections without a reply."""
 _PING_NUMBER: Final = 0
 
 Then = Callable[[bytes], None]
-"""Receives the body of an answer."""
+"""A callback that receives the encoded answer to a question."""
 
 
 class _Open(NamedTuple):
@@ -43,16 +43,14 @@ class _Open(NamedTuple):
 
 
 class Asking:
-    """Asks one member, over a connection that the first question opens. No method blocks.
+    """Sends questions to one other member, over a connection that the first question opens.
 
-    Every question gets exactly one body: the member's answer, or the reason for its silence. Two
-    states keep a silent member from delaying callers:
+    Every question gets one result: the member's answer, or the reason for its silence. In two
+    states, which a new election connection to the member ends, questions fail at once:
 
-        late: it has let a question time out, and has sent nothing since. Questions fail at once,
-              and pings detect its return
-        held: it refuses such connections. It is not dialed for a while, because it logs each try
-
-    A new election connection to the member ends both states: the member has probably restarted."""
+        late: it let a question time out and has sent nothing since; pings detect its return
+        held: it refuses such connections, and is not dialed for a while, as it logs each try
+    """
 
     def __init__(
         self,
@@ -61,7 +59,7 @@ class Asking:
         addresses: Sequence[Address],
         identity: Callable[[], bytes],
     ) -> None:
-        """`identity`: returns this server's ensemble identity, as a question states it."""
+        """`identity` returns the ID of this server's ensemble, which each question carries."""
         self._port = port
         self._loop = port.loop
         self._sid = sid
@@ -72,23 +70,23 @@ class Asking:
         self._connection: ElectionConnection | None = None
         self._frames = FrameDecoder(wire.ANSWER_BYTES_MAX)
         self._attempt_at: float | None = None
-        """When the attempt for the current connection began; None without a connection or an
-        attempt."""
+        """When connecting to the member began; None if neither connected nor connecting."""
         self._welcomed = False
         self._hung_up = False
-        """Whether the member has closed the last connection before its WELCOME."""
+        """Whether the member closed the last connection before sending its WELCOME frame."""
         self._asked_at = 0.0
         self._heard_at = 0.0
         self._late: Silence | None = None
         self._held: Silence | None = None
         self._held_until = 0.0
         self._election_at = 0.0
-        """The value of `ElectionNet.connected_at` when the member became late or held."""
+        """The start time of the election connection when the member last timed out or refused; a
+        change suggests that the member has restarted."""
         self._pinger: asyncio.TimerHandle | None = None
         self._closed = False
 
     def ask(self, body: bytes, timeout_s: float, then: Then) -> None:
-        """Ask a question. `then` may be called before this method returns."""
+        """Send a question; `then` gets the answer or a failure, possibly before this returns."""
         self._asked_at = now = self._loop.time()
         if self._port.connected_at(self._sid) != self._election_at:
             self._held = None
@@ -174,7 +172,7 @@ class Asking:
             self._lost(Silence("unreachable", f"it cannot be reached: {_plain(error)}"))
 
     def began(self, connection: ElectionConnection) -> None:
-        """Send WELCOME first, which shows the other side that no login follows."""
+        """Start using a new connection: send WELCOME, which shows that no SASL login follows."""
         self._connection = connection
         self._frames = FrameDecoder(wire.ANSWER_BYTES_MAX)
         connection.write(Frame(wire.WELCOME).encode())
@@ -206,8 +204,8 @@ class Asking:
             self._lost(Silence("unreachable", f"the connection to it ended: {connection.reason}"))
 
     def _closed_without_a_word(self) -> None:
-        """Retry once, because a dying process also closes silently. The second time, hold the
-        member."""
+        """Handle a member that closed the connection without replying: retry once, because it may
+        have been exiting; the second time, stop asking it for HOLD_UNKNOWN_S seconds."""
         if not self._hung_up:
             self._hung_up, self._attempt_at = True, None
             self._connect()
@@ -226,8 +224,8 @@ class Asking:
         self._lost(silence)
 
     def _lost(self, silence: Silence) -> None:
-        """Fail all questions. A member whose connection fails at once delays nobody, so it is not
-        late."""
+        """Fail all open questions after the connection has failed. If it failed at once, stop
+        treating the member as unresponsive: trying again delays nobody."""
         began, self._attempt_at, self._hung_up = self._attempt_at, None, False
         if began is not None and self._loop.time() - began < PING_EVERY_S:
             self._late = None
@@ -243,25 +241,22 @@ def _plain(error: OSError) -> str:
 CONNECTIONS_MAX: Final = 128
 """The maximum number of connections over which other members ask this server."""
 UNSENT_BYTES_MAX: Final = 32 << 20
-"""The maximum size of all unread answers. Above it, the slowest asker is disconnected."""
+"""The maximum bytes of unsent answers to all members; above it, the slowest is disconnected."""
 
 Answer = Callable[[Question, Then], None]
 """Handles a question, and passes the body of the answer to the callback. Raises Malformed."""
 
 
 class Askers:
-    """The accepted connections: passes their questions to `answer`, and sends the answers.
-
-    They belong to no `ElectionPeer`, so they neither replace an election's connection nor count as
-    a duplicate ID."""
+    """The connections on which other members ask questions, which are passed to `answer`. These
+    connections neither replace an election connection nor count as a duplicate server ID."""
 
     def __init__(self, answer: Answer) -> None:
         self.answer = answer
         self.connections: set[ElectionConnection] = set()
 
     def admit(self, connection: ElectionConnection, sid: int) -> _Asker | None:
-        """Accept a connection from the server that claims this ID; None if the connection is
-        refused."""
+        """Return the handler for a new connection from server `sid`; None if there are too many."""
         if len(self.connections) >= CONNECTIONS_MAX:
             connection.refuse(f"{CONNECTIONS_MAX} connections for questions are the limit")
             return None
@@ -277,7 +272,7 @@ class Askers:
 
 
 class _Asker:
-    """The `Talk` of one accepted connection."""
+    """Handles one accepted connection on which another member asks questions."""
 
     def __init__(self, askers: Askers, connection: ElectionConnection) -> None:
         self._askers = askers

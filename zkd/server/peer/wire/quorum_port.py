@@ -30,21 +30,22 @@ from zkd.server.peer.wire.sockets import Address, log
 LINKS_MAX = 1024
 """The maximum number of learners on one listener."""
 UNKNOWN_MAX = 128
-"""The maximum number of connections that have not sent their first packet."""
+"""The maximum number of accepted connections that have not sent their first packet."""
 REDIAL_S = 0.005
-"""The pause before a port that does not listen yet is dialed again, in the first attempt."""
+"""The initial pause in seconds between tries to connect to a leader that does not listen yet."""
 
 
 @dataclass(frozen=True)
 class LinkSettings:
-    """Limits, timeouts and security of the links. Times are seconds."""
+    """Limits, timeouts and security of quorum connections. Times are seconds."""
 
     limit: int = DEFAULT_LIMIT
-    """The maximum size of a packet's data: jute.maxbuffer plus its extra size."""
+    """The maximum bytes of a packet's data: jute.maxbuffer plus
+    zookeeper.jute.maxbuffer.extrasize."""
     queue_bytes_max: int = QUEUE_BYTES_MAX
     """The maximum number of bytes that may wait for a peer before its link is ended."""
     read_timeout_s: float = 20.0
-    """How long a peer may be silent: initLimit ticks, until `Link.set_read_timeout`."""
+    """The seconds for which the peer of a new connection may be silent: initLimit ticks."""
     options: sockets.SocketOptions = field(default_factory=sockets.SocketOptions)
     security: sockets.Security = sockets.PLAIN
 
@@ -54,7 +55,7 @@ class HandshakeFailed(Exception):
 
 
 class LearnerEvents(LinkEvents, Protocol):
-    """The receiver of the events of a listener and of its links."""
+    """Receives the new learners of a quorum port, and the events of their connections."""
 
     def on_learner(self, link: Link) -> None:
         """Handle a new learner. `on_packets` follows with its first packet. A connection that fails
@@ -72,15 +73,15 @@ class LearnerListener:
         addresses: Callable[[int], Sequence[Address]] = lambda sid: (),
         asked: Callable[[Link, Packet], None] = lambda link, _: link.abort("no answer"),
     ) -> None:
-        """`addresses` returns a member's configured addresses. `asked` gets each connection that
-        begins with NEIGHBOUR, and must end it."""
+        """`addresses` returns a member's configured addresses. `asked` must answer and close each
+        connection that begins with NEIGHBOUR, zkd's query from another member."""
         self.asked = asked
         self.loop = loop
         self.addresses = addresses
         self.settings = settings
         self.events = events
         self.links: set[Link] = set()
-        """The links that have sent their first packet."""
+        """The connections of admitted learners."""
         self._entering: set[Link] = set()
         self._learners: dict[int, _Learner] = {}
         self._acceptor: sockets.Acceptor | None = None
@@ -101,7 +102,6 @@ class LearnerListener:
 
     @property
     def listening(self) -> list[Address]:
-        """The addresses on which the port listens."""
         return self._acceptor.addresses if self._acceptor else []
 
     def _accepted(self, sock: socket.socket, where: str) -> None:
@@ -136,8 +136,8 @@ class LearnerListener:
             raise
 
     def entered(self, link: Link, packets: list[Packet]) -> None:
-        """Handle the first packets of a link: pass on a neighbor's question, or admit a learner
-        after the check for a duplicate ID."""
+        """Handle the first packets of an accepted connection: pass a NEIGHBOUR query to `asked`, or
+        admit a learner after the check for a duplicate server ID."""
         kind, _, data, _ = packets[0]
         if kind == Kind.NEIGHBOUR:
             self._entering.discard(link)
@@ -163,8 +163,7 @@ class LearnerListener:
         self._tasks.spawn(self._examine(sid, old, link, packets))
 
     async def _examine(self, sid: int, old: Link, link: Link, packets: list[Packet]) -> None:
-        """Check whether two servers have this ID, and admit `link` unless the old link has to
-        stay."""
+        """Admit `link`, unless `old` is still alive and better matches the address of `sid`."""
         if await old.works(ANSWER_S) and not old.closed:
             learner, addresses = self._learners[sid], self.addresses(sid)
             fits = [await fit((_host(candidate), 0), addresses) for candidate in (old, link)]
@@ -196,8 +195,7 @@ class LearnerListener:
             await asyncio.sleep(0.001)
 
     async def free(self, reason: str) -> None:
-        """Stop listening and close the links, which end when their peers have read the last
-        packets."""
+        """Stop listening and begin to close all connections, without waiting for their end."""
         if self._acceptor is not None:
             await self._acceptor.close()
         await self._tasks.cancel()
@@ -210,7 +208,7 @@ class LearnerListener:
 
 
 class _Learner:
-    """The newest link with one server ID."""
+    """The newest connection with one server ID, kept to detect two servers with that ID."""
 
     def __init__(self) -> None:
         self.link: Link | None = None
@@ -223,7 +221,7 @@ def _host(link: Link) -> str:
 
 
 class _Ignored:
-    """Drops the events of a link after its question."""
+    """An event receiver that ignores everything, for a connection that carries a single query."""
 
     def on_packets(self, link: Link, packets: list[Packet]) -> None:
         pass
@@ -233,8 +231,7 @@ class _Ignored:
 
 
 class _Entrance:
-    """Routes the events of an accepted link: to the listener until it is admitted, then to the
-    listener's `events`."""
+    """Routes an accepted connection's events to the listener until admitted, then to its owner."""
 
     def __init__(self, listener: LearnerListener) -> None:
         self.listener = listener
@@ -267,10 +264,8 @@ async def connect(
     tries: int = 5,
     pause_s: float = 0.1,
 ) -> Link:
-    """Connect to a leader or an observer master, and return a link that is ready for packets.
-
-    Makes up to `tries` attempts, `pause_s` apart, within `within_s`; then raises OSError. An
-    attempt that finds no listener dials again until the next attempt is due."""
+    """Connect to a leader or an observer master, and return a link that is ready for packets. Makes
+    up to `tries` attempts, `pause_s` apart, within `within_s`; then raises OSError."""
     end = loop.time() + within_s
     for attempt in range(1, tries + 1):
         next_at = loop.time() + (pause_s if attempt < tries else 0.0)
@@ -294,7 +289,7 @@ async def connect_once(
     events: LinkEvents,
     timeout_s: float,
 ) -> Link:
-    """Make one attempt to connect, without logging. Raises OSError or HandshakeFailed."""
+    """Connect to a quorum port in one attempt, unlogged. Raises OSError or HandshakeFailed."""
     sock, address = await sockets.dial(loop, addresses, timeout_s, settings.options)
     try:
         return await _link(loop, sock, address, settings, events)
@@ -310,8 +305,7 @@ async def _dial(
     again_until: float,
     end: float,
 ) -> tuple[socket.socket, Address]:
-    """Dial until `again_until`: a new leader starts to listen at about the time when its learners
-    dial."""
+    """Connect, retrying every `redial_s` until `again_until`: a new leader may not listen yet."""
     while True:
         try:
             return await sockets.dial(loop, addresses, end - loop.time(), settings.options)

@@ -17,32 +17,30 @@ from typing import Final, Protocol
 
 TCP_INFO_BYTES: Final = 60
 _INFO: Final = Struct("=2xBB40xI8xI")
-"""tcpi_retransmits, tcpi_probes; ms since tcpi_last_data_sent, tcpi_last_ack_recv
-(include/uapi/linux/tcp.h)."""
+"""Extracts from Linux's struct tcp_info (include/uapi/linux/tcp.h): tcpi_retransmits, tcpi_probes,
+tcpi_last_data_sent and tcpi_last_ack_recv (both in ms)."""
 _MIN_RTT: Final = Struct("=148xI")
-"""tcpi_min_rtt, in microseconds; all ones before the first measurement."""
+"""Extracts tcpi_min_rtt from Linux's struct tcp_info: microseconds, all ones until measured."""
 UNDER_WAY_MS: Final = 200
-"""The time after sending during which a missing answer is not suspicious."""
+"""The milliseconds after sending during which a missing TCP acknowledgment is not suspicious."""
 
 ANSWER_S: Final = 2.0
-"""The time without an acknowledgment after which a probed machine is presumed dead."""
+"""The seconds without an answer to a TCP keep-alive probe after which a machine counts as dead."""
 _PROBING: Final = (
     (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL),
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE),
     (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE),
 )
-"""The options that start probing, in this order: setting TCP_KEEPIDLE on an idle connection sends a
-probe at once."""
+"""The socket options that, set in this order, send a keep-alive probe at once on an idle socket."""
 JIFFY_MS: Final = 10
 """The resolution of the kernel's TCP clock."""
 POLL_S: Final = 0.02
 CHECKS: Final = 4
-"""The number of checks of each connection within one timeout."""
+"""How many times each connection is checked per multiAddress.reachabilityCheckTimeoutMs."""
 
 
 def unanswered_ms(transport: asyncio.Transport | None) -> int:
-    """Return how long retransmissions or probes have gone unanswered; 0 if the peer is
-    reachable."""
+    """Return for how many ms TCP retransmissions or probes have gone unanswered; 0 if none have."""
     if transport is None or transport.is_closing():
         return 0
     try:
@@ -80,14 +78,13 @@ async def acknowledges(transport: asyncio.Transport, within_s: float) -> bool:
 
 
 def silent_ms(sock: socket.socket) -> int:
-    """Return the time since the last acknowledgment from the other end."""
+    """Return the milliseconds since the last TCP acknowledgment from the other end."""
     *_, silent = _INFO.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO_BYTES))
     return int(silent)
 
 
 def round_trip_s(sock: socket.socket | None) -> float:
-    """Return the shortest round trip that the kernel has recently measured; 0 without a
-    measurement."""
+    """Return the shortest round trip that TCP has recently measured, in seconds; 0 if unknown."""
     try:
         info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _MIN_RTT.size) if sock else b""
     except OSError:
@@ -97,7 +94,7 @@ def round_trip_s(sock: socket.socket | None) -> float:
 
 
 class Watched(Protocol):
-    """A connection of the quorum port or of the election port."""
+    """A quorum or election connection, as the periodic check of reachability uses it."""
 
     def unanswered_ms(self) -> int: ...
     def abort(self, reason: str) -> None: ...

@@ -4,9 +4,9 @@
     learner:  ACKEPOCH with the accepted features, and its position in an unfinished snapshot
 
 Neither side sends anything between these two packets, so both change the encoding at ACKEPOCH. The
-core sees the usual protocol: this module adds the terms, and presents the packets of a snapshot as
-one SNAP. "Leader" includes observer masters. A connection passes through this module only until its
-learner is up to date.
+Zab core sees the usual protocol, with one SNAP for a whole snapshot. "Leader" includes observer
+masters. A connection passes through this module only until its learner is up to date.
+
 Source: docs/development/quorum-protocol.md 20.
 """
 
@@ -32,35 +32,35 @@ from zkd.server.peer.wire.snapshots import ReceivedTree, SnapshotSettings
 from zkd.server.peer.wire.sockets import log
 
 GREETINGS: Final = frozenset({Kind.LEADER_INFO, Kind.ACK_EPOCH})
-"""The packets that `Remote.greet` sends."""
+"""The packets in which leader and learner negotiate compression and resumable snapshots."""
 
 
 PARTS: Final = 1
-"""A feature: snapshots are sent in parts and can be resumed."""
+"""The feature bit for snapshots that are sent in parts and can be resumed."""
 COMPRESSION: Final = 2
-"""A feature: the connection is compressed after ACKEPOCH, and so are snapshots."""
+"""The feature bit for compressing the connection after ACKEPOCH, snapshots included."""
 
 _TAG: Final = b"zkdR"
 _AFTER: Final = 4
-"""The size of the int with which LEADERINFO and ACKEPOCH begin."""
+"""The offset of zkd's additions in the data of LEADERINFO and ACKEPOCH, behind the usual int."""
 _FEATURES: Final = Struct(">4sI")
 
 
 class Terms(NamedTuple):
-    """The features that LEADERINFO offers or ACKEPOCH accepts."""
+    """The features (compression, resumable snapshots) negotiated in LEADERINFO and ACKEPOCH."""
 
     features: int
     position: SnapshotPosition | None = None
     """In ACKEPOCH: how much of a snapshot the learner already has."""
 
     def after(self, data: bytes | None) -> bytes:
-        """Return the usual data of the packet, followed by these terms."""
+        """Return the `data` of LEADERINFO or ACKEPOCH with the features and position appended."""
         position = b"" if self.position is None else self.position.encode()
         return (data or b"") + _FEATURES.pack(_TAG, self.features) + position
 
     @classmethod
     def read(cls, data: bytes | None) -> Terms:
-        """Return the terms in a packet's data; no features if it has no terms. Raises Malformed."""
+        """Decode the features, if any, in the data of LEADERINFO or ACKEPOCH. Raises Malformed."""
         added = (data or b"")[_AFTER:]
         if len(added) < _FEATURES.size or not added.startswith(_TAG):
             return cls(0)
@@ -80,38 +80,38 @@ class RemoteSettings:
 
 @dataclass
 class _Opening:
-    """A connection whose learner is not up to date yet."""
+    """The negotiation and snapshot state of a connection whose learner is not up to date yet."""
 
     leads: bool
     sid: int | None = None
-    """The server at the other end."""
+    """The ID of the server at the other end; None until it is known."""
     observes: bool = False
     """Whether the server at the other end has connected as an observer."""
     offered: int = 0
-    """The features that the leader offers in LEADERINFO."""
+    """The bits of the features (compression, resumable snapshots) offered in LEADERINFO."""
     terms: Terms | None = None
-    """The learner's answer in ACKEPOCH; None before it."""
+    """The features that the learner has accepted in ACKEPOCH; None until then."""
     snapshot: deque[Packet] | None = None
-    """The packets from SNAPBEGIN on that are not handled yet; None before SNAPBEGIN."""
+    """The received packets of a snapshot in parts that await handling; None until it begins."""
     arrived: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 class Remote:
-    """The connections of one member to other regions, and their unfinished snapshots."""
+    """Negotiates compression with members in other regions, and transfers resumable snapshots."""
 
     def __init__(
         self, settings: RemoteSettings, counted: Callable[[int, int], None], holds: PurgeHolds
     ) -> None:
-        """`counted`: see `Link.compress`."""
+        """`counted` is called with the number of bytes before and after each compression."""
         self.opening: dict[Link, _Opening] = {}
-        """The connections whose packets must pass through `received` and `greet`."""
+        """The connections whose learner is not up to date yet; their packets go to `received`."""
         self._source: int | None = None
-        """The server that has sent the last snapshot."""
+        """The ID of the server from which this learner last received a snapshot in parts."""
         self.resumable_from: int | None = None
         """The server that can continue this learner's unfinished snapshot. It is forgotten at the
         next connection, because that server may refuse this learner."""
         self.agreed = False
-        """Whether this learner's last leader has offered the features of this module."""
+        """Whether this learner's last leader offered resumable snapshots."""
         self._settings = settings
         self._counted = counted
         self._features = PARTS | (COMPRESSION if settings.compress else 0)
@@ -122,15 +122,14 @@ class Remote:
     # -- negotiation ---------------------------------------------------------------------------
 
     def opened(self, link: Link, leader: int | None = None) -> None:
-        """Register a connection to the server `leader`; None: an accepted connection from a
-        learner."""
+        """Register a new connection to server `leader`, or from a learner if `leader` is None."""
         self.opening[link] = _Opening(leads=leader is None, sid=leader)
         if leader is not None:
             self.resumable_from = None
         link.ended.add_done_callback(lambda _: self.opening.pop(link, None))
 
     def greet(self, link: Link, packet: Packet, send: Callable[[bytes], None]) -> None:
-        """Send the core's LEADERINFO or ACKEPOCH with the terms. `send` must flush the link."""
+        """Send LEADERINFO or ACKEPOCH with the offered or accepted features. `send` must flush."""
         opening = self.opening[link]
         kind, zxid, data, _ = packet
         if opening.leads:
@@ -150,7 +149,7 @@ class Remote:
         log.info("quorum.remote", peer=link.where, sid=opening.sid, compressed=compressed)
 
     def received(self, link: Link, packets: list[Packet]) -> list[Packet]:
-        """Handle the packets of a connection in `opening`, and return the packets for the core."""
+        """Handle packets that arrive before the learner is up to date; return those for Zab."""
         opening = self.opening[link]
         try:
             if opening.leads:
@@ -214,8 +213,8 @@ class Remote:
     # -- snapshots, of a connection in `opening` -----------------------------------------------
 
     async def send_snapshot(self, link: Link) -> int:
-        """Queue a snapshot in parts, resuming it if possible, and return its zxid. Raises the same
-        errors as `snapshots.send_snapshot`."""
+        """Queue a snapshot in parts for a learner, resuming one if possible, and return its zxid.
+        Raises OperatorError or OSError."""
         opening = self.opening.get(link)
         if opening is None or opening.sid is None or opening.terms is None:
             raise ConnectionError(link.reason)
@@ -224,8 +223,8 @@ class Remote:
         return await self._spools.send(link, opening.sid, position, compress=compress)
 
     async def receive_snapshot(self, link: Link) -> list[Packet]:
-        """Receive a snapshot in parts, and return the packets that have followed it. The caller
-        must then call `installing` or `discard_received`."""
+        """Receive a snapshot in parts, and return the packets that follow it. The caller must then
+        call `installing` or `discard_received`."""
         opening = self.opening.get(link)
         if opening is None or opening.snapshot is None:
             raise ConnectionError(link.reason)
@@ -246,7 +245,7 @@ class Remote:
         return list(packets)
 
     def _begin(self, link: Link, sid: int | None, packet: Packet) -> Assembly:
-        """Return the assembly for a SNAPBEGIN: the unfinished snapshot, or a new snapshot."""
+        """Handle SNAPBEGIN: return the unfinished snapshot that it resumes, or start a new one."""
         _, zxid, data, _ = packet
         position, assembly, preferred = SnapshotPosition.read(data), self._assembly, sid
         if assembly is not None and (assembly.zxid, assembly.position) == (zxid, position):
@@ -264,8 +263,8 @@ class Remote:
         return assembly
 
     async def _assemble(self, link: Link, opening: _Opening, assembly: Assembly) -> ReceivedTree:
-        """Feed the parts to the assembly until the tree is complete, or the child or the connection
-        ends."""
+        """Pass a snapshot's parts to the process that stores it, and return the complete tree.
+        Raises OperatorError if that process fails, and ConnectionError if the connection ends."""
         feeding = link.loop.create_task(self._feed(link, opening, assembly))
         try:
             awaited: set[asyncio.Future[Any]] = {feeding, assembly.outcome, link.ended}
@@ -317,7 +316,7 @@ class Remote:
             self._expiry = None
 
     def installing(self) -> None:
-        """Forget the received tree without removing it: storage installs it."""
+        """Forget the received snapshot but keep its file, which the storage process installs."""
         self._cancel_expiry()
         self._assembly = self.resumable_from = None
 
@@ -328,7 +327,7 @@ class Remote:
         self.installing()
 
     def clear(self) -> list[asyncio.Task[Any]]:
-        """Discard all snapshots, and return the tasks that wait for their children."""
+        """Discard all snapshots in transfer; return the tasks that await their child processes."""
         tasks = [] if self._assembly is None else [self._assembly.outcome]
         self.discard_received()
         return [*tasks, *self._spools.clear()]

@@ -44,23 +44,23 @@ from zkd.storage.txnlog.log import LogReader
 from zkd.zab.leading.synchronize import count_rows
 
 KEEP_S: Final = 600.0
-"""How long both sides keep a snapshot after its connection has ended."""
+"""The seconds for which both sides keep an interrupted snapshot transfer, to resume it."""
 WAITING_MAX: Final = 4
 """The maximum number of snapshots that are kept for disconnected learners."""
 HISTORY_BYTES_MAX: Final = QUEUE_BYTES_MAX
-"""The maximum size of the transactions after a resumed snapshot. The learner holds them in memory
-until it installs the snapshot."""
+"""The maximum bytes of transactions since a snapshot for which its transfer is still resumed. The
+learner holds them in memory until it installs the snapshot."""
 PART_BYTES: Final = FRAME_BYTES - len(encode(Kind.SNAP_PART, 0))
 POLL_S: Final = 0.01
 KEEP_ALIVE_S: Final = 0.5
-"""The interval of the empty parts that are sent while the child has written nothing new."""
+"""The seconds between empty keep-alive parts while no new bytes of a snapshot are ready to send."""
 
 ID_BYTES: Final = 16
 _POSITION: Final = Struct(f">{ID_BYTES}sQ")
 
 
 class SnapshotPosition(NamedTuple):
-    """A byte offset in one snapshot: the data of SNAPBEGIN, and a part of ACKEPOCH."""
+    """A snapshot's ID and the byte offset at which its transfer resumes."""
 
     id: bytes
     offset: int
@@ -76,7 +76,7 @@ class SnapshotPosition(NamedTuple):
 
 
 class Spool:
-    """One outgoing snapshot, complete or still being written."""
+    """One outgoing snapshot, which a child process writes to a temporary file or a socket."""
 
     def __init__(
         self, child: SnapshotChild, held: HeldTree, source: BinaryIO | socket.socket
@@ -101,8 +101,8 @@ class Spool:
         return offset <= os.fstat(self._source.fileno()).st_size
 
     def read(self, offset: int, size: int) -> bytes | None:
-        """Return the next bytes; b"" if they are not written yet, None at the end. Raises the
-        child's OperatorError."""
+        """Return up to `size` bytes of the snapshot at `offset`; b"" if they are not written yet,
+        None at the end. Raises OperatorError if the writing process has failed."""
         if self._closed:
             raise ConnectionError("the snapshot was discarded")
         outcome = self.written.result() if self.written.done() else None
@@ -117,7 +117,7 @@ class Spool:
         return data if data or outcome is None else None
 
     def close(self) -> None:
-        """End the child and free the disk space."""
+        """Discard the snapshot: kill the process that writes it, and free its disk space."""
         if self.expiry is not None:
             self.expiry.cancel()
         if self.link is not None:
@@ -147,8 +147,8 @@ class Spools:
     async def send(
         self, link: Link, sid: int, wanted: SnapshotPosition | None, *, compress: bool
     ) -> int:
-        """Queue the rest of the wanted snapshot, or else a new snapshot, and return its zxid.
-        Raises the same errors as `send_snapshot`."""
+        """Queue a snapshot for a learner, resuming at `wanted` if possible, and return its zxid.
+        Raises OperatorError or OSError."""
         spool, offset = self._spools.get(sid), 0
         if spool is not None and wanted is not None and self._continues(spool, wanted):
             offset = wanted.offset
@@ -173,7 +173,7 @@ class Spools:
         return spool.zxid
 
     def _continues(self, spool: Spool, wanted: SnapshotPosition) -> bool:
-        """Return whether the rest of the snapshot and the transactions after it can be sent."""
+        """Return whether the snapshot can resume at `wanted`, and the log has what follows it."""
         if wanted.id != spool.id or not spool.has(wanted.offset):
             return False
         with contextlib.closing(LogReader(self._settings.log_dir / LOG_NAME)) as rows:
@@ -198,8 +198,8 @@ class Spools:
             raise
 
     def _has_room(self, generation: int) -> bool:
-        """Return whether the tree's size stays free on the disk, even if this snapshot and the
-        unfinished snapshots do not compress at all."""
+        """Return whether the disk has room for a temporary snapshot file: the tree file's size must
+        stay free even if this and all unfinished snapshots do not compress at all."""
         size = 0
         for path in database_files(tree_path(self._settings.data_dir, generation)):
             with contextlib.suppress(FileNotFoundError):
@@ -226,7 +226,7 @@ class Spools:
         totals._replace(size=offset).log("snapshot.sent", link, spool.zxid, began)
 
     def _ended(self, link: Link, sid: int) -> None:
-        """Keep the snapshot of a connection that has ended, within the limits."""
+        """Keep a disconnected learner's snapshot for KEEP_S seconds, if it can be resumed."""
         spool = self._spools.get(sid)
         if spool is None or spool.link is not link:
             return
@@ -240,7 +240,6 @@ class Spools:
             self.discard(min(waiting, key=waiting.__getitem__))
 
     def discard(self, sid: int) -> None:
-        """Discard a learner's snapshot, if it has any."""
         if (spool := self._spools.pop(sid, None)) is not None:
             self._holds.release(spool)
             spool.close()
@@ -252,7 +251,7 @@ class Spools:
         self.discard(sid)
 
     def clear(self) -> list[asyncio.Task[Any]]:
-        """Discard all snapshots, and return the tasks that wait for their children."""
+        """Discard all snapshots, and return the tasks that await their child processes."""
         tasks = [spool.written for spool in self._spools.values()]
         for sid in list(self._spools):
             self.discard(sid)
@@ -264,7 +263,7 @@ class Assembly:
 
     def __init__(self, snapshot_id: bytes, zxid: int, settings: SnapshotSettings) -> None:
         self.position = SnapshotPosition(snapshot_id, 0)
-        """The end of the parts that were added."""
+        """The snapshot's ID and the number of bytes received so far."""
         self.zxid = zxid
         self._settings = settings
         self._generation = generation_of(settings.log_dir) + 1
@@ -273,7 +272,7 @@ class Assembly:
         self.began = loop.time()
         self._pipe: asyncio.Future[asyncio.StreamWriter] = loop.create_future()
         self.outcome = loop.create_task(self._run())
-        """The complete tree, or the error."""
+        """The task that stores the snapshot; its result is the received tree or an error."""
 
     async def _run(self) -> ReceivedTree | OperatorError:
         sock: socket.socket | None = None
@@ -305,8 +304,8 @@ class Assembly:
         )
 
     async def add(self, part: bytes | None) -> None:
-        """Pass the next part to the child; None is the end. After a cancellation, `position` shows
-        whether the part was added. A failure of the child appears in `outcome`."""
+        """Pass the next part (None: the end) to the process that stores the snapshot; its failure
+        appears in `outcome`. After a cancellation, `position` shows whether the part was added."""
         pipe = await asyncio.shield(self._pipe)
         self.position = self.position._replace(offset=self.position.offset + len(part or b""))
         if pipe.is_closing():
@@ -319,7 +318,7 @@ class Assembly:
                 await pipe.drain()
 
     def discard(self) -> None:
-        """Kill the child and remove its file, unless storage has installed that generation."""
+        """Kill the process that stores the snapshot, and remove its tree file unless installed."""
         if self._child is not None:
             self._child.kill()
         self.outcome.cancel()

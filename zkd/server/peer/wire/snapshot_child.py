@@ -1,21 +1,18 @@
-"""The process that encodes or decodes one snapshot: `python -m
-zkd.server.peer.wire.snapshot_child`.
+"""The child process that encodes or decodes one snapshot, started with `python -m`.
 
 Its only argument is a `Job` in JSON. It exchanges lines of JSON with its parent (snapshots.py) over
 a Unix socket. A server of an older release may start it, so this protocol must not change:
 
-    sending     child: {"zxid": T, "generation": n}   it holds that tree in a read transaction
+    sending     child: {"zxid": z, "generation": n}   it holds that tree in a read transaction
                 parent: {"go": true} and the descriptor to write to
-                child: {"nodes": n, "bytes": n, "peak": n}
-    receiving   parent: {"rest": n}, the descriptor to read from, and n bytes from it that the
-                parent has read already
+                child: {"nodes": n, "bytes": n, "peak": its maximum memory in bytes}
+    receiving   parent: {"rest": n}, the descriptor to read from, and n bytes already read from it
                 child: {"end": true}     only with `drain`: the stream is over
-                child: the same, {"digest": d, "rest": n}, and n bytes from beyond the end
+                child: those totals, {"digest": d, "rest": n}, and n bytes from beyond the end
     either      child: {"error": [what, where, mend], "damaged": whether the sender's tree is}
 
-`peak` is the maximum memory of this process in bytes. The descriptor is the link's non-blocking
-socket, a socket to the parent, or a spool file. The process ends with its parent, and when no byte
-moves for `stall_s`.
+The descriptor is the link's non-blocking socket, a socket to the parent, or a spool file. The
+process ends with its parent, and when no byte moves for `stall_s`.
 """
 
 from __future__ import annotations
@@ -55,7 +52,7 @@ LINE_MAX = 64 << 10
 
 @dataclass(frozen=True)
 class Job:
-    """The argument of the process."""
+    """The snapshot process's task: to send or receive one snapshot. Passed as a JSON argument."""
 
     send: bool
     control: int
@@ -68,10 +65,10 @@ class Job:
     """When receiving, the zxid of the SNAP."""
     limit: int = 0
     drain: bool = False
-    """Whether to read the descriptor to its end, so that no byte after the stream is lost."""
+    """Whether to read the input to its end and return the bytes that follow the snapshot."""
     settings: dict[str, Any] | None = None
     framed: bool = False
-    """Whether the stream is in the form of `FrameWriter`."""
+    """Whether the snapshot is in checksummed frames, the format used between regions."""
     compress: bool = False
 
 
@@ -131,10 +128,8 @@ _WHERE: Final = "the snapshot from another region"
 
 
 class FrameWriter:
-    """A file for `write_stream` that writes a snapshot for another region. Call `seal` at the end.
-
-    The output is the stream and a seal, in frames (compression.py). The seal is the SHA-256 of the
-    zxid and the stream: it proves that parts from several connections are one snapshot."""
+    """Writes a snapshot for another region as frames, optionally compressed. `seal` appends the
+    SHA-256 of the zxid and the snapshot, which proves that resumed parts belong together."""
 
     def __init__(self, file: Writable, zxid: int, *, compress: bool) -> None:
         self._file = file
@@ -150,7 +145,7 @@ class FrameWriter:
 
 
 class FrameReader:
-    """A file for `read_stream` that reads a FrameWriter's output. Call `verify` after the stream.
+    """Reads a snapshot from another region out of its frames; `verify` then checks its SHA-256.
     Both methods raise OperatorError."""
 
     def __init__(self, file: Readable, zxid: int) -> None:
@@ -158,7 +153,7 @@ class FrameReader:
         self._inflater = Inflater()
         self._hash = hashlib.sha256(zxid.to_bytes(8, "big", signed=True))
         self._last = b""
-        """The last bytes that were read. They are not hashed yet, because they may be the seal."""
+        """The last bytes read, which are not hashed yet because they may be the final SHA-256."""
 
     def read(self, size: int, /) -> bytes:
         while not self._inflater.ready:
@@ -175,7 +170,7 @@ class FrameReader:
         return content
 
     def verify(self, rest: bytes) -> None:
-        """Check the seal. `rest`: the bytes that were read beyond the end of the stream."""
+        """Check the SHA-256 that follows the snapshot; `rest` is its part that is already read."""
         while len(rest) <= SEAL_BYTES and (more := self.read(1)):
             rest += more
         if rest != self._hash.digest():
@@ -183,7 +178,7 @@ class FrameReader:
 
 
 class Control:
-    """The child's end of the socket to its parent."""
+    """The snapshot process's end of the socket to its parent, which carries lines of JSON."""
 
     def __init__(self, fd: int) -> None:
         self.sock = socket.socket(fileno=fd)
@@ -204,7 +199,7 @@ class Control:
 
 
 def send(job: Job, control: Control) -> None:
-    """Write the tree to the descriptor that the parent sends."""
+    """Write the tree file's content as a snapshot to the descriptor that the parent passes."""
     reader = open_tree(Path(job.data_dir), Path(job.log_dir), cache_bytes=CACHE_BYTES)
     with closing(reader):
         control.send(zxid=reader.zxid, generation=reader.generation)
@@ -219,8 +214,7 @@ def send(job: Job, control: Control) -> None:
 
 
 def receive(job: Job, control: Control) -> None:
-    """Read a tree from the descriptor that the parent sends, and store it as the next
-    generation."""
+    """Store a snapshot, read from the descriptor that the parent passes, as the next tree file."""
     with closing(LogReader(Path(job.log_dir) / LOG_NAME)) as log:
         meta = log.meta()
     message, fd, before = control.receive()
@@ -257,8 +251,7 @@ def _peak() -> int:
 
 
 def main(argument: str) -> int:
-    """Do the job, and return the exit status: 0, or 1 after a failure, which is reported to the
-    parent."""
+    """Run the `Job` given in JSON. Return 0, or 1 after reporting a failure to the parent."""
     job = Job(**json.loads(argument))
     control = Control(job.control)
     try:
@@ -273,7 +266,7 @@ def main(argument: str) -> int:
 
 
 def _attempt(job: Job, control: Control) -> OperatorError | None:
-    """Do the job, and return its error; None if it succeeds."""
+    """Send or receive the snapshot, and return the error; None on success."""
     try:
         (send if job.send else receive)(job, control)
     except FormatError as e:

@@ -33,9 +33,9 @@ from zkd.tree.settings import TreeSettings
 
 MODULE = "zkd.server.peer.wire.snapshot_child"
 PIECE = 256 << 10
-"""The maximum number of bytes of one read from the child."""
+"""The maximum number of bytes in one read from the snapshot process."""
 STALL_S = 30.0
-"""The default for the time that a snapshot's stream may make no progress."""
+"""The default for the seconds without progress after which a snapshot transfer fails."""
 
 
 @dataclass(frozen=True)
@@ -46,30 +46,30 @@ class SnapshotSettings:
     log_dir: Path
     tree: TreeSettings = field(default_factory=TreeSettings)
     limit: int = DEFAULT_LIMIT
-    """The maximum size of a packet's data, and of a value in a snapshot."""
+    """The maximum size in bytes of a packet's data, and of a value in a snapshot."""
     stall_s: float = STALL_S
-    """How long a stream may make no progress."""
+    """The seconds without progress after which a snapshot transfer fails."""
 
 
 class HeldTree(NamedTuple):
-    """The tree that a sending child holds in a read transaction."""
+    """Identifies the tree that the snapshot process holds in a read transaction for sending."""
 
     zxid: int
     generation: int
 
 
 class StreamTotals(NamedTuple):
-    """The figures of a complete snapshot stream."""
+    """The statistics of a completed snapshot transfer, for the log."""
 
     nodes: int
     size: int
-    """The number of bytes of the stream."""
+    """The size of the snapshot in bytes."""
     peak: int
-    """The maximum memory of the child in bytes."""
+    """The peak memory of the snapshot process in bytes."""
 
     @classmethod
     def read(cls, message: dict[str, Any]) -> StreamTotals:
-        """Take the figures from the child's last message."""
+        """Extract the statistics from the last message of the snapshot process."""
         return cls(message["nodes"], message["bytes"], message["peak"])
 
     def log(self, event: str, link: Link, zxid: int, began: float) -> None:
@@ -79,7 +79,7 @@ class StreamTotals(NamedTuple):
 
 
 class ReceivedTree(NamedTuple):
-    """The next generation of the tree. `Engine.switch_generation` makes it the current tree."""
+    """A snapshot that was received and stored as the next tree file, but is not installed yet."""
 
     zxid: int
     generation: int
@@ -89,10 +89,8 @@ class ReceivedTree(NamedTuple):
 
 
 async def send_snapshot(link: Link, settings: SnapshotSettings) -> int:
-    """Queue SNAP and the tree on disk, and return the tree's zxid. Later packets follow the stream.
-
-    Raises OperatorError or OSError if the tree cannot be read. An error while the stream is written
-    ends the link."""
+    """Queue SNAP and a snapshot of the tree file, ahead of later packets, and return its zxid.
+    Raises OperatorError or OSError if the tree cannot be read. A later error ends the link."""
     child, held = await SnapshotChild.sender(link, settings)
     stream = _Stream(child, link, held.zxid)
     link.ended.add_done_callback(stream.link_ended)
@@ -102,7 +100,7 @@ async def send_snapshot(link: Link, settings: SnapshotSettings) -> int:
 
 
 class _Stream:
-    """The producer of a snapshot's bytes."""
+    """Sends a snapshot, written by a child process, when its turn in the send queue comes."""
 
     def __init__(self, child: SnapshotChild, link: Link, zxid: int) -> None:
         self._child, self._link, self._zxid = child, link, zxid
@@ -110,7 +108,7 @@ class _Stream:
         self._stopping: asyncio.Task[None] | None = None
 
     def link_ended(self, _: asyncio.Future[None]) -> None:
-        """Kill the child. A producer that has begun is canceled by the link, and reaps it."""
+        """Kill the snapshot process. If sending has begun, the canceled `__call__` reaps it."""
         self._child.kill()
         if not self._begun:
             self._stopping = self._child.loop.create_task(self._child.stop())
@@ -134,8 +132,7 @@ class _Stream:
 
 
 async def receive_snapshot(link: Link, zxid: int, settings: SnapshotSettings) -> ReceivedTree:
-    """Store the stream after a SNAP durably as the next generation; then the link reads packets.
-
+    """Store the snapshot after a SNAP durably as the next tree file, then resume reading packets.
     After OperatorError or OSError, the link has ended and the directory is unchanged."""
     drain, began = link.under_tls, link.loop.time()
     generation = generation_of(settings.log_dir) + 1
@@ -169,8 +166,7 @@ def generation_of(log_dir: Path) -> int:
 
 
 async def _from_socket(link: Link, child: SnapshotChild) -> tuple[dict[str, Any], bytes]:
-    """Let the child read the link's socket. Return its last message and the bytes after the
-    stream."""
+    """Let `child` read a snapshot from the socket; return its result and the bytes read beyond."""
     before, fd = link.begin_stream()
     child.send_fd(fd, rest=len(before))
     if before:
@@ -180,7 +176,7 @@ async def _from_socket(link: Link, child: SnapshotChild) -> tuple[dict[str, Any]
 
 
 async def _from_tls(link: Link, child: SnapshotChild) -> tuple[dict[str, Any], bytes]:
-    """Pass the link's bytes to the child at the child's pace. Return as `_from_socket` does."""
+    """Relay a snapshot from a TLS link to `child`; return its result and the bytes read beyond."""
     arrived: deque[bytes] = deque()
     more = asyncio.Event()
     over = False
@@ -218,7 +214,7 @@ async def _from_tls(link: Link, child: SnapshotChild) -> tuple[dict[str, Any], b
 
 
 class SnapshotChild:
-    """A running snapshot process and the socket to it."""
+    """The parent's handle on a child process that sends or receives one snapshot."""
 
     def __init__(
         self,
@@ -235,8 +231,8 @@ class SnapshotChild:
     async def sender(
         cls, link: Link, settings: SnapshotSettings, **options: Any
     ) -> tuple[SnapshotChild, HeldTree]:
-        """Start a child, and wait until it holds the tree. `options` are fields of `Job`. The
-        caller must send it a descriptor to write to, and `stop` it."""
+        """Start a process that sends a snapshot, and wait until it has opened the tree file. The
+        caller must pass it a descriptor to write to, and `stop` it. `options`: fields of `Job`."""
         child = await cls._start(True, settings, settings.stall_s, **options)
         try:
             message = await child.receive()
@@ -251,8 +247,8 @@ class SnapshotChild:
     async def receiver(
         cls, zxid: int, settings: SnapshotSettings, *, drain: bool = False, framed: bool = False
     ) -> SnapshotChild:
-        """Start a child that stores a tree. The caller must send it a descriptor to read from, and
-        `stop` it. A framed stream may pause between connections, so it has no time limit."""
+        """Start a process that stores a snapshot. The caller must pass it a descriptor to read, and
+        `stop` it. A `framed` (resumable) snapshot may pause, so it has no time limit."""
         job = {"zxid": zxid, "limit": settings.limit, "settings": asdict(settings.tree)}
         stall_s = None if framed else settings.stall_s
         return await cls._start(False, settings, stall_s, drain=drain, framed=framed, **job)
@@ -277,7 +273,7 @@ class SnapshotChild:
         return cls(asyncio.get_running_loop(), process, control)
 
     def pipe(self, **message: Any) -> socket.socket:
-        """Send a message with one end of a new socket pair; return the other, non-blocking end."""
+        """Send the child `message` with one end of a new socket pair; return the other end."""
         ours, theirs = socket.socketpair()
         ours.setblocking(False)
         with theirs:
@@ -289,7 +285,7 @@ class SnapshotChild:
         return ours
 
     def send_fd(self, fd: int, **message: Any) -> None:
-        """Send a message with a descriptor."""
+        """Send the child `message` as JSON, together with a file descriptor."""
         socket.send_fds(self.control, [json.dumps(message).encode() + b"\n"], [fd])
 
     async def receive(self) -> dict[str, Any]:
@@ -304,7 +300,7 @@ class SnapshotChild:
         return message
 
     async def take(self, size: int) -> bytes:
-        """Return the `size` raw bytes that follow a message."""
+        """Return the `size` raw bytes that follow the child's last message."""
         while len(self._buffer) < size:
             await self._more()
         taken, self._buffer = self._buffer[:size], self._buffer[size:]

@@ -32,14 +32,14 @@ Address = tuple[str, int]
 _Attempt = Callable[[], Coroutine[Any, Any, socket.socket]]
 
 ACCEPT_PAUSE_S = 0.5
-"""The pause after `accept` has failed, for example for lack of file descriptors."""
+"""The seconds to pause after `accept` has failed, for example for lack of file descriptors."""
 BIND_PAUSE_S = 1.0
 TLS_HANDSHAKE = b"\x16"
 """The first byte of every TLS connection. No protocol between servers begins with it."""
 NEXT_ADDRESS_S = 0.1
-"""The time that one address of a server gets before the next address is tried in parallel."""
+"""The seconds that an attempt to connect gets before a server's next address is tried too."""
 PROBE_MAX_S = 32767
-"""The longest keep-alive time that Linux accepts (MAX_TCP_KEEPIDLE in include/net/tcp.h)."""
+"""The longest keep-alive time in seconds that Linux accepts (MAX_TCP_KEEPIDLE)."""
 
 log = logs.get("peer")
 
@@ -52,13 +52,12 @@ class SocketOptions:
     keep_alive: bool = False
     """`zookeeper.tcpKeepAlive`: use keep-alive probes at the system's slow default rate."""
     dead_after_s: float | None = None
-    """The time without an acknowledgment after which the kernel ends the connection
+    """The seconds without an acknowledgment after which the kernel ends the connection
     (TCP_USER_TIMEOUT, with keep-alive probes for idle connections). None: no limit."""
     probe_after_s: float | None = None
-    """The interval between probes of an idle connection; None: a third of `dead_after_s`."""
+    """The seconds between TCP keep-alive probes; None: a third of `dead_after_s`."""
 
     def apply(self, sock: socket.socket) -> None:
-        """Set the options on a connected or connecting socket."""
         if self.nodelay:
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self.keep_alive or self.dead_after_s is not None:
@@ -75,20 +74,19 @@ class Exchange(Protocol):
     """One side of the SASL login that precedes the protocol between two servers. It does no I/O."""
 
     done: bool
-    """True as soon as the protocol may begin."""
+    """Whether the login is over, so that the quorum or election protocol may begin."""
     rest: bytes
     """The received bytes that follow the login; valid when `done`."""
     woken: Callable[[], None]
-    """A callback that the connection sets. The exchange calls it in the loop when a delayed answer
-    is ready; the connection must then call `feed(b"")`."""
+    """Set by the connection, and called when a background step of the login has finished. The
+    connection must then call `feed(b"")`."""
 
     def begin(self) -> bytes:
         """Return the bytes that this side sends first; empty if it waits for the other side."""
         ...
 
     def feed(self, data: bytes) -> bytes:
-        """Take received bytes and return the answer. Raises Malformed if the other side is
-        refused."""
+        """Consume received bytes; return the reply. Raises Malformed if the login is refused."""
         ...
 
 
@@ -98,18 +96,17 @@ class Security:
 
     server_tls: Callable[[], ssl.SSLContext] | None = None
     client_tls: Callable[[], ssl.SSLContext] | None = None
-    """Both functions are called for each connection, because the certificate files may change."""
+    """Returns the TLS context, for each outgoing connection, as certificate files may change."""
     either: bool = False
-    """Whether accepted connections may also be plain (port unification). Their first byte
-    decides."""
+    """Whether to accept both TLS and plain connections (port unification)."""
     first_byte_s: float = 5.0
-    """With `either`, a connection that is silent for this long is treated as plain."""
+    """Under port unification, the seconds of silence after which a connection counts as plain."""
     allows: Allows | None = None
     """Decides whether the certificate of an accepted connection names a server."""
     server_exchange: Callable[[], Exchange] | None = None
-    """Creates the login of an accepted connection."""
+    """Creates the SASL login of an accepted connection."""
     client_exchange: Callable[[str], Exchange] | None = None
-    """Creates the login of a connection to the given host."""
+    """Creates the SASL login of a connection to the given host."""
     tls_timeout_s: float = 5.0
 
 
@@ -117,7 +114,7 @@ PLAIN = Security()
 
 
 class Tasks:
-    """Background tasks that end with their owner."""
+    """A set of background tasks that their owner cancels together."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, failed: Callable[[BaseException], None] | None = None
@@ -154,8 +151,7 @@ def other_side(sock: socket.socket) -> str:
 
 
 def discard_unsent(transport: asyncio.BaseTransport) -> None:
-    """Make the closing of this socket a reset, which drops what the kernel has not delivered
-    (SO_LINGER with a time of 0, socket(7))."""
+    """Make closing this socket send a TCP reset and drop the unsent bytes (SO_LINGER of 0)."""
     sock = transport.get_extra_info("socket")
     if sock is not None and sock.fileno() >= 0:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
@@ -170,10 +166,8 @@ async def dial(
     timeout_s: float,
     options: SocketOptions,
 ) -> tuple[socket.socket, Address]:
-    """Connect to one of the addresses, and return the socket and that address.
-
-    If an address does not answer at once, the next is tried in parallel. Raises OSError (or
-    TimeoutError) if no address answers in time."""
+    """Connect to one of the addresses, and return the socket and that address. If an address does
+    not answer at once, the next is tried in parallel. Raises OSError if none answers in time."""
     attempts = [(address, partial(_dial_host, loop, address, options)) for address in addresses]
     try:
         async with asyncio.timeout(timeout_s):
@@ -186,8 +180,7 @@ async def dial(
 async def _first(
     loop: asyncio.AbstractEventLoop, attempts: Sequence[tuple[Address, _Attempt]]
 ) -> tuple[socket.socket, Address]:
-    """Run the attempts with staggered starts; return the socket and the address of the first
-    success."""
+    """Start the attempts to connect at short intervals; return the first socket and its address."""
     left = list(attempts)
     tasks: dict[asyncio.Task[socket.socket], Address] = {}
     failures: list[str] = []
@@ -272,10 +265,9 @@ async def adopt(
     *,
     explain: bool = False,
 ) -> None:
-    """Attach `protocol` to a connected socket, under TLS if `security` requires that.
-
-    `host`: the host to which the socket has connected; None for an accepted socket. `explain`: send
-    the reason to a peer whose certificate is refused. Raises OSError (or ssl.SSLError)."""
+    """Attach `protocol` to a connected socket, under TLS if `security` requires that. `host` is the
+    host that was dialed; None for an accepted socket. With `explain`, a peer whose certificate is
+    refused is sent the reason. Raises OSError."""
     timeout_s = security.tls_timeout_s
     server = None if host is not None else await _server_tls(loop, sock, security)
     gate = Gate(protocol, security.allows) if server and security.allows else None
@@ -313,8 +305,7 @@ async def adopt(
 async def _server_tls(
     loop: asyncio.AbstractEventLoop, sock: socket.socket, security: Security
 ) -> ssl.SSLContext | None:
-    """Return the TLS context for an accepted socket; None if it is plain. Closes the socket on
-    error."""
+    """Return the TLS context for an accepted socket, or None if plain. An error closes `sock`."""
     if security.server_tls is None or not security.either:
         return security.server_tls() if security.server_tls else None
     heard = asyncio.Event()
@@ -337,11 +328,8 @@ async def _server_tls(
 
 
 async def bind(addresses: Sequence[Address], *, everywhere: bool = False) -> list[socket.socket]:
-    """Return listening sockets for the addresses; with `everywhere`, for their ports on all
-    interfaces.
-
-    An address whose network is absent is logged and tolerated if another address exists. Any other
-    failure raises OSError."""
+    """Return listening sockets for the addresses; with `everywhere`, on all interfaces. An address
+    whose network is absent is only logged if another exists. Other failures raise OSError."""
     present: list[SocketAddress] = []
     missing: dict[Address, list[SocketAddress]] = {}
     failure = OSError(errno.EADDRNOTAVAIL, "there is no address")
@@ -362,8 +350,7 @@ async def bind(addresses: Sequence[Address], *, everywhere: bool = False) -> lis
 
 
 class Acceptor:
-    """Accepts connections until `close`, and passes each socket to `on_socket`, which then owns
-    it."""
+    """Accepts connections until `close`, and hands each socket over to `on_socket`."""
 
     def __init__(
         self,
@@ -381,7 +368,6 @@ class Acceptor:
 
     @property
     def addresses(self) -> list[Address]:
-        """The addresses of the listening sockets."""
         return [sock.getsockname()[:2] for sock in self._listeners]
 
     async def _run(self, loop: asyncio.AbstractEventLoop, listener: socket.socket) -> None:
@@ -419,8 +405,7 @@ class Acceptor:
 
 def is_from_canceled_handshake(error: BaseException) -> bool:
     """Return whether uvloop has raised `error` by continuing the TLS handshake of a canceled
-    connection attempt, whose socket is closed or reset. Such an error affects no other
-    connection."""
+    connection attempt. Such an error affects no other connection."""
     files = [frame.f_code.co_filename for frame, _ in traceback.walk_tb(error.__traceback__)]
     is_uvloops = bool(files) and all(file.startswith("uvloop/") for file in files)
     return (
