@@ -16,8 +16,10 @@ HARMLESS_WORDS: Final = frozenset(
     ("conf", "cons", "dirs", "dump", "envi", "hash", "isro", "mntr", "ruok", "srvr", "stat", "wchs")
 )
 """The words that loopback may send by default: they only read, and list no watches."""
-FOUR_LETTER_WORDS: Final = HARMLESS_WORDS | {"crst", "gtmk", "info", "srst", "stmk", "wchc", "wchp"}
-"""The words that `*` in a whitelist allows. Any other word must be listed by its name."""
+FOUR_LETTER_WORDS: Final = HARMLESS_WORDS.union(
+    ("crst", "gtmk", "info", "lead", "srst", "stmk", "uptm", "wchc", "wchp")
+)
+"""All words, which `*` in a whitelist allows."""
 PATH_WORDS: Final = frozenset({"dump", "wchc", "wchp"})
 """These words list paths of znodes, whatever the ACLs say."""
 CHANGING_WORDS: Final = frozenset({"crst", "srst", "stmk"})

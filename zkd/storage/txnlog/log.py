@@ -200,7 +200,7 @@ class LogWriter:
 
     def append(self, rows: Sequence[tuple[Any, ...]], body_index: int = 1) -> None:
         """Commit rows durably, all or none. Each has its zxid first, its body at `body_index`."""
-        values = chained(rows, body_index, self.end, self._crc)
+        values = chained(rows, body_index, self.end, self._crc)  # SQLite's commit does the fsync
         failpoints.hit("log.before-insert")
         statements = insertion(values)
         if len(statements) == 1 and not failpoints.armed():

@@ -95,7 +95,7 @@ class SessionExpiry(TypedDict):
 
 
 class Peer(TypedDict):
-    """What the peer answers; the optional parts only if `parts(word)` names them."""
+    """The statistics from zkd/server/peer/parts.py; costly ones only if `parts(word)` asks."""
 
     mode: str
     """leader, follower, observer, standalone or read-only."""
@@ -105,6 +105,7 @@ class Peer(TypedDict):
     """Why writes wait (alone) or no client is served (in an ensemble); empty without a reason."""
     zxid: int
     node_count: int
+    session_count: NotRequired[int]
     uptime_ms: int
     server_id: int
     """0 standalone."""

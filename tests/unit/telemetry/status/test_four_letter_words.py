@@ -500,3 +500,11 @@ def test_the_refusal_is_apaches_line() -> None:
 def test_parts_name_what_grows(config: configuration.Config) -> None:
     assert four_letter_words.parts("srvr") == frozenset()
     assert four_letter_words.parts("dump") == {"sessions", "ephemerals", "connections"}
+
+
+@pytest.mark.parametrize("word", sorted(four_letter_words.WORDS))
+def test_a_star_allows_every_word_and_the_manual_describes_it(word: str, tmp_path: Path) -> None:
+    config = configuration.load(None, {"dataDir": str(tmp_path), "4lw.commands.whitelist": "*"})
+    assert four_letter_words.allowed(word, config, "192.0.2.1")
+    manual = (Path(__file__).parents[4] / "docs" / "admin.md").read_text()
+    assert any(f"`{word}`" in row.split(" | ")[0] for row in manual.splitlines() if row[:1] == "|")
