@@ -178,7 +178,7 @@ class _Indexes:
         return index
 
     def charge(self, size: int) -> None:
-        """Account for a new cache entry of `size` bytes; first empty the cache if it is full."""
+        """Add `size` bytes to the cache's total, after emptying the cache if it is full."""
         if self._size > _INDEXED_BYTES:
             self._by_acl = {}
             self._size = 0
@@ -258,8 +258,8 @@ def _check_at(
 
 
 class _LastClient:
-    """Caches the ACL check results of the most recent client that has many identities. A multi then
-    scans the identities once for each distinct ACL, not once for each operation."""
+    """Caches ACL check results for one client with many identities: the last one checked. A multi
+    then scans the identities once for each distinct ACL, not once for each operation."""
 
     def __init__(self) -> None:
         self._kept: tuple[object, object, dict[tuple[bytes, int], bool]] = (None, None, {})
@@ -300,7 +300,7 @@ def _check(acl: bytes, perm: int, identities: tuple[Identity, ...], registry: Ac
 
 
 def undecided_schemes(identities: tuple[Identity, ...]) -> list[str]:
-    """Return the schemes whose auth providers have not yet reported this client's identities."""
+    """Return the schemes whose auth providers have yet to say who this client is."""
     return [id_ for scheme, id_ in identities if scheme == UNDECIDED]
 
 
@@ -396,8 +396,8 @@ def fix_up(
 
 
 def _compare(entries: list[AclEntry]) -> None:
-    """Raise BadForm for a null scheme or ID on which Apache ZooKeeper's search for duplicate
-    entries fails. It compares permissions, schemes and IDs, each only if all before are equal."""
+    """Raise BadForm where Apache ZooKeeper's duplicate check fails on a null: a null scheme in an
+    entry that repeats earlier permissions, or a null ID in one that repeats their scheme too."""
     earlier: set[tuple[int, str | None]] = set()
     for perms, scheme, id_ in entries:
         if (scheme is None or id_ is None) and (perms, scheme) in earlier:

@@ -1,5 +1,5 @@
-"""Compares ACLs, so that a znode's data and ACL can both be replaced without exposing the data.
-That takes two transactions, between which the data and the ACL do not belong together."""
+"""Compares a znode's old and new ACL. Replacing both data and ACL takes two transactions, and in
+between nobody may read the old data through the new ACL, or the new data through the old ACL."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ def between(old: Sequence[AclEntry], new: Sequence[AclEntry]) -> list[AclEntry]:
 
 
 def gained(old: Sequence[AclEntry], new: Sequence[AclEntry]) -> list[AclEntry]:
-    """Return the permissions that `new` grants and `old` grants neither to the same identity nor to
-    everybody. An identity may already have them through a group or a wider network."""
+    """Return, as ACL entries, the permissions that `new` adds to `old`. Permissions that `old`
+    gives to world:anyone are not new; groups and IP networks are not resolved."""
     before, after = _permissions(old), _permissions(new)
     common = before.get(_ANYONE, 0)
     entries = [(perms & ~(common | before.get(who, 0)), *who) for who, perms in after.items()]

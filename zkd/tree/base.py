@@ -1,4 +1,4 @@
-"""The interface to the tree on disk, and counting a subtree's size including changes in memory."""
+"""`Base`, the interface for reading the tree file, and `SubtreeCount`, which sizes a subtree."""
 
 from __future__ import annotations
 
@@ -60,15 +60,15 @@ class SubtreeCount:
         self.result: tuple[int, int] | None = None
         """The numbers of znodes and of data bytes; None until `run` has ended."""
         self._sizes: dict[str, int] = {}
-        """The length of the data of each changed znode, or _DELETED."""
+        """By path, the data length of each znode passed to `note_change`, or _DELETED."""
 
     def note_change(self, path: str, stat: bytes) -> None:
         """Record a znode's change that may not be on disk yet; `stat` is b"" if it is deleted."""
         self._sizes[path] = data_length(stat) if stat else _DELETED
 
     def run(self, base: Base, *, ignore_damage: bool = False) -> tuple[int, int]:
-        """Return the subtree's znodes and bytes; any thread may call this. `base` must not be newer
-        than the noted changes. Damage raises ClientRefusal, unless `ignore_damage` skips it."""
+        """Return the subtree's numbers of znodes and bytes, in any thread. `base` must be no newer
+        than the `note_change` calls. A damaged row raises ClientRefusal, unless `ignore_damage`."""
         znodes = size = 0
         try:
             znodes, size = base.usage(self.path)

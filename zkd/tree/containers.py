@@ -56,7 +56,7 @@ def is_candidate(
 
 @dataclass(slots=True)
 class _Period:
-    """A period between two jumps of the wall clock: its range and offset from monotonic time."""
+    """A time span without a jump of the wall clock. `offset_ms` is wall minus monotonic time."""
 
     first_ms: int
     last_ms: int
@@ -64,10 +64,10 @@ class _Period:
 
 
 class WallClock:
-    """Measures a znode's age correctly even if the wall clock has jumped since its mtime.
+    """Tracks jumps of the wall clock, so that a znode's age can be computed from its mtime.
 
-    A jump ahead must neither end a TTL znode early nor prolong one that was written afterward. So
-    each period between two jumps keeps its own offset from the monotonic clock (`now_ms`).
+    A jump ahead must neither expire an older TTL znode early nor delay the expiry of a znode
+    written after the jump. `now_ms` is always monotonic time, and `wall_ms` is wall time.
     """
 
     def __init__(self, now_ms: int, wall_ms: int) -> None:

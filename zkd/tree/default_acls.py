@@ -48,8 +48,8 @@ class DefaultAcls:
         return None
 
     def rewritten(self, op: int, body: bytes, size_max: int) -> bytes | None:
-        """Return the request with default ACLs in place of its open ACLs; None if it then exceeds
-        `size_max` bytes. A malformed remainder is kept, for the leader to refuse."""
+        """Return `body` with default ACLs in place of open ACLs; None if that exceeds `size_max`
+        bytes. Malformed bytes are left unchanged, so that the leader refuses the request."""
         if op not in _WITH_ACLS or _OPEN_ENTRY not in body:
             return body
         parts: list[bytes] = []
@@ -91,7 +91,8 @@ def _places(op: int, reader: Reader) -> Iterator[_Place]:
 
 
 def _place(op: int, reader: Reader) -> _Place:
-    """Parse a create or setACL; return its path (the parent's if sequential) and ACL offsets."""
+    """Read a create or setACL; return the path that selects its default ACL, and the offsets of its
+    ACL. For a sequential create, that path is the parent's."""
     path, start, end = read_path_and_acl(op, reader)
     path = path or ""
     flags_or_version = reader.int_()

@@ -25,7 +25,7 @@ def wrapped(total: int) -> int:
 
 
 def path_data_crc(path: str, data: bytes | None) -> int:
-    """Return the CRC of path and data, with which a node's digest begins."""
+    """Return the CRC-32 of a znode's path and data, which `stat_digest` extends to its digest."""
     crc = 0 if path == "/" else crc32(path.encode())
     return crc32(data, crc) if data else crc
 

@@ -35,7 +35,7 @@ PATH: Final = 1
 """The index of the path in the tuple of an effect on a znode."""
 
 MANY: Final = 16
-"""The number of effects from which a transaction's superseded stat updates are dropped."""
+"""The minimum number of effects in a transaction for `settled` to look for redundant ones."""
 
 
 def settled(effects: list[Effect]) -> list[Effect]:

@@ -28,7 +28,7 @@ TTL: Final = 3
 KIND_NAMES: Final = {VOID: "persistent", NORMAL: "ephemeral", CONTAINER: "container", TTL: "ttl"}
 
 ENDED_SESSION_MS: Final = 1
-"""The timeout of a session that exists only so that its end deletes its ephemeral znodes."""
+"""The timeout with which a restore or import marks a session to be closed with its ephemerals."""
 
 CONTAINER_OWNER: Final = -0x8000000000000000
 MAX_TTL_MS: Final = 0xFF_FFFF_FFFF

@@ -30,7 +30,7 @@ def read_path_and_acl(op: int, reader: Reader) -> tuple[str | None, int, int]:
 
 def split(body: bytes) -> list[tuple[int, bytes]]:
     """Split a multi into (opcode, request) pairs; raise Malformed as Apache ZooKeeper would. A
-    create's flags can change its opcode: to createContainer, or from createTTL to create."""
+    create with the container flag becomes createContainer; createTTL without TTL flags, create."""
     reader = Reader(body)
     ops: list[tuple[int, bytes]] = []
     while True:

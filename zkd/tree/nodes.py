@@ -25,7 +25,7 @@ NODE_COST: Final = 420
 
 _SPAN_TXNS: Final = 128
 _SPAN_BYTES: Final = 128 << 10
-"""The bytes of changed nodes at which a `_Span`, a group of transactions, ends early."""
+"""A group of transactions (`_Span`) is closed once its changed nodes take this many bytes."""
 _EVICTIONS_PER_NODE: Final = 8
 """The maximum number of nodes that are considered for eviction when one node is added."""
 _RELEASED_AT_ONCE: Final = 32
@@ -39,25 +39,26 @@ _MISSING: Final = _Missing()
 
 
 class _Span:
-    """A group of consecutive transactions, which accounts for the nodes that they changed last."""
+    """Consecutive transactions whose changed nodes are counted together, so that the nodes' memory
+    can be marked as evictable in one step when the tree file has the changes."""
 
     __slots__ = ("bytes", "last", "owned")
 
     def __init__(self) -> None:
         self.last = 0
-        """The zxid of the group's last transaction; 0 while the group still grows."""
+        """The zxid of the span's last transaction; 0 while transactions are still added."""
         self.bytes = 0
-        """The bytes of memory of the changed nodes; -1 once the tree file has the changes."""
+        """The memory of the nodes last changed in this span; -1 once they can be evicted."""
         self.owned: list[tuple[str, int]] = []
-        """(path, stored ephemeralOwner) of each ephemeral, container and TTL node created."""
+        """(path, stored ephemeralOwner) of the span's new ephemerals, containers and TTL nodes."""
 
 
 class PNode:
     """A znode as the peer keeps it in memory: everything but the data.
 
-    `born`, `zxid`: the zxids of its creation and last change; 0 if not made in this process.
-    `pcrc`: the CRC-32 of path and data; None if the node has no digest. `top`: an upper bound of
-    its children's names; None if unknown.
+    `born` and `zxid` are the zxids of its creation and last change, or 0 if loaded from disk.
+    `pcrc` is the CRC-32 of its path and data, or None if the node has no digest. `top` is a name
+    after which no child's name sorts, or None if unknown.
     """
 
     __slots__ = ("acl", "born", "cost", "digest", "pcrc", "span", "stat", "top", "used", "zxid")
@@ -72,7 +73,7 @@ class PNode:
         self.cost = 0
         """The bytes of memory that are counted for the node; 0 while it is not cached."""
         self.span: _Span | None = None
-        """The group of transactions that last changed the node and accounts for its memory."""
+        """The transactions that include the node's last change; their `bytes` include `cost`."""
         self.used = False
         """Whether the node was looked up since it was last considered for eviction."""
 
@@ -106,11 +107,11 @@ class NodeStore:
     """The znodes by path: changed and cached ones in memory, the rest in the tree file (`base`)."""
 
     def __init__(self, base: Base, cache_bytes: int, settings: TreeSettings) -> None:
-        """`cache_bytes` limits the cache; changes that are not in the tree file come on top."""
+        """`cache_bytes` limits the memory for nodes, except changes not yet in the tree file."""
         self.base = base
         self._settings = settings
         self.floor = base.zxid
-        """The tree file's zxid. A node that was changed later cannot be evicted."""
+        """The last zxid in the tree file. Nodes changed after that zxid cannot be evicted."""
         self.pinned_bytes = 0
         self._nodes: dict[str, PNode] = {}
         self._bytes = 0
@@ -162,7 +163,7 @@ class NodeStore:
         return bool(node.stat)
 
     def in_table(self, path: str) -> PNode:
-        """Return a node that is known to be in memory, as the current transaction changed it."""
+        """Return a node that must be in memory, such as one that has just been changed."""
         return self._nodes[path]
 
     def changed(self) -> dict[str, PNode]:
@@ -268,7 +269,7 @@ class NodeStore:
             self._specials[path] = raw
 
     def remove_owned(self, path: str, raw: int) -> None:
-        """Unindex an ephemeral, container or TTL node that is deleted or now in the tree file."""
+        """Undo `add_owned`, because the node was deleted or the tree file now lists it."""
         paths: dict[str, Any] | None = self._ephemerals.get(raw)
         if paths is not None and path in paths:
             self.save_entry(paths, path)
@@ -282,11 +283,11 @@ class NodeStore:
     # ---- pinning
 
     def vacant(self, path: str) -> PNode:
-        """Return the object for a node that is absent and about to be created."""
+        """Return an empty PNode that the caller fills in to create the znode at `path`."""
         return self._nodes.get(path) or _absent()
 
     def touch(self, path: str, node: PNode, zxid: int) -> None:
-        """Mark a node as changed by `zxid`; it stays in memory until the tree file has that."""
+        """Mark a node as changed by `zxid`, and keep it in memory until the change is on disk."""
         if node.cost == 0:
             self._keep(path, node)
         self._unpin(node)
@@ -320,8 +321,8 @@ class NodeStore:
         self._span_end = self._zxid + _SPAN_TXNS
 
     def rebase(self, base: Base) -> None:
-        """Switch to a newer view of the tree file, and begin to free the changes that it includes.
-        Later transactions and `release` free the rest in portions."""
+        """Switch to a newer view of the tree file, so that the changes in that view can leave
+        memory. Only a few nodes are freed at once; later transactions and `release` free more."""
         self.base = base
         self.floor = base.zxid
         if self._zxid <= self.floor:
@@ -329,7 +330,7 @@ class NodeStore:
         self.release()
 
     def release(self, paths: int = _RELEASED_AT_ONCE) -> bool:
-        """Free up to about `paths` nodes that the tree file has; return True if more remain."""
+        """Free surplus memory in a step of about `paths` nodes; return True if work remains."""
         while not self._evict(paths, 0):
             if not self._spans or self._spans[0].last > self.floor:
                 return False

@@ -41,8 +41,8 @@ from zkd.tree.tenant_usage import TenantRefusal
 _REFUSALS_MAX: Final = 1000
 FEW_ENTRIES: Final = 10
 MULTI_FACTOR: Final = 10
-"""The limit on the ACL entries of one multi, as a multiple of `acl.limit.entries`. Only distinct
-ACLs with more than FEW_ENTRIES entries count."""
+"""The ACLs of one multi may have at most this many times `acl.limit.entries` entries in total. An
+ACL counts once however often it occurs, and only if it has more than FEW_ENTRIES entries."""
 
 _WORLD_SIZE: Final = len(acls.WORLD_ALL)
 _AUTH: Final = string("auth")
@@ -70,7 +70,7 @@ class TooLarge(NamedTuple):
 
 
 class QuotaExceeded(NamedTuple):
-    """A write that exceeds the quota of the subtree `prefix`; it was refused if `hard`."""
+    """A write that exceeds the quota of the subtree `prefix`. Only a `hard` quota refuses it."""
 
     session: int
     path: str
@@ -115,11 +115,11 @@ class RequestContext:
         self.session_error = 0
         """The error code if the session has expired or moved, otherwise 0."""
         self.changed = False
-        """Whether the request has passed all checks, so that the tree may have been changed."""
+        """Whether the request has begun to change the tree. A bug after that ends the process."""
 
 
 Record = tuple[bytes, bytes]
-"""A transaction's record in two pieces: bytes taken from the request, and the fields appended."""
+"""An encoded transaction record in two pieces, which are joined when the header is added."""
 
 NextConfiguration = Callable[[str | None, str | None, str | None, int, int], bytes]
 """Computes a reconfig's new configuration text from (joining, leaving, new members, expected
@@ -149,7 +149,6 @@ class Operations:
         """Computes the new configuration for a reconfig; None unless this server is a leader."""
 
     def limit_acls(self, limits: acls.AclLimits) -> None:
-        """Apply these limits to the ACLs of further writes."""
         self.acl_limits = limits
         self._fixed.clear()
 
@@ -489,8 +488,7 @@ class Operations:
             raise ClientRefusal(Err.NO_AUTH)
 
     def _fix_up(self, raw: bytes, path: str, context: RequestContext) -> bytes | None:
-        """Validate a request's ACL and return its stored form. The result for a short ACL without
-        `auth` is cached. Other results are cached only until the end of the multi."""
+        """Validate a request's encoded ACL, and return the ACL to store (None if open)."""
         if raw in self._fixed:
             return self._fixed[raw]
         if self._in_multi and raw in self._fixed_in_multi:

@@ -30,7 +30,6 @@ _VALID: Final = re.compile(rf"(?:{_COMPONENT})+\Z").match
 
 
 def is_valid(path: str) -> bool:
-    """Return whether `path` is a valid znode path."""
     if path.isascii() and path.isprintable() and "//" not in path and "/." not in path:
         return path[:1] == "/" and (path[-1] != "/" or path == "/")
     return _VALID(path) is not None

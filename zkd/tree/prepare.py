@@ -4,14 +4,14 @@ A refused request becomes an error transaction and consumes its zxid; only an un
 may consume none. A request whose transaction would exceed `TreeSettings.txn_max_bytes` gets
 MARSHALLINGERROR, which every client knows.
 
-A request that exposes a bug in zkd (`DEFECTS`) also gets MARSHALLINGERROR, as in Apache ZooKeeper.
-That needs an unchanged tree: all checks precede the change, and a multi is rolled back. The
-exception is raised in the middle of any other change, and for createSession and closeSession.
+A request that exposes a bug in zkd (`DEFECTS`) also gets MARSHALLINGERROR, as in Apache ZooKeeper,
+if the tree is unchanged or a multi can be rolled back. Otherwise, and always for createSession and
+closeSession, the bug's exception reaches the caller.
 
 Differences from Apache ZooKeeper: clients may not send deleteContainer (NOAUTH), which ignores
 ACLs; createTTL without TTL flags is always refused (a negative TTL would stop Apache's server);
-quotas count uncommitted writes too; flags 4 with create or create2 count as persistent in the
-digest, as the node is.
+quotas count uncommitted writes too; create or create2 with the container flag (4) makes a
+persistent node, which the digest also treats as persistent.
 
 Source: `PrepRequestProcessor.java`; docs/development/client-protocol.md 8.
 """
@@ -153,7 +153,7 @@ class Preparer:
             txn.write(self.state.digest.to_bytes(8, "big"))
 
     def _close_session(self, session: int, xid: int, zxid: int, time_ms: int) -> Prepared:
-        """Delete a session and its ephemerals. The transaction lists their paths if they fit."""
+        """Prepare a closeSession. It lists the deleted ephemerals unless the list is too long."""
         state = self.state
         effects: list[Effect] = []
         owned = state.ephemerals(session)

@@ -84,8 +84,8 @@ def parse(data: bytes | None) -> dict[str, int]:
 
 
 def render(values: dict[str, int]) -> bytes:
-    """Encode limits or usage as a node's data. A lone `=` hides all keys except count and bytes
-    from old parsers."""
+    """Encode quota limits or usage as znode data. Keys other than count and bytes follow an extra
+    `=`, which makes the parser of old ZooKeeper versions ignore them."""
     text = f"count={values.get('count', -1)},bytes={values.get('bytes', -1)}"
     others = sorted(values.keys() - {"count", "bytes"})
     if others:
@@ -123,9 +123,8 @@ class QuotaLimits:
         )
 
     def exceeded(self, usage: dict[str, int], count: int, size: int) -> str | None:
-        """Return which limit `count` more nodes and `size` more bytes exceed: "hard", "soft" or
-        None. "hard" wins if both kinds are exceeded; a soft limit counts only without a hard
-        one."""
+        """Return "hard" if `usage` plus `count` nodes and `size` bytes exceeds a hard limit, else
+        "soft" if it exceeds a soft limit, else None. A hard limit replaces its soft counterpart."""
         soft = False
         for diff, limit, hard, used in (
             (count, self.count, self.count_hard, usage.get("count", -1)),
@@ -140,7 +139,7 @@ class QuotaLimits:
 
 
 class Quotas:
-    """Tracks quota limits and usage. The tree must call `created`, `changed` or `deleted`."""
+    """The quota limits and usage of all subtrees. `TreeState` reports each change of a znode."""
 
     def __init__(
         self, nodes: NodeStore, set_stat: Callable[[str, PNode, bytes, int], None]
@@ -150,7 +149,7 @@ class Quotas:
         self._set_stat = set_stat
         self.limits: dict[str, QuotaLimits] = {}
         self._lengths: set[int] = set()
-        """The lengths of the paths that have or had a quota, to find such ancestors quickly."""
+        """The lengths of all paths that ever had a quota; `prefix_of` tries only these lengths."""
         self._usage: dict[str, dict[str, int]] = {}
         for path, data in nodes.base.quotas():
             prefix = subtree_of(path[: -len(_LIMITS)])
@@ -231,7 +230,7 @@ class Quotas:
             effects.append((fx.QUOTA, path, stat, data))
 
     def _quota_node(self, path: str) -> tuple[str | None, bool]:
-        """Return the subtree that a quota node describes, or None, and whether it holds limits."""
+        """Return (subtree, is zookeeper_limits) for a quota node; the subtree is None otherwise."""
         if path.endswith(_LIMITS):
             return subtree_of(path[: -len(_LIMITS)]), True
         if path.endswith(_STATS):

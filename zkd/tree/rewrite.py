@@ -1,19 +1,20 @@
 """REWRITE, zkd's internal request with which a restore turns the live tree into a snapshot's tree.
 
-The body is a sequence of steps: a type byte, a path, and arguments. Unlike a client's write, it
-sets versions and create counters (the stored cversion). The leader turns it into one ordinary multi
-or setACL, which Apache ZooKeeper's followers can apply too. A step that no longer fits, because a
-client has changed the tree, is skipped; the next comparison of the trees finds it.
+The body is a sequence of steps: a type byte, a path, and arguments. Unlike a client's write, a step
+can set a znode's version and its "counter" (the stored cversion, which counts created children).
+The leader turns the request into one ordinary multi or setACL, which Apache ZooKeeper's followers
+can apply too. A step that conflicts with a client's change is skipped; the restore finds the
+difference when it compares the trees again. The rules:
 
-    a parent's counter of creates never goes back: names of sequential nodes come from it
-    a create advances that counter, because the cversion of clients is 2 * counter - children
+    a counter never goes back, because the names of sequential nodes come from it
+    a create advances the parent's counter, because clients see cversion = 2 * counter - children
     versions never go back: a write with a version that a client read earlier has to fail
     an ephemeral is never changed, and deleted only by DELETE_EPHEMERAL: it may be a held lock
-    pzxid >= the zxid of every change of the children: watches that are set again depend on it
+    pzxid >= the zxid of every change of the children, because setWatches depends on that
 
-Only a create below a node that the restore has created with its counter leaves the counter alone
-(KEEP_COUNTER), and hence pzxid (`DataTree.createNode`). To advance only pzxid or the counter, a
-temporary child is created and deleted in the same transaction.
+If the restore has created a parent with its final counter, creating the children (KEEP_COUNTER)
+changes neither that counter nor pzxid (`DataTree.createNode`). To advance only pzxid or the
+counter, a temporary child is created and deleted in the same transaction.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ DELETE_EPHEMERAL: Final = b"e"
 CREATE: Final = b"c"
 SET_DATA: Final = b"s"
 SET_FULL: Final = b"f"
-"""The type of a restore's step that sets data, encoded to be no longer than a client's setData."""
+"""A compact variant of SET_DATA, for data so large that it barely fits into a request."""
 SET_COUNTER: Final = b"n"
 SET_ACL: Final = b"a"
 
@@ -71,8 +72,8 @@ def create(
     counter: int = 0,
     parents_counter: int = KEEP_COUNTER,
 ) -> bytes:
-    """Encode a restore's step that creates a non-ephemeral node. `counter` is its stored cversion.
-    The parent's becomes `parents_counter`, but at least one higher; KEEP_COUNTER leaves it."""
+    """Encode a restore's step that creates a non-ephemeral node with the stored cversion `counter`.
+    The parent's cversion rises to `parents_counter`, by at least 1, unless that is KEEP_COUNTER."""
     numbers = _numbers.pack(raw_owner, version, counter, parents_counter)
     return CREATE + string(path) + buffer(data) + buffer(acl) + numbers
 
@@ -93,8 +94,8 @@ def set_acl(path: str, acl: bytes | None, aversion: int) -> bytes:
 
 
 def shortened(part: bytes) -> list[bytes]:
-    """Convert a restore's create or setData that is too large for a request into smaller steps. The
-    step that carries the data must be the last of its request."""
+    """Replace a restore's create or setData step that is too large for a request with smaller
+    steps. The last step carries the data without a length, so it must end its request."""
     reader = Reader(part, 1)
     path = reader.string() or ""
     if part[:1] not in (CREATE, SET_DATA) or not (data := reader.buffer()):
@@ -129,8 +130,8 @@ def path_of(part: bytes) -> str:
 def prepare(
     state: TreeState, body: bytes, context: RequestContext, effects: list[Effect]
 ) -> tuple[int, list[bytes]]:
-    """Apply a restore's request to the tree; return the transaction's type and its record in
-    pieces. After Malformed or ClientRefusal, the caller must roll back."""
+    """Apply a REWRITE request to the tree. Return the transaction's type and the byte strings that
+    form its record. After Malformed or ClientRefusal, the caller must roll the tree back."""
     reader = Reader(body)
     if body[:1] == SET_ACL:
         return Op.SET_ACL, [_set_acl(state, reader, context, effects)]
@@ -187,7 +188,7 @@ class _Rewrite:
         self.effects = effects
         self.parts: list[bytes] = []
         self._parents: dict[str, None] = {}
-        """The parents below which a node was created."""
+        """The paths of the nodes to which this request has added a child."""
         self._deleted: dict[str, int] = {}
         """The versions of the nodes deleted so far; a recreated node must get a later version."""
 
@@ -282,7 +283,7 @@ class _Rewrite:
             self.delete(child)
 
     def settle(self) -> None:
-        """Advance the pzxid of each parent that got a child, if the create has not done so."""
+        """Ensure that each node that got a child has this transaction's zxid as its pzxid."""
         for path in self._parents:
             node = self.state.get(path)
             if node is not None and _fields(node.stat)[2] < self.context.zxid:

@@ -76,7 +76,7 @@ class TreeState:
     """A server's nodes, sessions and quotas after the transaction `zxid`. Not thread-safe."""
 
     def __init__(self, base: Base, *, cache_bytes: int, settings: TreeSettings) -> None:
-        """`cache_bytes` limits the cache; changes that are not in the tree file come on top."""
+        """`cache_bytes` limits the memory for nodes, except changes not yet in the tree file."""
         self.settings = settings
         self.nodes = NodeStore(base, cache_bytes, settings)
         self.zxid = base.zxid
@@ -93,7 +93,7 @@ class TreeState:
         self.sessions: dict[int, int] = dict(base.sessions())
         """The timeout of each session in ms, by session ID."""
         self.lost_sessions: set[int] = set()
-        """Sessions that have ended, but may still own ephemerals that could not be read."""
+        """The ended sessions that may still own ephemerals, because reading the disk failed."""
         self.quotas = Quotas(self.nodes, self.set_stat)
         self._limits = self.quotas.limits
         self.tenants = TenantUsage(self.nodes)
@@ -184,8 +184,8 @@ class TreeState:
         time_ms: int,
         effects: list[Effect],
     ) -> None:
-        """Create a node below `parent`. If `cversion` is ahead of the parent's stored cversion, it
-        replaces that, and the parent's pzxid advances."""
+        """Create a node below `parent`, and append the effects. The parent's stored cversion
+        becomes `cversion`, and its pzxid `zxid`, only if `cversion` is ahead of the stored one."""
         node = self.nodes.vacant(path)
         self.nodes.save(path, node)
         self.nodes.save(parent_path, parent)
@@ -246,7 +246,6 @@ class TreeState:
         time_ms: int,
         effects: list[Effect],
     ) -> None:
-        """Replace the data of a node that exists."""
         self.nodes.save(path, node)
         old = node.stat
         size = len(data) if data else 0
@@ -279,7 +278,6 @@ class TreeState:
         zxid: int,
         effects: list[Effect],
     ) -> None:
-        """Replace the ACL of a node that exists."""
         self.nodes.save(path, node)
         old = node.stat
         node.stat = stat = old[:AVERSION] + int_(aversion) + old[OWNER:]
@@ -311,7 +309,7 @@ class TreeState:
         zxid: int,
         effects: list[Effect],
     ) -> str | None:
-        """Delete a node; return the subtree whose zookeeper_stats needs an update, or None."""
+        """Delete a node; return the subtree whose quota usage the caller must publish, or None."""
         self.nodes.save(path, node)
         self.nodes.save(parent_path, parent)
         old = node.stat
@@ -356,7 +354,7 @@ class TreeState:
             effects.append((fx.STAT, path, stat))
 
     def keep_children(self, path: str, children: int, zxid: int, effects: list[Effect]) -> None:
-        """Restore numChildren of a node that a create replayed on a fuzzy snapshot replaced."""
+        """Set numChildren after replay has recreated a node whose children still exist."""
         node = self.nodes.in_table(path)
         node.born = 0  # base may have these children
         node.top = None
@@ -377,10 +375,10 @@ class TreeState:
     def close_session(
         self, session: int, paths: list[str], zxid: int, effects: list[Effect]
     ) -> None:
-        """Remove a session and its ephemerals: first `paths`, in that order, then all others.
+        """Remove a session and its ephemerals: first those in `paths`, in order, then any others.
 
-        A path that is missing, or has children in a fuzzy snapshot, only advances its parent's
-        pzxid. An ephemeral that cannot be read stays until the session is closed again.
+        If a node is missing or (after a fuzzy snapshot) has children, only its parent's pzxid
+        advances. A node that is unreadable on disk stays until the session is closed again.
         """
         self.lost_sessions.discard(session)
         usage: dict[str, None] = {}
@@ -407,7 +405,7 @@ class TreeState:
             self.quotas.publish(prefix, zxid, effects)
 
     def closable_sessions(self) -> list[int]:
-        """Return the ended sessions that left an unreadable ephemeral which can be deleted now."""
+        """Return the ended sessions with a leftover ephemeral that can now be read and deleted."""
         closable: list[int] = []
         for session in sorted(self.lost_sessions):
             paths = self.ephemerals(session)

@@ -54,8 +54,8 @@ class TenantIdentities:
     """Finds the tenant of a client by its identities.
 
     A login takes precedence over an address, an earlier login over a later one, and a smaller
-    network over a larger one. `digest:alice` without a hash matches any password, so it only adds
-    its tenant's limits, and never replaces other limits.
+    network over a larger one. Anybody can match a tenant's `digest:alice` without a password hash,
+    so such a match only adds that tenant's limits to the client's other limits.
     """
 
     def __init__(self, tenants: Iterable[Tenant]) -> None:
@@ -86,7 +86,8 @@ class TenantIdentities:
         return by_address
 
     def claimed_by(self, identities: Iterable[tuple[str, str]]) -> list[Tenant]:
-        """Return the tenants that match by digest user name alone, lowest request limit first."""
+        """Return the tenants that list one of the client's digest user names without a password
+        hash. The tenant with the strictest limit on requests per second comes first."""
         if not self._names:
             return []
         names = (id_.partition(":")[0] for scheme, id_ in identities if scheme == DIGEST)

@@ -37,9 +37,9 @@ NODE_DATA_CHANGED: Final = 3
 NODE_CHILDREN_CHANGED: Final = 4
 
 CROWD: Final = 8
-"""The number of watchers from which a path is always considered for the most watched paths."""
+"""A path with at least this many watchers is never overlooked by `WatchManager.busiest`."""
 LOOKED_AT: Final = 5000
-"""The maximum paths that the search for the most watched paths samples from each watch table."""
+"""How many paths with data watches, and with child watches, `WatchManager.busiest` samples."""
 
 _STANDARD: Final = 1
 _PERSISTENT: Final = 2
@@ -51,7 +51,7 @@ Event = tuple[int, str, str, list[C]]
 
 
 class NoRoom(Exception):
-    """A limit prevents setWatches from restoring a watch that cannot be fired instead."""
+    """A limit refuses a watch that setWatches asks to restore after a reconnection."""
 
 
 class AtLimit(NoRoom):
@@ -59,7 +59,7 @@ class AtLimit(NoRoom):
 
 
 class _Watchers(Generic[C]):
-    """The connections that watch one path, with their watch modes. All share the string `path`."""
+    """The connections that watch one path, each with the bit mask of its watch modes."""
 
     __slots__ = ("modes", "path")
 
@@ -79,7 +79,7 @@ class _WatchedPaths:
 
 
 class WatchManager(Generic[C]):
-    """The data and child watches of client connections, by path. A limit of 0 means no limit."""
+    """The watches of client connections, by path. Either limit can be 0 for unlimited."""
 
     def __init__(self, *, connection_limit: int = 0, path_limit: int = 0) -> None:
         self.connection_limit = connection_limit
@@ -98,7 +98,7 @@ class WatchManager(Generic[C]):
         """The number of recursive watches, by the length of their paths."""
         self._data_count = 0
         self._crowded: set[str] = set()
-        """The paths that have or had many (CROWD) watchers, as candidates for the most watched."""
+        """The paths that have reached CROWD watchers, which `busiest` always examines."""
 
     # ---- setting and removing
 
@@ -177,7 +177,7 @@ class WatchManager(Generic[C]):
             self._refuse()
 
     def missing(self, conn: C, path: str, kind: int) -> int:
-        """Return how many entries adding this watch would create: 0, 1, or 2 (data and child)."""
+        """Return by how much `add` would raise the connection's number of watches: 0, 1 or 2."""
         held = self._held.get(conn)
         data = kind != CHILD and (held is None or path not in held.data)
         child = kind in (CHILD, PERSISTENT) and (held is None or path not in held.child)
@@ -361,9 +361,9 @@ class WatchManager(Generic[C]):
     ) -> list[tuple[int, str]]:
         """Handle setWatches: restore a client's watches, and return the missed events (type, path).
 
-        `lookup` returns a node's stat. Persistent watches get no missed events. If a limit or
-        `fits(path, kind)` refuses a one-time watch on an existing node, the watch fires, so that
-        its client reads again. Other watches are set first, and raise NoRoom if refused.
+        `lookup` returns a node's stat. Persistent watches get no missed events. If a limit or the
+        check `fits(path, kind)` refuses a one-time watch on an existing node, the watch fires, so
+        the client reads again. All other watches get room first; refusing one raises NoRoom.
         """
         events: list[tuple[int, str]] = []
         last: list[tuple[str, int]] = []
@@ -413,7 +413,7 @@ class WatchManager(Generic[C]):
     def _restore(
         self, conn: C, path: str, kind: int, fits: Callable[[str, int], bool] | None
     ) -> None:
-        """Set one watch of a setWatches, or raise NoRoom. `fits` is last, as it reserves room."""
+        """Add one watch of a setWatches. Raises NoRoom if a limit or `fits` refuses the watch."""
         try:
             self._check_limits(conn, path, kind)
         except ClientRefusal:
@@ -430,7 +430,8 @@ class WatchManager(Generic[C]):
         return connections, len(self._data), self._data_count
 
     def busiest(self, most: int) -> dict[str, int]:
-        """Return the `most` most watched paths with their counts; quiet paths are only sampled."""
+        """Return the watch counts of the `most` most watched paths. In a large tree, paths with
+        fewer than CROWD watchers may be overlooked."""
         self._crowded = {
             path
             for path in self._crowded

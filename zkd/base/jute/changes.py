@@ -17,15 +17,15 @@ MULTI: Final = "multi"
 CLOSED: Final = "session closed"
 EXPIRED: Final = "session expired"
 REAPED: Final = "container or TTL"
-"""The causes of a change that is not a client's request of its own (`TxnChange.cause`)."""
+"""The values of `TxnChange.cause`. REAPED is the automatic deletion of such a znode."""
 
 _IN_MULTI: Final = ZNODE_WRITES | {Op.CHECK, Op.ERROR}
 
 
 @dataclass(slots=True)
 class TxnChange:
-    """One operation of a transaction. `header` belongs to the whole transaction. `record` is None
-    for the end of a session and its deletions. `path` is empty if no znode is concerned."""
+    """One operation of a transaction, with the whole transaction's `header`. `record` is None for a
+    closeSession and its deletions of ephemerals. `path` is empty if no znode is concerned."""
 
     header: TxnHeader
     type: int
@@ -52,7 +52,7 @@ class TxnChange:
 
     @property
     def data(self) -> bytes | None:
-        """The data written, or the history's placeholder for it; None for null or no data."""
+        """The data written, or None. Data that `history.omit` left out is a placeholder."""
         return getattr(self.record, "data", None)
 
     @property
@@ -82,12 +82,12 @@ class TxnChange:
 
     @property
     def error(self) -> int:
-        """The code of an error; 0 for any other operation."""
+        """The error code if the operation has the type error; otherwise 0."""
         return self.record.err if isinstance(self.record, rec.ErrorTxn) else 0
 
     @property
     def cause(self) -> str:
-        """Why the change was made; empty if a client has sent it as a request of its own."""
+        """What led to the change: MULTI, CLOSED, EXPIRED or REAPED; "" for a plain request."""
         header = self.header
         if header.type == Op.CLOSE_SESSION:
             return CLOSED if header.cxid else EXPIRED
@@ -102,8 +102,8 @@ class TxnChange:
 
 
 def changes(transaction: DecodedTxn) -> list[TxnChange]:
-    """The operations of a transaction, in order. Raises Malformed. A failed multi has parts of type
-    error, and no effect. closeSession follows a delete for each ephemeral that it names."""
+    """Return a transaction's operations in order. Raises Malformed. A failed multi has errors among
+    them and no effect. A closeSession is preceded by a delete for each ephemeral that it lists."""
     header, record = transaction.header, transaction.record
     if header.type == Op.CLOSE_SESSION:
         paths = record.paths2Delete or () if isinstance(record, rec.CloseSessionTxn) else ()

@@ -79,7 +79,6 @@ class Reader:
         return self.end - self.pos
 
     def raw(self, size: int) -> bytes:
-        """Read the next `size` bytes."""
         end = self.pos + size
         if size < 0 or end > self.end:
             raise Malformed(
@@ -181,8 +180,8 @@ def buffer(value: bytes | None) -> bytes:
 
 
 def utf8(value: str) -> bytes:
-    """The bytes of a string as Apache ZooKeeper writes them: each half of a surrogate pair by
-    itself (`BinaryOutputArchive.stringToByteBuffer`); lone surrogates become `?`."""
+    """Encode a string like Apache ZooKeeper's `BinaryOutputArchive`: as UTF-8, except that a
+    character above U+FFFF becomes two surrogates of 3 bytes each, and a lone surrogate `?`."""
     if value.isascii() or max(value) <= "\uffff":
         return value.encode("utf-8", "replace")
     units = value.encode("utf-16-be", "replace")
@@ -216,7 +215,7 @@ def wrap_long(value: int) -> int:
 
 
 def last_frame(data: bytes) -> int:
-    """The offset of the last length-prefixed frame in `data`; 0 if a frame is incomplete."""
+    """Return where the last length-prefixed message in `data` begins; 0 if it is incomplete."""
     at = 0
     size = len(data)
     while True:

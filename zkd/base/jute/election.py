@@ -45,7 +45,8 @@ OVER: Final = 3
 CALL: Final = 4
 PRESENT: Final = 5
 ABSENT: Final = 6
-"""The kinds of zkd's liveness queries and answers on the election port (`Doubt`)."""
+"""The kinds of `Doubt`. QUESTION: do you hear the leader? SILENT: no. OVER: its epoch has ended.
+CALL: do you have or expect the same leader as I do? PRESENT: yes. ABSENT: no."""
 
 _DOUBT = Struct(">4sBqiq")
 _DOUBT_MARK = b"lead"
@@ -168,13 +169,14 @@ class WireNotification(NamedTuple):
 
 
 class Doubt(NamedTuple):
-    """zkd's query or answer on the election port about whether a leader or a learner is alive. It
-    is shorter than any notification, so other servers drop it."""
+    """zkd's query or answer on the election port about whether a leader or a learner is alive.
+    Apache ZooKeeper drops the message, because it is shorter than any notification."""
 
     kind: int
     leader: int
     epoch: int
-    """The leader's epoch. In CALL and its answers: 1 if the caller is connected to the leader."""
+    """The leader's epoch; for the kinds CALL, PRESENT and ABSENT, a flag instead: 1 if the server
+    that sent the CALL is connected to the leader."""
     asked_ms: int
     """The time of the question by the asker's clock. The answer repeats it."""
 

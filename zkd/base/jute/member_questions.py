@@ -1,13 +1,12 @@
 """The questions that members ask each other on the election port, and their answers.
 
-    first message, of the asker:   long mark   long sid
+    first message, from the asker:   long MARK   long sid
     frame: int length   byte kind   int number   rest
     rest of a QUESTION: long sid of the receiver   short length   identity of the ensemble   body
     rest of an ANSWER: body
-    body: byte packing (0 none, 1 zlib)   JSON
+    body: byte compression (0 none, 1 zlib)   JSON
 
-The peer processes read only the frames. A body is packed by whoever asks or answers.
-docs/development/quorum-protocol.md 21.
+The peer process passes a body on without decoding it. See docs/development/quorum-protocol.md 21.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from zkd.base.jute.election import Initial
 
 QUESTION_BYTES_MAX: Final = 256 << 10
 ANSWER_BYTES_MAX: Final = 8 << 20
-"""The limits in bytes for the body of a question and of an answer, after compression."""
+"""The maximum bytes of a question's and of an answer's body as sent, possibly compressed."""
 JSON_BYTES_MAX: Final = 32 << 20
 """The limit in bytes for the uncompressed JSON of a question or an answer."""
 TIMEOUT_S_MAX: Final = 60.0
@@ -39,7 +38,7 @@ the election port cannot mistake them for a server ID."""
 WELCOME: Final = 1
 QUESTION: Final = 2
 ANSWER: Final = 3
-"""The kinds of frames. Frames of other kinds are skipped."""
+"""The values of `Frame.kind`. The receiver skips a frame of an unknown kind."""
 PING: Final = b""
 """The body of a question that asks only whether the admin process runs."""
 
@@ -86,7 +85,7 @@ def pack_silence(reason: Reason, text: str) -> bytes:
 
 
 def read_answer(body: bytes) -> Any:
-    """Decode an ANSWER's body: the answer, or a `Silence` that says why not. Raises Malformed."""
+    """Return the answer in an ANSWER's body, or a `Silence` if it has none. Raises Malformed."""
     content = _unpack(body)
     if "answer" in content:
         return content["answer"]
@@ -143,7 +142,7 @@ def read_greeting(data: bytes) -> tuple[Initial, int] | None:
 
 
 class Frame(NamedTuple):
-    """One message between members that ask each other. An ANSWER has its QUESTION's `number`."""
+    """One message on a connection for questions. An ANSWER repeats its QUESTION's `number`."""
 
     kind: int
     number: int = 0
@@ -156,7 +155,7 @@ class Frame(NamedTuple):
 
 
 class Question(NamedTuple):
-    """The content of a QUESTION frame, behind its kind and number."""
+    """The payload of a QUESTION frame. `receiver` is the ID of the server that is asked."""
 
     receiver: int
     identity: bytes

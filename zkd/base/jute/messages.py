@@ -61,7 +61,7 @@ def _header(op: int) -> bytes:
 
 
 def decode_multi(reader: Reader) -> list[tuple[int, rec.Record]]:
-    """The operations of a multi or multiRead. Raises Malformed, also for a mixture of both."""
+    """Decode a multi or multiRead as (opcode, request) pairs. Mixing the two raises Malformed."""
     ops: list[tuple[int, rec.Record]] = []
     while not (header := rec.MultiHeader.decode(reader)).done:
         if header.type not in MULTI_OPS and header.type not in MULTI_READ_OPS:

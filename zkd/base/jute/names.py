@@ -66,5 +66,5 @@ _SPELLINGS: Final = {
 
 
 def op_name(spelling: str) -> str:
-    """The standard name for a spelling such as SETD or set_data, in any case; or UNKNOWN_NAME."""
+    """Map an operation's label or opcode name, in any case, to OP_NAMES; else UNKNOWN_NAME."""
     return _SPELLINGS.get(spelling.replace("_", "").lower(), UNKNOWN_NAME)

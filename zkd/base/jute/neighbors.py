@@ -34,7 +34,7 @@ class Stage:
 
 
 class Status(NamedTuple):
-    """A member's state, which it sends to its region so that the members can choose a relay."""
+    """What a server reports about itself to the servers of its region, which choose a relay."""
 
     sid: int
     stage: int = Stage.NONE
@@ -43,10 +43,10 @@ class Status(NamedTuple):
     zxid: int = 0
     """The last zxid in the member's log when its role began."""
     attempt: int = 0
-    """A number that identifies the member's present attempt to follow or observe."""
+    """A number that changes each time the member tries again to follow or observe a leader."""
     voter: bool = False
     steady: bool = False
-    """Whether the member has served for syncLimit without hanging."""
+    """Whether the member has been in Stage.SERVING for syncLimit without its process stalling."""
 
     def encode(self) -> bytes:
         return _STATUS.pack(*self)
@@ -84,11 +84,12 @@ def read_moved(data: bytes | None) -> tuple[int, int]:
 
 
 def delay(ms: int) -> bytes | None:
-    """Encode the age in ms of a commit announcement or a session confirmation; None for 0."""
+    """Encode the data of a COMMIT or SYNC on a learner's second connection: how many ms old the
+    packet's information already is when it is sent. Return None (no data) for 0."""
     return LONG.pack(ms) if ms else None
 
 
 def read_delay(data: bytes | None) -> int:
-    """Decode the age in ms in a COMMIT or SYNC packet, capped so that sums fit into a long."""
+    """Decode the ms that `delay` has encoded; 0 without data. The result is capped at 2**40."""
     ms: int = LONG.unpack_from(data)[0] if data and len(data) >= LONG.size else 0
     return min(max(0, ms), 1 << 40)

@@ -160,8 +160,8 @@ def _encode_bare(kind: int, zxids: Iterable[int]) -> bytes:
 
 
 class PacketDecoder:
-    """Splits the quorum port's stream into packets, and refuses a length above `limit` at once. It
-    stops after SNAP, which a snapshot follows, until `take_rest` or `go_on` is called."""
+    """Splits the quorum port's stream into packets; a length above `limit` raises Malformed. A raw
+    snapshot may follow a SNAP packet, so decoding pauses there until `take_rest` or `go_on`."""
 
     __slots__ = ("_buffer", "_ids", "_ids_bytes", "_need", "limit", "stopped")
 
@@ -205,8 +205,7 @@ class PacketDecoder:
         return self.feed(self.take_rest() + data)
 
     def _parse(self, buf: bytes, packets: list[Packet]) -> int:
-        """Append the complete packets of `buf` to `packets`, and return the offset of the rest.
-        Sets `_need` to the minimum length of the next packet."""
+        """Append the complete packets in `buf` to `packets`; return their length in bytes."""
         pos, end = 0, len(buf)
         while True:
             at = pos + _HEAD_BYTES
@@ -256,8 +255,8 @@ class PacketDecoder:
         return _HEAD_BYTES + max(size, 0) + 4
 
     def _authinfo(self, buf: bytes, pos: int, kind: int) -> tuple[Authinfo, int]:
-        """Return the identities at `pos` and the offset of their end. If bytes are missing, return
-        None and the earliest possible end."""
+        """Decode a packet's authinfo at offset `pos`; return (identities, end offset). If `buf` is
+        too short, return None and the length that `buf` needs at least."""
         count: int = read_i32_be(buf, pos)
         if count > IDS_MAX:
             raise Malformed(f"a packet of {name(kind)} claims {count} identities")
@@ -294,7 +293,7 @@ class LearnerInfo(NamedTuple):
     """The learner's ensemble identity, as JSON. Apache ZooKeeper sends and reads none."""
 
     def encode(self) -> bytes:
-        """Encode the three numbers and the identity. `sid` must not be None."""
+        """Encode the data of FOLLOWERINFO or OBSERVERINFO. `sid` must not be None."""
         numbers = _LEARNER_INFO.pack(self.sid, self.protocol_version, self.config_version)
         return numbers + self.identity
 
@@ -327,13 +326,13 @@ def read_long(data: bytes | None, what: str) -> int:
 
 
 def beat(echo_ms: int, busy: bool) -> bytes:
-    """Encode a heartbeat. `echo_ms`: the receiver's last time plus the time since it arrived, or
-    -1. `busy`: long work may delay the sender's next heartbeats."""
+    """Encode a heartbeat's data. `echo_ms` is the timestamp of the last heartbeat received plus the
+    ms since its arrival, or -1. `busy` warns that long work may delay the next heartbeats."""
     return _BEAT.pack(echo_ms, busy)
 
 
 def read_beat(data: bytes) -> tuple[int, bool]:
-    """Decode a heartbeat's data as (echo_ms, busy). Later releases may append fields."""
+    """Decode a heartbeat's data into the arguments of `beat`. Any further bytes are ignored."""
     if len(data) < _BEAT.size:
         raise Malformed(f"BEAT with {len(data)} bytes")
     echo_ms, busy = _BEAT.unpack_from(data)

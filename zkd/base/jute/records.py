@@ -1,7 +1,6 @@
-"""Declarative records of the client protocol, the transactions and what they share.
+"""The jute records of the client protocol and of transactions, as classes with annotated fields.
 
-A record is a value; its annotations say how each field is encoded. For the client, tests and
-slow paths: the hot paths of the server slice bytes instead.
+zkd's client, the tests and the server's slow paths use them; the hot paths slice bytes instead.
 Source: `zookeeper.jute` of Apache ZooKeeper; docs/development/client-protocol.md 3 to 8.
 """
 
@@ -291,7 +290,7 @@ class SASLToken(Record):
 
 
 class ConnectResponse(Record):
-    """The answer to a handshake. Its last byte must be cut off if the client sent no `readOnly`."""
+    """The answer to a handshake. The sender must drop `readOnly` if the request lacked it."""
 
     protocolVersion: Int
     timeOut: Int

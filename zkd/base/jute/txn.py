@@ -111,16 +111,17 @@ def decode_record(kind: int, reader: Reader) -> rec.Record:
 
 
 def part_error(stored: int) -> int:
-    """Return the error code of a multi's part of the type error, given the part's first four bytes.
+    """Return the error code of a failed multi's operation from the first int of its record.
 
-    When Apache ZooKeeper applies a failed multi, it changes the type of the parts before the
-    failure to error and keeps their bytes (`DataTree.processTxn`). A DIFF sends that form. Those
-    bytes begin with the length of a path, and every error code is negative."""
+    Apache ZooKeeper relabels the operations before the failed one as errors but keeps their records
+    (`DataTree.processTxn`), and sends them so in a DIFF. Such a record begins with a path's length.
+    Real error codes are negative, so a positive `stored` means no error (0).
+    """
     return min(stored, 0)
 
 
 def time_of(body: bytes) -> int:
-    """When the leader has prepared a transaction, in ms since 1970; 0 if it has no header."""
+    """Return the time in a transaction's header, in ms since 1970; 0 if `body` is too short."""
     return long_at(body, 20) if len(body) >= HEADER_BYTES else 0
 
 
