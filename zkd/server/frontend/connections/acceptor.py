@@ -49,7 +49,7 @@ class ClientAcceptor:
         self._pipeline = pipeline
 
     def protocol(self, *, trusted: bool = False) -> ClientProtocol:
-        """Return the asyncio protocol for a new socket; `trusted` for admin and restore."""
+        """Return the asyncio protocol for a new socket. A `trusted` client needs no login."""
         client = ClientConnection(self._context)
         client.trusted = trusted
         return ClientProtocol(client, self, self._handshakes, self._pipeline)
@@ -80,7 +80,7 @@ class ClientAcceptor:
         self._admission.rates.limit(client, protocol)
 
     def _admit(self, client: ClientConnection) -> bool:
-        """Count a connection unless the TLS layer has. Return False if it exceeds a limit."""
+        """Return whether the connection limits admit a new connection; if so, count it once."""
         if client.trusted:
             self._admission.counter.add("")  # the address of a Unix socket
         elif not client.admitted:
@@ -93,9 +93,8 @@ class ClientAcceptor:
         return True
 
     def act_for(self, client: ClientConnection, user: bytes) -> None:
-        """Give a connection of the admin process the address and identities of a console user, in
-        place of its own permissions. `user` is the JSON body of an auth packet, which gets no
-        reply."""
+        """Make a connection of the admin process act as a console user, with only that user's
+        permissions. `user` is the JSON array [host, port, identities]."""
         host, port, identities = json.loads(user)
         self._admission.disconnect(client.address[0])
         self._admission.counter.add(host)

@@ -1,7 +1,7 @@
 """One client's connection, and the index of all connections of a front-end.
 
 A `ClientConnection` sends replies, pauses its socket, and closes; pipeline.py handles its requests.
-Every part forgets a closed connection, so that it is freed without the garbage collector.
+No object may keep a reference to a closed connection, so that reference counting frees it.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from zkd.telemetry.logs import Log
 
 monotonic: Final = time.monotonic
 NO_OP: Final = 1 << 20
-"""A connection's `last_op` before its first operation, and after a refused write."""
+"""The `last_op` that `cons` shows as "NA": before the first request, or after a refused write."""
 SESSIONS_SAMPLED: Final = 1000
 """The maximum number of sessions that are examined for the metrics on pending requests."""
 
@@ -44,8 +44,8 @@ class ClientContext:
         withholds: Callable[[ClientConnection, float], bool],
         closed: Callable[[ClientConnection, str], None],
     ) -> None:
-        """Store what connections share. `withholds` returns whether replies must await a lease
-        renewal. `closed` removes a connection from all parts, before its `pending` is emptied."""
+        """`withholds` returns whether a client's replies must wait for a lease renewal. `closed` is
+        called with each closed connection and the reason, before `pending` is emptied."""
         self.log = log
         self.metrics = metrics
         self.counters = counters
@@ -109,30 +109,30 @@ class ClientConnection:
         # Logins.
         self.identities: tuple[Identity, ...] = ()
         self.reported: object = None
-        """The `identities` object last sent to the admin process as the author of this connection's
-        writes; None if the connection has never been reported."""
+        """The value of `identities` that the admin process last received in order to attribute this
+        connection's writes; None before the first report."""
         self.login: AuthExchange | None = None
         """The SASL exchange that is in progress, if any."""
         self.login_ends = 0.0
-        """The monotonic time at which the first of its logins expires; 0 if none expires."""
+        """The monotonic time at which the connection's first login expires; 0 if none expires."""
 
         # Input.
         self.heard_at = 0.0
         self.buffer: list[bytes] = []
         """The bytes that have arrived and are not handled yet."""
         self.buffered_bytes = 0
-        """The number of bytes added to `buffer` while the connection is STARTING or HELD."""
+        """The bytes buffered while requests are not handled. Too many pause the socket."""
         self.missing_bytes = 0
         """The number of bytes still needed to complete the frame that begins in `buffer`."""
         self.backlog: Backlog | None = None
         """The requests delayed by a tenant's rate limit. They precede the bytes in `buffer`."""
         self.pending: list[PendingRequest] = []
-        """The unanswered requests, oldest first. A list, as an empty deque takes 600 bytes."""
+        """The unanswered requests, oldest first. Not a deque, which takes 600 bytes when empty."""
         self.drains = False
         """Whether new requests are held back until at most `resume_at` requests are pending."""
         self.resume_at = 0
         self.yielded = False
-        """Whether reads are suspended until the client takes its replies or gets its next turn."""
+        """Whether read requests are suspended until replies can be sent or others had a turn."""
         self._pause_reasons = 0
 
         # Output.
@@ -140,13 +140,13 @@ class ClientConnection:
         self.out: list[bytes] = []
         """The replies and events for the next `flush`."""
         self.muted = False
-        """Whether `flush` sends nothing: after the close, or while a long read's reply is due."""
+        """Whether `flush` is disabled: after the close, and during a multi-step read."""
         self.write_paused = False
         """Whether the transport's write buffer is full."""
         self.withheld = False
         """Whether replies are held back until the leader renews the session's lease."""
         self.waited_ms = 0.0
-        """The latency that `reply` records: the time the request has waited for the peer."""
+        """The time that the request now being answered has waited for the peer, for statistics."""
         self.reset_statistics()
 
     @property
@@ -311,7 +311,7 @@ class ClientConnection:
         self.last_zxid = -1
         self.last_latency = 0.0
         self.timed = 0
-        """The number of replies in `latency_sum`."""
+        """The number of replies over which the average latency is computed."""
         self.received = 0
         self.sent = 0
         self.latency_min = -1.0
@@ -319,7 +319,7 @@ class ClientConnection:
         self.latency_sum = 0.0
 
     def count_received(self, packets: int, size: int) -> None:
-        """Count `packets` received packets, `size` bytes in all, here and for the front-end."""
+        """Add received packets, `size` bytes in all, to the connection and front-end statistics."""
         counters = self._context.counters
         self.received += packets
         counters.packets_received += packets
@@ -350,7 +350,7 @@ class ClientConnection:
             self.latency_min = latency_ms
 
     def record_latency(self, latency_ms: float) -> None:
-        """Add a reply's latency to the statistics. For a read it is measured after the reply."""
+        """Update the last, total and maximum latency, without counting another reply."""
         self.last_latency = latency_ms
         self.latency_sum += latency_ms
         if latency_ms > self.latency_max:
@@ -377,7 +377,7 @@ class Clients:
         self.unflushed: set[ClientConnection] = set()
         """The connections to flush after the present batch of transactions is applied."""
         self._sent_before = 0
-        """The packets sent on closed connections, minus all packets sent before the last `srst`."""
+        """The number that `packets_sent` adds to the counts of the open connections."""
         self._last_number = 0
 
     def next_number(self) -> int:
@@ -435,7 +435,7 @@ class Clients:
             client.reset_statistics()
 
     def end_session(self, session: int) -> None:
-        """Close the connection of an ended session, unless an observer will revive the session."""
+        """Close an ended session's connection, unless it is reading stale data on an observer."""
         client = self.sessions.get(session)
         if client is None or client.session_state == states.CUT_OFF:
             return
@@ -444,7 +444,7 @@ class Clients:
             client.close("session ended")
 
     def shed(self, percent: float) -> int:
-        """Close a random `percent` of the connections with a session. Return their number."""
+        """Close a random `percent` of the connections with a session. Return how many it closed."""
         connected = [client for client in self.sessions.values() if client.state != states.CLOSED]
         chosen = random.sample(connected, round(len(connected) * percent / 100))
         for client in chosen:

@@ -22,12 +22,12 @@ PIECE_BYTES: Final = 32 << 10
 BACKLOG_BYTES_MAX: Final = 1 << 20
 """The bytes of rate-limited requests above which a connection's socket is no longer read."""
 PICKED_AMONG: Final = 512
-"""The number of frames at the beginning of a buffer among which `picked_frames` chooses."""
+"""For speed, `picked_frames` samples only among this many frames at the start of a buffer."""
 
 
 def frame_end(data: bytes, start: int, frame_max: int) -> int:
-    """Return the end offset of the frame at `start`, or INVALID. For an incomplete frame the offset
-    lies beyond `data`; if even the length is incomplete, it is the end of the length."""
+    """Return the offset at which the frame at `start` ends, or INVALID if its length is illegal. If
+    the frame is incomplete, the result is the size that `data` must reach for another try."""
     if len(data) - start < 4:
         return start + 4
     length: int = read_i32_be(data, start)
@@ -61,8 +61,8 @@ def without_pings(data: bytes) -> tuple[bytes, int]:
 
 
 def picked_frames(data: bytes, count: int, picks: int, offset: float) -> list[int]:
-    """Return the offsets of `picks` evenly spaced frames among the `count` whole frames in `data`,
-    as a sample for the metrics. `offset`, in [0, 1), chooses the first frame."""
+    """Return the positions of `picks` evenly spaced frames among the `count` frames in `data`, as a
+    sample for the metrics. `offset` shifts the sample by a fraction of the spacing."""
     step = min(count, PICKED_AMONG) / picks
     positions: list[int] = []
     start = index = 0
@@ -82,7 +82,7 @@ class Backlog:
         self.requests: deque[bytes] = deque()
         """The complete requests without their length prefixes, the oldest first."""
         self._size = 0
-        """The bytes in `requests`, plus any that arrived after an invalid frame length."""
+        """The size of the backlog in bytes: `requests`, and any input after an invalid frame."""
         self._frame_max = frame_max
         self._rest: list[bytes] = []
         self._missing = 0

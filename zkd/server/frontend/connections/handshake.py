@@ -126,7 +126,8 @@ class Handshakes:
             self._proceed(client)
 
     def _admit(self, client: ClientConnection, session: int) -> bool:
-        """Return whether the memory limit and the throttle admit a handshake; close it if not."""
+        """Check a handshake against the memory limit and the connection throttle. Return False if
+        it is refused and closed. `session` is the session to resume, or 0."""
         admission, metrics = self._admission, self._metrics
         if admission.is_memory_full and not session and not client.trusted:
             client.refuse("memory.full")
@@ -140,9 +141,8 @@ class Handshakes:
         return False
 
     def _proceed(self, client: ClientConnection) -> None:
-        """Ask for the client's session once the last zxid that the client has seen is applied.
-        Close the connection if this server lacks that zxid, or is read-only against the client's
-        wish."""
+        """Ask the peer for the client's session, once this front-end has applied the client's last
+        zxid. Disconnect a client that is ahead of this server, or rejects its read-only mode."""
         seen, applied = client.seen_zxid, self._applied
         if self._grant.writes == READ_ONLY and not client.read_only:
             self._log.info("client.not_read_only", client=client.host_port)
@@ -157,7 +157,7 @@ class Handshakes:
             client.close("client has seen a later zxid")
 
     def _ask_peer(self, client: ClientConnection, number: int) -> None:
-        """Ask the peer for the client's session, unless the connection is closed or renumbered."""
+        """Ask the peer for the client's session, if it is still connected under this `number`."""
         if client.state == states.CLOSED or client.number != number:
             return
         session, timeout_ms = client.asked_session, client.asked_timeout_ms
@@ -187,7 +187,7 @@ class Handshakes:
         created_with_ms: int = 0,
     ) -> None:
         """Give a connection its session, and queue the ConnectResponse. `created_with_ms` is the
-        session's timeout in the tree of an ensemble, or 0 if the session needs no lease."""
+        timeout with which an ensemble created the session, or 0 if the session needs no lease."""
         arrived = client.pop_forwarded().arrived
         client.sent += 1
         client.record_reply(0, self._applied.zxid, (monotonic() - arrived) * 1000)
@@ -235,7 +235,7 @@ class Handshakes:
             self._stop_waiting(client)
 
     def remove(self, client: ClientConnection) -> None:
-        """Stop timing the wait of a handshake that has gone to the peer or has been closed."""
+        """Remove a connection from the handshakes that wait for a leader."""
         self._waiting.pop(client, None)
 
     def role_over(self) -> None:
@@ -275,7 +275,7 @@ class Handshakes:
             self._close_not_serving(client)
 
     def take_recalled(self, message: RecalledMessage) -> None:
-        """Handle the peer's reply on whether it knows a session: if so, allow stale reads."""
+        """Let a waiting client connect for stale reads if the peer says it knows the session."""
         client = self._clients.connections.get(message.conn)
         if client is None or client not in self._waiting:
             return

@@ -17,7 +17,7 @@ from zkd.server.frontend.connections.client import Clients
 from zkd.server.frontend.writing.to_peer import ToPeer
 
 CHECK_EVERY_S: Final = 1.0
-"""The interval at which the Unix socket for admin and restore is re-created if it is missing."""
+"""The interval between checks that the Unix socket for trusted clients still exists."""
 STOP_LIMIT_S: Final = 0.3
 """The maximum time that a stopping front-end waits for the answers to requests in flight."""
 
@@ -60,7 +60,7 @@ class Listener:
         self._trusted: asyncio.AbstractServer | None = None
 
     def begin(self, *, ready: bool = True) -> None:
-        """Start accepting connections, once. With `ready`, report readiness to the supervisor."""
+        """Start accepting connections if not yet begun. With `ready`, notify the supervisor."""
         if not self._begun:
             self._begun = True
             self._tasks.start(self._listen(ready))
@@ -83,7 +83,7 @@ class Listener:
             child.ready()
 
     async def _listen_for_trusted(self) -> None:
-        """Create the Unix socket for admin and restore if it is missing; check again later."""
+        """Listen on the Unix socket for trusted clients, and re-create it whenever it vanishes."""
         place = trusted_place(self._child.runtime_dir, self._child.name)
         if self._trusted is None or not is_there(place):
             with contextlib.suppress(OSError):  # no directory: the supervisor makes another

@@ -127,8 +127,8 @@ class Pipeline:
             client.pause_reading(states.BUFFER_FULL)
 
     def _feed_pieces(self, client: ClientConnection, arrived: list[bytes]) -> None:
-        """Handle a large input piece by piece, until the client's time slice ends or too many of
-        its requests are pending. The rest stays in the connection's buffer for `resume`."""
+        """Handle a large input in pieces, so that one client cannot monopolize the front-end. Stop
+        when its time is up or too many requests are pending, and buffer the unhandled pieces."""
         pieces = pieces_of(arrived)
         until = monotonic() + TURN_S
         limit = self._writes.in_flight_max
@@ -162,7 +162,7 @@ class Pipeline:
         self._handle(client, data)
 
     def _handle(self, client: ClientConnection, data: bytes) -> None:
-        """Handle bytes that begin with a frame, once the highest zxid on the board is applied."""
+        """Handle the requests in `data`, once this front-end has caught up with the other ones."""
         others = self._other_frontends
         is_behind = others.are_ahead()
         if client.state != states.OPEN:  # `are_ahead` has handled messages of the peer
@@ -263,7 +263,7 @@ class Pipeline:
     def _queue_prepared(
         self, client: ClientConnection, ready: BytesWriter, data: bytes, last: int
     ) -> None:
-        """Queue the cached replies in `ready`; the last answers the frame at `data[last:]`."""
+        """Queue the cached replies in `ready`. `last` is the offset of their last request."""
         client.out.append(ready.getvalue())
         op, xid = read_i32_be(data, last + 8), read_i32_be(data, last + 4)
         client.record_prepared(op, xid, self._replica.applied)
@@ -271,8 +271,8 @@ class Pipeline:
     def _count(
         self, client: ClientConnection, data: bytes, count: int, prepared: int, size: int
     ) -> None:
-        """Count the `count` requests in `data[:size]`, of which `prepared` had cached replies.
-        Sample them for metrics and traces if a sample is due."""
+        """Update the statistics for the `count` requests in `data[:size]`, of which `prepared` were
+        answered from the cache. Sample the requests for metrics and traces if a sample is due."""
         client.count_received(count, size)
         client.count_prepared(prepared)
         counters = self._counters
@@ -375,9 +375,8 @@ class Pipeline:
             self._reads.run(client, xid, op, frame)
 
     def _defer(self, client: ClientConnection, xid: int, op: int, frame: bytes) -> None:
-        """Queue a read or a login behind the client's pending requests. Later requests are held
-        behind a login, which changes their identity, and behind a long read, whose reply must come
-        first."""
+        """Queue a read or a login behind the client's pending requests. After a login or a
+        multi-step read, handle no further requests of the client until that one is answered."""
         if op in (Op.AUTH, Op.SASL) or (
             self._reads.takes_long(op, frame)
             and all(isinstance(request, Forwarded) for request in client.pending)
@@ -436,7 +435,7 @@ class Pipeline:
                 client.flush()
 
     def long_read_ended(self, client: ClientConnection, has_held: bool) -> None:
-        """Resume a client after a multi-step read; `has_held` if the read had held its requests."""
+        """Continue a client's requests after a multi-step read. See `LongRead.has_held`."""
         if client.state != states.CLOSED:
             client.pending.pop(0)
             self.run_deferred(client)
@@ -515,8 +514,8 @@ class Pipeline:
             client.flush()
 
     def serve_backlog(self, client: ClientConnection, limit: int) -> bool:
-        """Handle up to `limit` of a client's rate-limited requests. Return False if no request is
-        left, or if the client has joined a tenant's queue again."""
+        """Handle up to `limit` requests that a tenant's rate limit has delayed. Return whether the
+        caller must schedule the client again: False if it is done, or a limit has requeued it."""
         backlog = client.backlog
         if backlog is None or (self._grant.needs_check(monotonic()) and self._grant_lapsed()):
             return False

@@ -112,7 +112,8 @@ def of_write(op: int, xid: int, txn: tuple[Any, ...], settings: TreeSettings) ->
 
 
 def _multi(results: list[int], effects: list[tuple[Any, ...]], settings: TreeSettings) -> bytes:
-    """Encode a MultiResponse. `effects` has those of creates and setData in operation order."""
+    """Encode a MultiResponse. `results` has each operation's opcode, or its error code if the multi
+    failed. Paths and stats come from the transaction's `effects`."""
     out = BytesWriter()
     at = 0
     for result in results:

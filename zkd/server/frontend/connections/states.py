@@ -33,17 +33,17 @@ LIVE: Final = 0
 WAITING: Final = 1
 """The state of a session during an election: its writes wait for the member's next role."""
 CUT_OFF: Final = 2
-"""The state of a session that reads stale data without a lease. A write or sync disconnects it."""
+"""The state of a session on an observer without a leader. It may only read, and gets stale data."""
 
 # The reasons for which a socket is not read: bits for `ClientConnection.pause_reading`.
 BUFFER_FULL: Final = 1
 """A reason not to read a socket: more than jute.maxbuffer bytes wait to be handled."""
 WRITES_WAIT: Final = 2
-"""A reason not to read a socket: too many requests are in flight, or its write is queued."""
+"""A reason to pause a socket: too many requests are in flight, or the client has a queued write."""
 TENANT_RATE: Final = 4
-"""A reason not to read a socket: too many bytes wait for a tenant's rate limit."""
+"""A reason to pause a socket: a tenant's rate limit has delayed too many of the client's bytes."""
 ADDRESS_RATE: Final = 8
-"""A reason not to read a socket: too many bytes wait for the rate limit of its address."""
+"""A reason to pause a socket: the rate limit per IP address has delayed too many of its bytes."""
 
 
 class Forwarded:
@@ -57,9 +57,9 @@ class Forwarded:
         self.arrived = arrived
         """The request's arrival, in seconds of the monotonic clock."""
         self.body = body
-        """The bytes after the opcode; None unless they may be audited, resent or measured."""
+        """The request after its opcode; None if no audit, resend, limit or reply will need it."""
         self.charged = charged
-        """The bytes counted against the limit on large requests, until this request ends."""
+        """The bytes that this request holds in the `LargeRequestBudget`; 0 if it is not large."""
 
 
 class Deferred:

@@ -60,10 +60,8 @@ def require_provider(config: Config, auth: AuthRegistry) -> None:
 
 
 class ClientNames:
-    """Reverse DNS lookups of clients' addresses, with one shared lookup and thread per address.
-
-    The event loop's two lookup threads would let slow DNS delay a name that is in /etc/hosts.
-    """
+    """Resolves clients' addresses to host names, in one thread per address. With the event loop's
+    two lookup threads, one slow DNS query could delay the lookups for all other clients."""
 
     def __init__(self) -> None:
         self._running: dict[str, asyncio.Future[str]] = {}
@@ -173,7 +171,7 @@ class TlsPort:
         self._tasks.start(ask())
 
     def failed(self, protocol: object, error: BaseException) -> bool:
-        """Return whether `protocol` is a TLS client's; if so, log `error` and abort it."""
+        """Log an uncaught `error` and abort the client. Return False if `protocol` is not TLS."""
         if not isinstance(protocol, TlsTransport):
             return False
         self.log.error("client.failed", client=protocol.host_port, error=repr(error))
@@ -312,7 +310,7 @@ class TlsTransport(asyncio.Protocol):
         self._read()
 
     def check_name(self, name: str) -> None:
-        """Accept the client if its certificate is valid for `name`, its reverse DNS name or ""."""
+        """Accept the client if its certificate matches its reverse DNS `name`, else refuse it."""
         if self.counted and self._stands_for(name):
             self._enter()
         else:
@@ -402,9 +400,9 @@ class TlsTransport(asyncio.Protocol):
     def write(self, data: bytes) -> None:
         """Encrypt and send whole frames, or the answer to a four-letter word.
 
-        The last frame gets a record of its own. Apache's C client takes one frame whenever its
-        socket is readable, and does not ask OpenSSL whether the record held more. It would wait for
-        the other frames until something else arrives."""
+        The last frame gets its own TLS record. Apache's C client reads one frame each time its
+        socket is readable, so it would leave further frames of the last record unread.
+        """
         write = self._tls.write
         last = last_frame(data)
         records: list[bytes] = []

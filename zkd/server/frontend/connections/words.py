@@ -1,7 +1,7 @@
 """Four-letter words on the client port: who may send each word, and how it is answered.
 
-The answer to `mntr` takes all processes of the server some milliseconds. So clients that send a
-word while its answer is being made share the next answer: no answer is older than its question. The
+An answer such as `mntr` costs every process some milliseconds. Clients that send a word while it is
+being answered therefore share one answer, which is computed next, so that it is never stale. The
 texts are in zkd/telemetry/status/four_letter_words.py.
 """
 
@@ -27,7 +27,7 @@ WORDS: Final = frozenset(word.encode() for word in four_letter_words.WORDS)
 LINES_MAX: Final = 100_000
 """The maximum number of lines in the answer to a four-letter word."""
 PACKET_BYTES: Final = 8192
-"""The packet size by which an answer counts toward `packets_sent`, as in Apache ZooKeeper."""
+"""A four-letter word's answer counts as one sent packet per this many bytes, as in ZooKeeper."""
 _ONLY_OPERATORS: Final = " With roles.required, it needs a certificate that 4lw.operators lists."
 
 Receiver = Callable[[bytes], None]
@@ -38,11 +38,11 @@ class WordAnswers:
 
     def __init__(self) -> None:
         self._waiting: dict[str, list[Receiver]] = {}
-        """For each four-letter word being answered: the callbacks that wait for its next answer."""
+        """By word, the receivers that asked while an answer was in progress, and get the next."""
 
     def ask(self, word: str, make: Callable[[Receiver], None], receiver: Receiver) -> None:
-        """Call `receiver` with an answer to `word`. `make` must make an answer and call its
-        argument with it exactly once, now or later."""
+        """Call `receiver` with the answer to `word`, which other clients may share. `make` computes
+        an answer, and must pass it to the callback that it is given exactly once, now or later."""
         waiting = self._waiting.get(word)
         if waiting is None:
             self._begin(word, make, [receiver])

@@ -1,13 +1,13 @@
 """A front-end's cache of znodes and encoded replies, limited to a number of bytes.
 
-One table maps a request to the body of its reply, and a path to its znode. A childless znode that
-anyone may read is kept only as its getData reply, so that its data is in memory once.
+Replies are cached by request, and znodes by path. A childless znode that anyone may read is cached
+only as its getData reply, so that its data is in memory once.
 
-The table approximates LRU with three dicts: `young`, `old` and `last`. A used entry moves to
-`young`. Entries are evicted from `last`; when it is empty, the dicts shift by one.
+The main table approximates LRU with three dicts: `young`, `old` and `last`. A used entry moves to
+`young`. Entries are evicted from `last`; when that is empty, each dict moves one place toward it.
 
-Once the table takes an eighth of the memory, short getData replies are packed instead (packed.py),
-at half the memory and 1 us more per read. A reply that is read often returns to the table.
+Once the main table takes an eighth of the limit, short getData replies are packed (packed.py),
+which halves their memory and adds 1 us per read. A reply read often returns to the main table.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ REPLY_COST: Final = 135
 NEXT_KEYS: Final = 2000
 """The number of keys listed for eviction at once: finding a dict's first key can take 1 ms."""
 TABLE_SHARE: Final = 8
-"""Above 1/TABLE_SHARE of the cache's limit, new replies are stored compactly if possible."""
+"""Once the main table exceeds 1/TABLE_SHARE of the cache's limit, short replies are packed."""
 RARELY: Final = 8
-"""A full cache table admits one in RARELY optional entries, which favors those read most often."""
+"""When the main table is full, one read in RARELY adds its reply, which favors frequent reads."""
 GET_DATA, EXISTS, CHILDREN, CHILDREN2 = (op.to_bytes(4, "big") for op in (4, 3, 8, 12))
 ALL_REPLIES: Final = 0xFFFF
-"""The bit mask of all opcodes in `Node.prepared`: replies of any kind may be cached."""
+"""The value of `Node.prepared` for a znode whose replies to any opcode might be in the cache."""
 
 
 class Bucket:
@@ -46,7 +46,7 @@ class Bucket:
         self.names: dict[str, dict[str, int]] = {}
         """By parent and child name: the zxid of the child's creation, negated for a deletion."""
         self.bytes = 0
-        """The memory of the znodes last changed in this bucket; -1 once the tree file has them."""
+        """The bytes of the znodes whose last change is in this bucket; -1 once they are on disk."""
 
 
 class Node:
@@ -60,12 +60,12 @@ class Node:
         self.data = data
         self.acl = acl
         self.zxid = zxid
-        """The zxid of the znode's last change while `TreeView` tracks it as changed, else 0."""
+        """The zxid of the znode's last change; 0 unless the node is in `TreeView._changed`."""
         self.bucket: Bucket | None = None
         self.cost = 0
-        """The bytes of memory that this znode contributes to `bucket.bytes`."""
+        """The estimated memory of this znode in bytes, while it is in `TreeView._changed`."""
         self.prepared = 0
-        """A mask with the bit 1 << opcode for each reply about this znode that may be cached."""
+        """A mask with the bit 1 << opcode for each reply about this znode that might be cached."""
 
 
 ABSENT: Final = Node(b"", None, None, 0)
@@ -116,15 +116,15 @@ class Cache:
         """The keys to evict next from `last`, the oldest dict, in reverse order."""
         self._packed = PackedReplies(limit)
         self._chances = 0
-        """A counter by which `_rarely` returns True at every RARELY-th call."""
+        """The number of calls of `_rarely`, which returns True once in RARELY calls."""
 
     def get(self, key: Any) -> Any:
         entry = self.young.get(key)
         return self.older(key) if entry is None else entry
 
     def older(self, key: Any) -> Any:
-        """Return the entry for a key that `young`, the recently used dict, lacks; or None. The
-        entry moves to `young`, but a compactly stored reply only at every RARELY-th hit."""
+        """Look up a key that is not among the recently used entries (`young`); None if not cached.
+        A found entry moves to `young`, but a packed reply does so only once in RARELY hits."""
         entry = self._take_older(key)
         if entry is not None:
             self.young[key] = entry
@@ -144,7 +144,7 @@ class Cache:
         return self._chances % RARELY == 0
 
     def is_table_full(self) -> bool:
-        """Return whether the entries in the dicts exceed 1/TABLE_SHARE of the memory limit."""
+        """Return whether the unpacked entries take more than 1/TABLE_SHARE of the cache's limit."""
         return self.table_bytes > self.limit // TABLE_SHARE
 
     def keep(self, key: Any, entry: Any) -> None:
@@ -153,7 +153,7 @@ class Cache:
         self.add(key, entry)
 
     def keep_rarely(self, key: bytes, reply: bytes) -> None:
-        """Cache a reply that another entry can reproduce; if the table is full, one in RARELY."""
+        """Cache a reply, but only once in RARELY calls while the main table is full."""
         self.drop(key)
         if not self.is_table_full() or self._rarely():
             self.add(key, reply)
@@ -174,7 +174,7 @@ class Cache:
         return True
 
     def _put(self, key: Any, entry: Any) -> None:
-        """Add an entry to the recently used dict, uncompressed, and evict others if necessary."""
+        """Add an entry to the main table as recently used, and evict other entries if necessary."""
         size = cost(key, entry)
         if size > self.limit // 2:  # it would evict everything else
             return

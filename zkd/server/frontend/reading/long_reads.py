@@ -28,7 +28,8 @@ pass
 
 
 class LongRead:
-    """A read done in `steps`. `take` gets each step's result; `end` returns the reply's body."""
+    """A read that is performed in steps, such as a large getChildren. `take` collects each item
+    that `steps` yields; `end` then returns the body of the reply."""
 
     def __init__(
         self,
@@ -65,7 +66,7 @@ class LongReads:
         reporters: Reporters,
         ended: Callable[[ClientConnection, bool], None],
     ) -> None:
-        """Create the runner. It calls `ended` after each read, with its client and `has_held`."""
+        """`ended` is called after each read, with the read's client and `LongRead.has_held`."""
         self._loop = loop
         self._clients = clients
         self._replica = replica
@@ -120,7 +121,7 @@ class LongReads:
         return False
 
     def _reply(self, read: LongRead, err: int, body: bytes) -> None:
-        """Queue the reply before the events that have been queued since the read began."""
+        """Queue the read's reply ahead of the watch events that fired while the read ran."""
         client = read.client
         client.sent += 1
         client.record_reply(read.xid, read.zxid, (monotonic() - read.began) * 1000)

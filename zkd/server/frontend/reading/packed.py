@@ -37,9 +37,9 @@ BUCKET_COST: Final = 80
 HEAD_BYTES: Final = 8
 """The size of an entry's header: a part of the hash, and the lengths of path and reply."""
 REQUEST_HEAD: Final = 8
-"""The bytes of a request before its path: the opcode and the path's length."""
+"""The size of the fields before the path in a getData request: the opcode and the path's length."""
 SHORT_BYTES: Final = 16
-"""The size of czxid and ctime, which replace the stat of an unchanged znode."""
+"""The size of czxid and ctime, the only stat fields stored for a znode that has never changed."""
 
 
 def path_bytes(request: bytes) -> int:
@@ -77,7 +77,7 @@ class PackedReplies:
         """Choose the number of hash buckets for a table of at most `limit` bytes."""
         self._count = max(1, limit // BUCKET_BYTES)
         self._buckets: list[bytes] = []
-        """The hash buckets, each a string of entries; an empty list until a reply is added."""
+        """The hash buckets, each a concatenation of entries; [] until the first reply is added."""
         self._next = 0
         """The index of the bucket from which the next reply is evicted."""
         self.bytes = 0
@@ -93,7 +93,7 @@ class PackedReplies:
         return None if at < 0 else _reply(bucket, at)
 
     def add(self, request: bytes, reply: bytes) -> bool:
-        """Store the reply to a request without an entry. Return False unless a short getData."""
+        """Store a short getData reply that is not stored yet. Return False for any other reply."""
         size = path_bytes(request)
         if size == 0 or not 4 + STAT_BYTES <= len(reply) <= REPLY_MAX:
             return False
@@ -164,7 +164,6 @@ class PackedReplies:
 
 
 def _end(bucket: bytes, at: int) -> int:
-    """Return the offset at which the entry that begins at `at` ends."""
     path: int = read_i16_be(bucket, at + 4)
     size: int = read_i16_be(bucket, at + 6)
     return at + HEAD_BYTES + path + (size if size > 0 else -size)
@@ -186,7 +185,7 @@ def _find(bucket: bytes, request: bytes, check: int) -> int:
 
 
 def _reply(bucket: bytes, at: int) -> bytes:
-    """Return the reply in the entry at `at`, as a client gets it."""
+    """Rebuild the body of the getData reply that is stored at offset `at` of a hash bucket."""
     path: int = read_i16_be(bucket, at + 4)
     size: int = read_i16_be(bucket, at + 6)
     body = at + HEAD_BYTES + path

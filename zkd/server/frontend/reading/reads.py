@@ -151,7 +151,7 @@ class Reads:
             self._audit.read(client, op, path, Err.NO_AUTH)
 
     def _set_watch(self, client: ClientConnection, path: str, kind: int) -> None:
-        """Set a watch. Raise ClientRefusal if it exceeds a limit."""
+        """Set a watch. Raise ClientRefusal if a tenant, connection or path has too many watches."""
         if self._tenants.on:
             self._tenants.check_watch(client, path, kind)
         self._replica.add_watch(client, path, kind)
@@ -170,7 +170,8 @@ class Reads:
             raise ClientRefusal(Err.NO_AUTH)
 
     def _prepare(self, frame: bytes, path: str, stop: int, node: Node, body: bytes) -> None:
-        """Cache a reply for later requests with the same bytes, if every client may have it."""
+        """Cache `body` as the reply to the request `frame`, if anyone may read the znode. `stop` is
+        the offset in `frame` at which the path ends."""
         if node.acl is None and len(body) < HOT_MAX and len(frame) == stop + 1 and path.isascii():
             self._replica.prepare(frame, body)
             node.prepared |= 1 << frame[3]
@@ -387,8 +388,8 @@ class Reads:
     def _send_missed(
         self, client: ClientConnection, relative_zxid: int, paths: list[list[str]]
     ) -> int:
-        """Set the watches in the five lists of a setWatches2, and queue the events that the client
-        has missed since `relative_zxid`. Return the number of events."""
+        """Restore a reconnected client's watches, and queue the events that it has missed since
+        `relative_zxid`. Return the number of events. `paths` holds a setWatches2's five lists."""
         replica = self._replica
 
         def lookup(path: str) -> bytes | None:
@@ -421,7 +422,7 @@ class Reads:
     # -- multiRead -----------------------------------------------------------------------------
 
     def _over_limit(self, client: ClientConnection, key: str, limit: int) -> ClientRefusal:
-        """Log that a multiRead exceeds the limit `key`, and return the refusal to raise."""
+        """Log that a multiRead exceeds the configuration key `key`; return the error to raise."""
         self._log.warning(
             "request.refused",
             op=OP_LABELS[Op.MULTI_READ],
@@ -480,7 +481,7 @@ class Reads:
         self._authenticator.start(client, xid, scheme or "", data)
 
     def _sasl(self, client: ClientConnection, xid: int, frame: bytes) -> None:
-        """Pass a SASL token to its provider. Without one, the reply is empty, as in ZooKeeper."""
+        """Pass a SASL token to the auth provider. If no provider exists, the reply is empty."""
         try:
             token = Reader(frame, 4).buffer()
         except Malformed:
@@ -516,8 +517,8 @@ def _watch_named(frame: bytes) -> tuple[str | None, int]:
 
 
 def _before_a_null(lists: list[list[str | None] | None]) -> tuple[list[list[str]], bool]:
-    """Return the paths of a setWatches up to the first null list or path, and whether these are
-    all. As in Apache ZooKeeper, a null path of a persistent or recursive watch is only skipped."""
+    """Cut the path lists of a setWatches at the first null. Return the lists, and True if nothing
+    was cut. As in ZooKeeper, a null path of a persistent or recursive watch is skipped."""
     paths: list[list[str]] = [[] for _ in lists]
     for number, listed in enumerate(lists):
         if listed is None:
@@ -531,7 +532,7 @@ def _before_a_null(lists: list[list[str | None] | None]) -> tuple[list[list[str]
 
 
 def _reads_of(frame: bytes) -> list[tuple[int, str]]:
-    """Return the opcode and path of each read in a multiRead, or raise Malformed."""
+    """Parse a multiRead request into the opcode and path of each read, or raise Malformed."""
     pos = 4
     reads: list[tuple[int, str]] = []
     while True:
@@ -550,7 +551,7 @@ def _reads_of(frame: bytes) -> list[tuple[int, str]]:
 
 
 def _audited(audit: Audit, op: int, handler: Handler) -> Handler:
-    """Return a handler that calls `handler` and audits the read."""
+    """Wrap `handler` so that each of its reads is written to the audit log."""
 
     def answer(client: ClientConnection, xid: int, frame: bytes) -> None:
         try:

@@ -35,8 +35,7 @@ READER_CACHE_BYTES: Final = 4 << 20
 
 
 def cache_share(cache_bytes: int, frontends: int) -> int:
-    """Return a front-end's share of `cache.bytes`. The peer caches no data and gets half a
-    share."""
+    """Return the bytes of `cache.bytes` that each front-end gets, after the peer's smaller part."""
     return (cache_bytes - cache_bytes // (frontends + 1) // 2) // frontends
 
 
@@ -83,12 +82,12 @@ class Replica:
 
     @property
     def applied(self) -> int:
-        """The last zxid that can be read."""
+        """The zxid of the last transaction that this front-end has applied."""
         return self._applied.zxid
 
     @property
     def pinned_bytes(self) -> int:
-        """The bytes of memory taken by the changes that the tree file does not hold yet."""
+        """The memory, in bytes, of the applied changes that are not yet in the tree file."""
         return self.view.pinned_bytes if self.started else 0
 
     def open_tree(self) -> TreeReader:
@@ -156,7 +155,7 @@ class Replica:
             return False
 
     def add_watch(self, client: ClientConnection, path: str, kind: int) -> None:
-        """Set a watch. Raise ClientRefusal if it exceeds a limit."""
+        """Set a watch. Raise ClientRefusal if the connection or the path has too many watches."""
         self.watches.add(client, path, kind)
         client.watching = True
 
@@ -213,7 +212,7 @@ class Replica:
             self.view.configure(*self.configuration)
 
     def _replaced(self) -> bool:
-        """Return whether another generation of the tree has replaced the one that is read here."""
+        """Return whether a snapshot or a restore has replaced the tree file that is open here."""
         log = LogReader(self.config.data_log_dir / LOG_NAME)
         try:
             return log.meta().generation != self.view.reader.generation

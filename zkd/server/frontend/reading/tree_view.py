@@ -1,9 +1,9 @@
 """A front-end's view of the tree: the tree file, plus the later changes, which are in memory.
 
-A znode that changed after the tree file's zxid (`reader.zxid <= applied`) is *pinned*: it stays in
-memory until a newer reader has the change. Other znodes, and missing paths, are cached (cache.py)
-while there is room; pinned znodes and the cache share one budget. The most recently unpinned
-znodes, called *settled*, stay in the table of changed znodes, because they tend to change again.
+A znode whose last change is not yet in the tree file is *pinned*: it must stay in memory. Once the
+file has the change, the znode is *settled*: it stays among the changed znodes for a while, because
+it is likely to change again. Other znodes, and missing paths, are cached (cache.py) while there is
+room. Changed znodes and the cache share one memory budget.
 
 If only the stat of an uncached znode changes, its data and ACL are UNKNOWN, and are read from the
 tree file when they are needed.
@@ -44,25 +44,25 @@ PINNED_COST: Final = 600
 BUCKET_TXNS: Final = 512
 """The maximum number of transactions whose in-memory changes are freed together, as a `Bucket`."""
 BUCKET_BYTES: Final = 1 << 20
-"""The bytes of changes at which a `Bucket` is closed early, as may happen with multis."""
+"""The size in bytes at which a `Bucket` is full, even with fewer than BUCKET_TXNS transactions."""
 UNPIN_AT_ONCE: Final = 32
-"""The base number of changed znodes freed per loop iteration once the tree file holds them."""
+"""The number of changed znodes that one call of `unpin` examines; more if many are in memory."""
 SETTLED_A_READ: Final = 1024
-"""The maximum number of changed znodes that one read examines for eviction, to make room."""
+"""The maximum number of changed znodes that a read checks for eviction after loading znode data."""
 NAMES_A_PATH: Final = 16
 """The number of child names that take as long to free as one changed znode."""
 COUNT_AT_ONCE: Final = 10_000
 """The maximum number of descendants counted in the tree file in one step of a long read."""
 EVICTED_A_CHANGE: Final = 8
-"""The maximum number of cache entries that one change evicts."""
+"""The maximum number of cache entries that are evicted to make room for one change of a znode."""
 PREPARED_DATA: Final = 1 << 4
 """The bit in `Node.prepared` that says that the znode's getData reply may be cached."""
 NOT_LISTED: Final = 1 << 3 | PREPARED_DATA
-"""The bits of exists and getData in `Node.prepared`: the only replies cached for a leaf znode."""
+"""The bits in `Node.prepared` for replies that list no children: exists and getData."""
 CACHE_SHARE: Final = 8
 """The cache keeps at least 1/CACHE_SHARE of the memory budget, however much has changed."""
 SETTLED_SHARE: Final = 16
-"""Changed znodes that the tree file already holds may keep 1/SETTLED_SHARE of the memory budget."""
+"""Changed znodes that are already in the tree file may use 1/SETTLED_SHARE of the cache memory."""
 
 
 class TreeOnDisk(Protocol):
@@ -87,7 +87,7 @@ def is_leaf(stat: bytes) -> bool:
 
 
 def node_of(reply: bytes) -> Node:
-    """Return the node that a getData reply describes. It must be a leaf that anyone may read."""
+    """Build a `Node` from a getData reply. The znode must be world-readable and pass `is_leaf`."""
     data = None if reply[:4] == NULL else reply[4:-STAT_BYTES]
     return Node(reply[-STAT_BYTES:], data, None, 0)
 
@@ -104,8 +104,8 @@ class TreeView:
         *,
         prepares: bool = True,
     ) -> None:
-        """Start at the zxid of `reader`. `cache.limit` becomes the memory budget of the cache and
-        the changes together. With `prepares`, replies to getData may be cached."""
+        """Start at the zxid of `reader`. `cache.limit` becomes the budget for cached and changed
+        znodes together. With `prepares`, znodes may be cached as getData replies."""
         self._open_reader = open_reader
         self.reader = reader
         self.applied = self.reader.zxid
@@ -118,17 +118,17 @@ class TreeView:
         self._settings = settings
         self._prepares = prepares
         self._changed: dict[str, Node] = {}
-        """By path, the znodes changed after the tree file's zxid, or shortly before it."""
+        """The recently changed znodes by path, including all changes not yet in the tree file."""
         self._changed_bytes = 0
         self._turns: deque[str] = deque()
         """The paths of all changed znodes, in the order in which they are examined for eviction."""
         self._bucket = Bucket()
         self._bucket_end = 0
         self._buckets: deque[Bucket] = deque()
-        """The groups of changes after the tree file's zxid, oldest first, except the open one."""
+        """The full buckets of changes that are not freed yet, oldest first."""
         self.pinned_bytes = 0
         self._configuration: tuple[bytes, int, int] | None = None
-        """The text, version and time (ms) of /zookeeper/config, used unless the tree's is later."""
+        """The text, version and time (ms) of /zookeeper/config. A newer one on disk prevails."""
         self.hits = 0
         self.misses = 0
         self._owned: dict[int, dict[str, int]] = {}
@@ -154,9 +154,9 @@ class TreeView:
         return entry if entry.stat else None
 
     def find(self, path: str, request: bytes = b"") -> bytes | Node:
-        """Return the znode at `path`, with an empty `stat` if it does not exist. For a childless
-        znode that anyone may read, the result may be the body of its getData reply instead.
-        `request` is that getData without a watch, if the caller has it."""
+        """Return the znode at `path` as a `Node`, whose `stat` is empty if the znode is missing, or
+        as the body of its getData reply if it is cached in that form. `request` is an optional
+        shortcut: the encoded getData for `path`, without a watch."""
         node = self._changed.get(path)
         if node is not None:
             self.hits += 1
@@ -192,7 +192,7 @@ class TreeView:
         return node
 
     def _keep_reply(self, path: str, request: bytes, data: bytes | None, stat: bytes) -> bytes:
-        """Cache a leaf that anyone may read as its getData reply, and return that reply."""
+        """Encode, cache and return the getData reply for a childless, world-readable znode."""
         reply = data_reply(data, client_stat(stat, self._settings))
         self._cache.keep(request or GET_DATA + path_record(path), reply)
         return reply
@@ -261,8 +261,8 @@ class TreeView:
         return changed
 
     def listing(self, path: str, slice_names: int) -> Iterator[list[str]]:
-        """Yield the names of a znode's children in slices, as they were at the first step. The
-        caller must increment `holds` until the end, because the view may change between slices."""
+        """Yield a znode's child names in slices, as they were when the iteration began. The caller
+        must increment `holds` while it iterates, so that the tree file's reader stays open."""
         changed = self._changed_names(path)
         reader = self.reader
         after = ""
@@ -390,7 +390,7 @@ class TreeView:
             self.pinned_bytes += cost
 
     def _uncount(self, node: Node) -> None:
-        """Subtract the memory of a changed znode from its bucket and from the totals."""
+        """Subtract a changed znode's memory from the byte counts of its bucket and this view."""
         bucket = node.bucket
         if bucket is not None and bucket.bytes >= 0:
             bucket.bytes -= node.cost
@@ -426,7 +426,7 @@ class TreeView:
         self._make_room(0)
 
     def _make_room(self, most: int) -> None:
-        """Limit the cache to the memory that changes leave free; evict up to `most` entries."""
+        """Lower the cache's limit by the memory of changed znodes; evict up to `most` entries."""
         cache = self._cache
         free = min(self._budget - self.pinned_bytes, self._cache_max)
         settled = min(self._changed_bytes - self.pinned_bytes, self._settled_max)
@@ -471,8 +471,8 @@ class TreeView:
         return True
 
     def unpin(self, limit: int = UNPIN_AT_ONCE) -> bool:
-        """Free about `limit` of the in-memory changes that the tree file now holds, moving their
-        znodes to the cache if completely known. Return True if the caller must call again."""
+        """Do one step of freeing the changed znodes that are now in the tree file. `limit` scales
+        the size of the step. Return True if the caller must call again."""
         zxid, buckets = self.reader.zxid, self._buckets
         limit += limit * (self._changed_bytes >> 20) // 4
         while buckets and buckets[0].last <= zxid and limit > 0:
@@ -485,8 +485,8 @@ class TreeView:
         return _drop_marks(self._owned, self._owned_pins, zxid, max(limit, 0)) == 0
 
     def _settle(self, limit: int) -> int:
-        """Move changed znodes that the tree file now holds into the cache, while they exceed their
-        share of memory. Examine at most `limit` znodes, and return the unused part of `limit`."""
+        """Move changed znodes that are now in the tree file to the cache, until they fit into
+        1/SETTLED_SHARE of the budget. Examine at most `limit`; return what is left of `limit`."""
         while self._changed_bytes - self.pinned_bytes > self._settled_max and limit > 0:
             limit -= 1
             path: str = self._turns.popleft()
@@ -541,15 +541,14 @@ class TreeView:
 
 
 def _list_cost(path: str, names: bytes) -> int:
-    """Return the bytes of memory that a cached list of children takes."""
     return LIST_COST + len(path) + len(names)
 
 
 def _drop_marks(
     marks: dict[int, dict[str, int]], pins: deque[tuple[int, int, str]], zxid: int, limit: int
 ) -> int:
-    """Forget at most `limit` creations and deletions of ephemerals up to `zxid`, from `marks` and
-    from its zxid-ordered index `pins`. Return the unused part of `limit`."""
+    """Forget up to `limit` changes of ephemerals at or before `zxid`; return what is left of
+    `limit`. `marks` has the changes by session and path, and `pins` has them in zxid order."""
     while limit and pins and pins[0][0] <= zxid:
         limit -= 1
         at, key, name = pins.popleft()

@@ -1,8 +1,8 @@
 """Applying committed transactions, and replying to the clients whose requests they answer.
 
 This is the counterpart of Apache ZooKeeper's `CommitProcessor`. `FromPeer` supplies transactions,
-and the peer's answers to requests without a transaction, in the peer's order. Each belongs to the
-oldest forwarded request of its connection. All replies and events of a batch are flushed together.
+and answers that have no transaction, in the peer's order. So a result always belongs to the oldest
+request that its connection has forwarded. A batch's replies and events are flushed together.
 """
 
 from __future__ import annotations
@@ -55,8 +55,8 @@ monotonic: Final = time.monotonic
 APPLY_S: Final = 0.003
 """The maximum time for applying transactions before clients are served."""
 UNPIN_PAUSE_S: Final = 0.001
-"""The pause between steps of freeing the changes that the tree file now holds. A process that never
-sleeps keeps its core for milliseconds."""
+"""The pause between steps of freeing the changes that have reached the tree file. Without a pause,
+the front-end would keep other processes off its CPU core for milliseconds."""
 
 
 class Commits:
@@ -107,8 +107,8 @@ class Commits:
     # -- batches -------------------------------------------------------------------------------
 
     def apply_ready(self, within_s: float = APPLY_S) -> None:
-        """Apply the committed transactions, publish the applied zxid, and flush the replies and
-        events. Work beyond `within_s` seconds continues after other work of the event loop."""
+        """Apply committed transactions, publish the applied zxid on the board, and send the replies
+        and events. After `within_s` seconds, the remaining transactions wait for a later call."""
         replica, resumption = self._replica, self._resumption
         self._now = monotonic()
         if self._now > self._grant.leases_due:
@@ -173,8 +173,8 @@ class Commits:
     # -- transactions --------------------------------------------------------------------------
 
     def _apply_to_kept(self, txn: Txn) -> None:
-        """Apply a transaction after an election, first matching it to any request that was in
-        flight in an earlier role. The peer cannot make that match."""
+        """Apply a transaction after an election. If it is the result of a write that a client sent
+        before the election, reply to that client; the peer no longer knows the write's origin."""
         self._apply(self._resumption.addressed(txn, self._answer))
         self._resumption.applied(txn)
 
@@ -309,7 +309,7 @@ class Commits:
             client.fail(defect)
 
     def _deliver(self, client: ClientConnection, xid: int, kind: int, payload: Any) -> None:
-        """Reply to the client's oldest request with an answer of the peer."""
+        """Act on the peer's answer to the client's oldest request: reply, or disconnect."""
         if kind == SYNCED:
             self._reply_to_sync(client, xid)
         elif kind == THROTTLED:
@@ -332,7 +332,7 @@ class Commits:
             client.close(payload)
 
     def _take_answered(self, client: ClientConnection, xid: int, last_op: int) -> Forwarded:
-        """Remove and return the client's oldest request; set `client.waited_ms` to its latency."""
+        """Pop the client's oldest request, which the peer has answered, and note its latency."""
         request = client.pop_forwarded()
         assert request.xid == xid
         self._writes.finish(request)

@@ -1,9 +1,9 @@
-"""A front-end's position in the peer's stream of transactions, and those not yet applied.
+"""Receiving the peer's stream of transactions, and holding them until they are committed.
 
-A message of another incarnation is dropped. Batches are numbered within an incarnation; after a gap
-the front-end sends JOIN again, and the peer restarts the stream with BEGIN. A commit that is
-announced before its transaction has arrived waits for the transaction. On a standalone server,
-storage's DURABLE commits transactions. In an ensemble only the peer's COMMITTED does.
+On a standalone server, storage's DURABLE commits transactions. In an ensemble only the peer's
+COMMITTED does. Either message may arrive before the transactions that it commits. Messages of
+another incarnation are dropped. Batches of transactions are numbered; if one is missing, the
+front-end subscribes again with JOIN, and the peer restarts the stream with BEGIN.
 """
 
 from __future__ import annotations
@@ -56,11 +56,11 @@ class FromPeer:
         begun: Callable[[int], None],
         lost: Callable[[], None],
     ) -> None:
-        """Start unsubscribed. `begun` is called with the previously applied zxid whenever the peer
-        restarts its stream of transactions; `lost` is called before subscribing again."""
+        """Start unsubscribed. `begun` is called after each BEGIN, with the zxid that was applied
+        before the BEGIN. `lost` is called when the stream breaks, before the next JOIN."""
         self.txns: deque[Txn] = deque()
         self.answers: deque[tuple[int, Answer]] = deque()
-        """The peer's answers without a transaction, each with the zxid to apply first; sorted."""
+        """(zxid, answer) for requests without a transaction, each due once its zxid is applied."""
         self.applying = False
         """Whether transactions are being applied: `deliver_ready` is running."""
         self.incarnation = -1
@@ -86,7 +86,7 @@ class FromPeer:
         self._begun = begun
         self._lost = lost
         self._announced: dict[int, int] = {}
-        """Storage's durable zxid, by incarnation, if reported before that incarnation began."""
+        """By incarnation, a durable zxid that storage reported before that incarnation's BEGIN."""
 
     def join(self, peer: Outbox) -> None:
         """Subscribe to the peer's transactions, with a JOIN that lists the connected sessions."""
@@ -101,8 +101,8 @@ class FromPeer:
         return peer is not None and begin.peer_launch == peer.launch
 
     def begin(self, message: BeginMessage, after: int = -1) -> None:
-        """Restart the stream of transactions at the peer's BEGIN, and let the replica catch up.
-        `after` is the zxid that precedes `message.pending`, or -1 if it is not known."""
+        """Handle the peer's BEGIN: update the replica, and restart the transaction stream. `after`
+        is the last zxid before the transactions in the message, or -1 if unknown."""
         incarnation, committed = message.incarnation, message.committed
         alone, pending = message.alone, message.pending
         first = pending[0][ZXID] if pending else committed + 1
@@ -155,8 +155,8 @@ class FromPeer:
             self._insert_answer(answer)
 
     def _insert_answer(self, answer: Answer) -> None:
-        """Queue an answer before those of other connections that wait for a later zxid. A leader
-        answers a sync late, and the client may have sent a write behind the sync."""
+        """Insert an answer into `answers` in zxid order, but never ahead of an earlier answer to
+        the same connection. A leader's answer to a sync can arrive out of order."""
         waiting = self.answers
         zxid: int = answer[2]
         at = len(waiting)
@@ -196,7 +196,7 @@ class FromPeer:
         self.join_again()
 
     def join_again(self) -> None:
-        """Drop the peer's stream and subscribe to it again. Unanswered requests are lost."""
+        """Subscribe to the peer's transactions again. Requests in flight will get no answer."""
         self.incarnation = -1
         self.peer_launch = 0
         self._lost()
@@ -206,8 +206,8 @@ class FromPeer:
     def deliver_ready(
         self, apply: Callable[[Txn], None], answer: Callable[[Answer], None], until: float
     ) -> bool:
-        """Call `apply` for each committed transaction and `answer` for each due answer, in the
-        peer's order, until the monotonic time `until`. Return whether committed ones remain."""
+        """Call `apply` for each committed transaction and `answer` for each due answer, in order.
+        Stop at the monotonic time `until`. Return whether committed transactions remain."""
         txns, committed, answers = self.txns, self.committed, self.answers
         self.applying = True
         late = False

@@ -27,7 +27,7 @@ monotonic: Final = time.monotonic
 
 
 class Renewals:
-    """Has the leader renew the sessions' leases; delays replies or disconnects if it does not."""
+    """Renews sessions' leases with the leader, and delays or closes connections if that fails."""
 
     def __init__(
         self,
@@ -43,8 +43,8 @@ class Renewals:
         cut_off: Callable[[ClientConnection], bool],
         release_replies: Callable[[ClientConnection], None],
     ) -> None:
-        """Start without leases. `cut_off` returns whether a client whose lease has expired may stay
-        connected for stale reads."""
+        """`cut_off` is called when a client's lease expires, and returns whether the client may
+        stay for stale reads. `release_replies` sends the replies that have waited for a renewal."""
         self._cut_off = cut_off
         self._release_replies = release_replies
         self._replica = replica
@@ -57,11 +57,11 @@ class Renewals:
         self._metrics = metrics
         self._leases = Leases()
         self._returning: dict[int, tuple[tuple[int, bytes, int], Callable[[], None]]] = {}
-        """The reconnecting clients that wait for the leader's confirmation, by connection number:
-        (session, password, timeout), and the function to call then."""
+        """The reconnecting clients that wait for the leader to confirm their sessions, by
+        connection number: (session, password, timeout), and the callback for the confirmation."""
         self._withheld: set[ClientConnection] = set()
         self._without_locks: dict[ClientConnection, int] = {}
-        """By client, a zxid at which its session had no ephemerals; emptied at each renewal."""
+        """For each client, the zxid at which its session was last found to own no ephemerals."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = NEVER
 
@@ -84,13 +84,14 @@ class Renewals:
     def wait(
         self, client: ClientConnection, session: int, timeout_ms: int, then: Callable[[], None]
     ) -> None:
-        """Call `then` when the leader next confirms sessions, if `client` is still connected."""
+        """Delay a reconnecting client until the leader next confirms sessions; then call `then`."""
         self._returning[client.number] = ((session, client.password, timeout_ms), then)
         self._leases.wait(client.number, timeout_ms)
         self._set_timer()
 
     def begin(self, client: ClientConnection, asked: float, created_with_ms: int) -> None:
-        """Begin the lease of a global session, which its client asked for at the time `asked`."""
+        """Begin a global session's lease, counted from `asked`, the time of the client's request.
+        `created_with_ms` is the timeout with which the session was created."""
         if not client.trusted:
             client.leased = True
             self._leases.begin(client.number, client.timeout_ms, int(asked * 1000), created_with_ms)
@@ -124,8 +125,8 @@ class Renewals:
     # -- replies -------------------------------------------------------------------------------
 
     def withholds(self, client: ClientConnection, now: float) -> bool:
-        """Return whether a client's replies must wait until the leader renews its lease. A reply
-        restarts the client's timeout, which must not outlast the session's ephemeral znodes."""
+        """Return whether a client's replies must wait for a lease renewal. A reply restarts the
+        client's timeout, so a late one could let it rely on expired ephemerals."""
         if self.is_withheld(client):
             return True
         applied = self._replica.applied
@@ -186,7 +187,7 @@ class Renewals:
         self._set_timer()
 
     def _set_timer(self) -> None:
-        """Copy the leases' next deadlines into the grant; set the timer for a renewal or expiry."""
+        """Set the timer for the next lease renewal or expiry, and update the grant's deadlines."""
         leases = self._leases
         self._grant.leases_due = leases.due_ms / 1000
         self._grant.replies_due = leases.replies_due_ms / 1000

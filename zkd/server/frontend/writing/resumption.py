@@ -1,11 +1,11 @@
 """Keeping clients connected through an election, from one role of the member to the next.
 
-    LIVE -> WAITING -> LIVE                 the role has ended; the next one has taken the session
-    LIVE, WAITING -> CUT_OFF -> LIVE        an observer serves old data (observer.maxStaleness)
+    LIVE -> WAITING -> LIVE            a role ends; the next role takes over the session
+    LIVE, WAITING -> CUT_OFF -> LIVE   an observer serves stale reads (observer.maxStaleness)
 
-A request that cannot be resumed closes its connection, so that no later request succeeds. The rules
-are in zkd/zab/sessions/resumption.py, their reasons in docs/development/elections.md, and the
-peer's part in zkd/server/peer/member/claims.py.
+If a request can be neither answered nor safely resent, its connection is closed, so that no later
+request overtakes it. The rules are in zkd/zab/sessions/resumption.py, their reasons in
+docs/development/elections.md, and the peer's part in zkd/server/peer/member/claims.py.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ ESTABLISHED: Final = 1
 DEPARTED_MAX: Final = 10_000
 """The maximum number of closed connections' unanswered writes remembered across an election."""
 DEPARTED_S: Final = 5.0
-"""The time into a new role for which its transactions are matched to closed connections' writes."""
+"""How long after an election the writes of closed connections are still remembered, in seconds."""
 
 
 class KeptConnection:
@@ -96,7 +96,7 @@ class Resumption:
         self._ended_at = 0.0
         """The time at which the last role ended."""
         self._last_term: TermMessage | None = None
-        """The present role, or the last role as long as connections may wait for the next one."""
+        """Like `term`, but not cleared during an election that connections may wait through."""
         self._config = config
         self._launch = launch
         self._loop = loop
@@ -114,14 +114,14 @@ class Resumption:
         """The timer that ends the connections' wait for a new role after election.wait."""
         self._unclaimed: list[ClientConnection] = []
         self._claims: dict[int, tuple[float, list[tuple[ClientConnection, int]]]] = {}
-        """The unanswered requests to take over sessions (CLAIM), by tag: the time of sending, and
-        each connection with its session state at that time."""
+        """The unanswered `ClaimMessage`s, by tag: when each was sent, and the connections whose
+        sessions it asks the peer to take over, each with its `session_state` at that time."""
         self._last_tag = 0
         self.departed: dict[tuple[int, int], int] = {}
-        """By (session, xid), the closed connection's number for each write that an earlier role may
-        have executed. The audit log and the history identify the writer by that number."""
+        """The writes that closed connections left unanswered before the last election, as (session,
+        xid) -> connection number. If one commits, audit and history can name its writer."""
         self._departing: dict[tuple[int, int], int] = {}
-        """The closed connections' unanswered writes, which become `departed` in the next role."""
+        """The entries that are collected to become `departed` when the next role begins."""
 
     @property
     def waits(self) -> bool:
@@ -129,13 +129,13 @@ class Resumption:
         return self.term is None and self._last_term is not None
 
     def wait_ends(self, timeout_ms: int) -> float:
-        """Return the time until which a handshake may wait for the next role. Half of the session's
-        timeout is left for the client to find the majority."""
+        """Return the time until which a handshake may wait for an election to end. At least half of
+        the session timeout is left for the client to try other servers."""
         return self._ended_at + min(self._config.election_wait, timeout_ms / 2) / 1000
 
     def remove(self, client: ClientConnection) -> None:
-        """Forget a closed connection, but remember its writes of unknown outcome. If it was reading
-        stale data, ask the peer to keep its session revivable."""
+        """Forget a closed connection, but remember its writes of unknown outcome. If the client was
+        reading stale data, ask the peer to recreate its session should it expire too early."""
         if client.session_state == states.CUT_OFF and not self.owns_ephemerals(client.session):
             self._spare_session(client)
         if self.kept.pop(client, None) is not None:
@@ -150,8 +150,8 @@ class Resumption:
     # -- the end of a role ---------------------------------------------------------------------
 
     def role_over(self, *, keep: bool) -> None:
-        """Handle the end of a role, after which the peer answers no earlier request. With `keep`,
-        connections wait for the next role if they can. All other connections are closed."""
+        """Handle the end of the member's role, whose requests in flight will get no answer. With
+        `keep`, connections wait for the next role if they can. All other connections are closed."""
         term, self.term = self.term, None
         if not keep:
             self._last_term = None
@@ -207,8 +207,8 @@ class Resumption:
     # -- time ----------------------------------------------------------------------------------
 
     def end_overdue(self, now: float) -> None:
-        """Close the connections that have waited too long for a role, or whose stale reads must
-        end. Without a role, let the grant last until the next such deadline."""
+        """Close the connections that have waited too long for a role, or may no longer read stale
+        data. While the member has no role, extend the grant until the next such timeout."""
         ends_at = self._since + self._config.election_wait / 1000
         if self._timer is not None and now >= ends_at:
             self._end_wait()
@@ -256,7 +256,7 @@ class Resumption:
     # -- old data ------------------------------------------------------------------------------
 
     def stale_at(self) -> float:
-        """Return when an observer's data will reach observer.maxStaleness; infinity if never."""
+        """Return when this observer's data becomes too old to serve; infinity without a limit."""
         term, limit_s = self._last_term, staleness_s(self._config)
         return self._grant.fresh + limit_s if term and term.observes and limit_s else NO_LIMIT
 
@@ -265,8 +265,8 @@ class Resumption:
         return monotonic() < self.stale_at() < NO_LIMIT
 
     def cut_off(self, client: ClientConnection) -> bool:
-        """Let a connection read stale data although its session may expire. Return False if that is
-        not allowed: the caller must then close the connection."""
+        """Switch a connection that has lost contact with the leader to stale reads. Return False if
+        the client may not read stale data; the caller must then close the connection."""
         if self._renewals.is_withheld(client) or not self._may_be_stale(client):
             return False
         if client.forwarded():
@@ -282,7 +282,8 @@ class Resumption:
         return True
 
     def admit(self, client: ClientConnection, *, local: bool) -> None:
-        """Let a connection without a lease read stale data, until a leader takes its session."""
+        """Let a connection read stale data until a leader confirms its session. `local` says
+        whether the session is a local session."""
         assert self._last_term is not None
         self._metrics.cut_off.value += 1
         self.kept[client] = KeptConnection(self._last_term, local=local)
@@ -306,24 +307,21 @@ class Resumption:
         return self._replica.view.may_own_ephemerals(session)
 
     def applied(self, txn: tuple[Any, ...]) -> None:
-        """Close the stale-reading connection of `txn`'s session if it now owns an ephemeral."""
+        """Disconnect the client that wrote `txn` if it reads stale data and owns an ephemeral."""
         client = self._clients.sessions.get(HEADER.unpack_from(txn[BODY])[0])
         if client is not None:
             self._drop_if_holding_locks(client)
 
     def _drop_if_holding_locks(self, client: ClientConnection) -> None:
-        """Close a stale-reading connection whose session owns an ephemeral, which an earlier
-        connection may have created. A client without a lease must not find that znode."""
+        """Close a connection that reads stale data if its session owns an ephemeral znode. Without
+        a lease the session may expire unnoticed, so the client must not believe it holds a lock."""
         if client.session_state == states.CUT_OFF and self.owns_ephemerals(client.session):
             self._drop(client, "the session owns an ephemeral znode and has no lease")
 
     def _spare_session(self, client: ClientConnection) -> None:
-        """Ask the peer to revive the session if it expires and its client returns within its
-        timeout.
-
-        The partition may end before the client has reconnected. A session that takes a lock on
-        another member expires later than one timeout after it was last heard here.
-        """
+        """Ask the peer to recreate the client's session if it expires during the partition and the
+        client reconnects within its session timeout. The limit is safe: if the client has since
+        taken a lock on another member, its session cannot expire that early."""
         if self._to_peer.peer is not None:
             self._to_peer.peer.send(
                 SpareMessage(client.session, client.heard_at + client.timeout_ms / 1000)
@@ -345,8 +343,8 @@ class Resumption:
         self._claim()
 
     def jumped(self, *, back: bool) -> None:
-        """Handle a catch-up that skipped transactions: close the waiting connections with writes of
-        unknown outcome. If the tree went `back` to an earlier zxid, close all waiting ones."""
+        """Close the waiting connections whose writes may be among transactions that the replica has
+        skipped. If the replica went `back` to an earlier zxid, close all waiting connections."""
         for client, kept in list(self.kept.items()):
             if back:
                 self._drop(client, "the client has seen a later zxid")
@@ -365,7 +363,7 @@ class Resumption:
         self._unclaimed.append(client)
 
     def _claim(self) -> None:
-        """Ask the peer's new role to take over the sessions that wait or read stale data."""
+        """Ask the peer to take over the sessions of the connections that outlived the last role."""
         clients, self._unclaimed = self._unclaimed, []
         term, peer, now = self.term, self._to_peer.peer, monotonic()
         if term is None or peer is None:
@@ -395,8 +393,8 @@ class Resumption:
     def addressed(
         self, txn: tuple[Any, ...], answer: Callable[[tuple[Any, ...]], None]
     ) -> tuple[Any, ...]:
-        """Return `txn`, readdressed to the request from before the election that it answers, if
-        any. Call `answer` for each sync that precedes that request."""
+        """If `txn` is the result of a write sent before the election, return a copy addressed to
+        that write's connection; else return `txn`. Call `answer` for earlier syncs."""
         session, cxid, _, _, kind = HEADER.unpack_from(txn[BODY])
         client = self._clients.sessions.get(session)
         kept = None if client is None else self.kept.get(client)
@@ -422,8 +420,8 @@ class Resumption:
         return addressed
 
     def claimed(self, tag: int, results: list[int]) -> None:
-        """Resume or close connections, given the peer's `results` of taking over their sessions.
-        All transactions of earlier roles are applied by now."""
+        """Handle the peer's answer to the `ClaimMessage` with `tag`: resume or close each
+        connection. A result is the session's timeout, 0 for a local session, or -1 if refused."""
         term, claim = self.term, self._claims.pop(tag, None)
         if term is None or claim is None:
             return
@@ -460,7 +458,7 @@ class Resumption:
         return "a write may still be applied" if kept.writes_in_doubt and not fenced else ""
 
     def _is_present(self, client: ClientConnection, now: float) -> bool:
-        """Return whether the client still uses its connection, by TCP's state and its timeout."""
+        """Return False if TCP's state or a long silence suggests that the client has left."""
         retransmitting = False
         if not client.trusted:
             info = _tcp_info(client)

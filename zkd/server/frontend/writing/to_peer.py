@@ -16,7 +16,7 @@ from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 
 monotonic: Final = time.monotonic
 SEND_AT: Final = 32
-"""The number of requests at which a batch is sent early, so that the peer works meanwhile."""
+"""The number of requests at which a batch is sent at once, so that the peer can start on it."""
 
 
 class ToPeer:
@@ -35,7 +35,7 @@ class ToPeer:
         self._loop = loop
         self._batch: list[RequestItem] = []
         self._opening: set[int] = set()
-        """The numbers of the connections, open or closed, whose createSession is unanswered."""
+        """The `ClientConnection.number` of each connection whose createSession is unanswered."""
         self._has_timer = False
         """Whether a timer is set to check the request throttle's queue."""
 
@@ -47,7 +47,7 @@ class ToPeer:
     # -- sending -------------------------------------------------------------------------------
 
     def ask(self, client: ClientConnection, xid: int, op: int, payload: Any) -> None:
-        """Send the peer a NEW_SESSION, REATTACH, IDENTITIES or GONE, behind earlier requests."""
+        """Send the peer an internal request: `op` is NEW_SESSION, REATTACH, IDENTITIES or GONE."""
         if self.throttle.limit and self._throttles(client, xid, op, payload):
             return
         if op == NEW_SESSION:
@@ -66,9 +66,8 @@ class ToPeer:
     def _add(
         self, client: ClientConnection, xid: int, op: int, payload: Any, throttled_at: float
     ) -> None:
-        """Add a request to the next batch for the peer. If throttled_op_wait_time is set, a request
-        throttled since `throttled_at` is sent alone with that time, for the peer to judge the
-        wait."""
+        """Add a request to the next batch for the peer. `throttled_at` is the time at which the
+        throttle queued the request, or 0; the peer needs it to enforce throttled_op_wait_time."""
         if op == NEW_SESSION:
             self._opening.add(client.number)
         item = (client.number, xid, op, payload)
@@ -81,7 +80,6 @@ class ToPeer:
         self._batch.append(item)
 
     def flush(self) -> None:
-        """Send the batched requests to the peer now."""
         batch, self._batch = self._batch, []
         if self.peer is not None and batch:
             failpoints.hit("frontend.before-requests")
@@ -89,7 +87,6 @@ class ToPeer:
             failpoints.hit("frontend.after-requests")
 
     def forget_unsent(self) -> None:
-        """Drop the requests that have not been sent to the peer."""
         self._batch.clear()
         self.throttle.queue.clear()
 
@@ -100,12 +97,12 @@ class ToPeer:
         return self.in_flight + len(self.throttle.queue)
 
     def add_in_flight(self, count: int) -> None:
-        """Adjust `in_flight` by `count`, for requests that begin or cease to await a new role."""
+        """Add `count`, which may be negative, to `in_flight`, for requests held in an election."""
         self.in_flight = max(self.in_flight + count, 0)
 
     def count_answer(self, number: int, ends_request: bool) -> None:
-        """Decrement `in_flight` for an answer to connection `number`, if it `ends_request`. Any
-        answer ends a createSession, because a local session has no transaction."""
+        """Note an answer of the peer for connection `number`. It reduces `in_flight` if
+        `ends_request` is set, or if the connection's createSession was unanswered."""
         if self._opening and number in self._opening:
             self._opening.discard(number)
             ends_request = True

@@ -1,16 +1,14 @@
 """The writes of a front-end's clients on their way to the peer, and the limits that delay them.
 
-A write that must wait is queued here, and its connection is not read, because every later request
-is answered after that write. Earlier reads are answered as usual. Connections with queued writes
-take turns. A write waits for one of four reasons:
+A write that must wait is queued here, and its socket is not read meanwhile. Earlier reads are
+answered as usual. Connections with queued writes take turns. A write waits for one of four reasons:
 
 - Too many requests are in flight (globalOutstandingLimit). This does not delay a connection that
   has no request at the peer.
-- Too many bytes are in flight, or are not yet flushed to the tree on disk. This delays only bulky
-  writes (`BulkyBudget`).
-- The connection already has a large multi at the peer (`LargeMultis`).
-- Memory holds too many changes that the tree on disk lacks. Large multis wait first. With still
-  more changes, each connection may send one more write, and its next write waits.
+- The write is bulky, and too many bytes are in flight or not yet in the tree file (`BulkyBudget`).
+- The write is a large multi, and its connection already has one at the peer (`LargeMultis`).
+- Too much memory is taken by changes that are not yet in the tree file. Large multis wait first.
+  When memory is full, each connection may send one more write, and its next write waits.
 """
 
 from __future__ import annotations
@@ -37,19 +35,19 @@ HEADER_BYTES: Final = 8
 LARGE_MULTI: Final = 4 << 10
 """The minimum size of a large multi, in bytes."""
 MULTIS_PERCENT: Final = 75
-"""The percentage of a front-end's share of `cache.bytes` at which changes not yet in the tree file
-make large multis wait. Other writes wait at 100."""
+"""Large multis wait while changes that are not yet in the tree file take more than this percentage
+of the front-end's cache memory. Other writes wait only above 100 percent."""
 MULTIS_BYTES: Final = 64 << 10
 """The total bytes of large multis that one connection may have in flight without waiting."""
 MULTIS_UNANSWERED: Final = 3
-"""A connection's maximum number of unanswered large multis, once they exceed MULTIS_BYTES."""
+"""The maximum number of unanswered large multis per connection, if they total over MULTIS_BYTES."""
 BULKY: Final = 8 << 10
-"""The size in bytes from which a write is bulky: subject to the limits on bytes in flight."""
+"""The minimum size in bytes of a bulky write, which is a write that `BulkyBudget` may delay."""
 BULKY_BYTES: Final = 2 << 20
-"""The maximum bytes of large writes in flight per server. Every member's processes hold copies."""
+"""The maximum bytes of bulky writes in flight per server. Small, as many processes copy a write."""
 BULKY_SHARE: Final = 4
-"""Large writes wait while changes not yet in the tree file take 1/BULKY_SHARE of `cache.bytes`.
-That allows a running flush and the next; storage holds their data too, uncounted by the peer."""
+"""Bulky writes wait while changes not yet in the tree file take 1/BULKY_SHARE of `cache.bytes`.
+This leaves room for two flushes of the tree file, and for storage's own copy of the data."""
 
 
 class QueuedWrite:
@@ -62,7 +60,7 @@ class QueuedWrite:
 
 
 class BulkyBudget:
-    """Limits the bytes of large writes that are in flight, or are not yet in the tree file."""
+    """Limits the bytes of bulky writes that are in flight, or are not yet in the tree file."""
 
     def __init__(self, in_flight_max: int, unflushed_max: int) -> None:
         self._in_flight_max = in_flight_max
@@ -70,12 +68,12 @@ class BulkyBudget:
         self._sent = 0
         """The number of writes of any size that have been sent to the peer."""
         self._writes: deque[tuple[int, int]] = deque()
-        """For each large write that may be in flight: its position among all sent, and size."""
+        """(value of `_sent`, size in bytes) for each bulky write that may still be in flight."""
         self._in_flight = 0
         self._one_may_pass = False
 
     def count(self, size: int) -> None:
-        """Count a write of `size` bytes that is being sent to the peer, whether large or not."""
+        """Count a write of `size` bytes that is being sent to the peer, whether bulky or not."""
         self._sent += 1
         if size >= BULKY:
             self._writes.append((self._sent, size))
@@ -83,11 +81,12 @@ class BulkyBudget:
             self._one_may_pass = False
 
     def let_one_pass(self) -> None:
-        """Exempt one large write from the limit on unflushed bytes, lest small writes starve it."""
+        """Let one bulky write ignore the limit on unflushed bytes, so that it cannot starve."""
         self._one_may_pass = True
 
     def is_exhausted(self, outstanding: int, unflushed_bytes: int) -> bool:
-        """Return whether a large write must wait, while `outstanding` requests are unanswered."""
+        """Return whether a bulky write must wait. `outstanding` is the number of unanswered
+        requests, and `unflushed_bytes` is the size of the changes not yet in the tree file."""
         writes = self._writes
         while writes and writes[0][0] <= self._sent - outstanding:  # answers come in order
             self._in_flight -= writes.popleft()[1]
@@ -97,8 +96,8 @@ class BulkyBudget:
 
 
 class LargeMultis:
-    """Limits the large multis that each connection has at the peer, so that other clients' writes
-    wait for only one. A multi of a thousand operations takes the peer ten milliseconds."""
+    """Limits each connection's large multis at the peer, so that one client cannot delay the writes
+    of all others for long. A multi of a thousand operations takes the peer 10 ms."""
 
     def __init__(self, launch: int, at_peer_max: int) -> None:
         self.validated: dict[int, set[int]] = {}
@@ -107,8 +106,8 @@ class LargeMultis:
         self._at_peer_max = at_peer_max
 
     def has_room(self, client: ClientConnection, unsent: int, size: int) -> bool:
-        """Return whether a large multi may be sent now. `unsent` is the number of the client's
-        large multis that are not sent yet, including this one."""
+        """Return whether the client may send a large multi of `size` bytes now. `unsent` is the
+        number of the client's large multis that are still queued, including this one."""
         sizes: list[tuple[int, int]] = []
         for request in client.forwarded():
             if request.body is not None and _is_large_multi(request.op, request.body):
@@ -122,7 +121,7 @@ class LargeMultis:
         return at_peer < self._at_peer_max and len(sent) < MULTIS_UNANSWERED
 
     def note_txns(self, txns: list[tuple[Any, ...]]) -> None:
-        """Record in `validated` this front-end's multis among the peer's transactions `txns`."""
+        """Note which of this front-end's multis the peer has validated, given its transactions."""
         if not self.validated:
             return
         for txn in txns:
@@ -162,7 +161,7 @@ class WriteQueue:
         self._queued: dict[ClientConnection, deque[QueuedWrite]] = {}
         """The unsent writes of each connection. The connection whose turn is next comes first."""
         self._had_last_write: set[ClientConnection] = set()
-        """The connections that have sent the one write that is allowed while memory is full."""
+        """The connections that have used up the one extra write each gets when memory is full."""
         self._bytes_without_role = 0
         """The bytes of the writes that have arrived since connections began to wait for a role."""
         self._large_above = 1 << 62
@@ -237,7 +236,7 @@ class WriteQueue:
             self.large.finish(request.charged)
 
     def remove(self, client: ClientConnection) -> None:
-        """Forget a closed connection, and release what its pending requests have taken."""
+        """Forget a closed connection, and stop counting its requests against the limits."""
         requests = client.forwarded()
         for request in requests:
             self.finish(request)
@@ -275,7 +274,7 @@ class WriteQueue:
         return outstanding > self.in_flight_max and client.pending[0].xid != xid
 
     def _is_memory_full(self) -> bool:
-        """Return whether this front-end or the peer holds too many changes not in the tree file."""
+        """Return whether changes not yet in the tree file fill the memory here or in the peer."""
         replica = self._replica
         return self._grant.writes == HOLD or replica.pinned_bytes > replica.cache_bytes
 
@@ -299,8 +298,8 @@ class WriteQueue:
         client.pause_reading(states.WRITES_WAIT)
 
     def pause_if_overloaded(self, client: ClientConnection) -> None:
-        """Stop reading a connection while too many requests are outstanding. A connection with a
-        single request is exempt: its next request would wait for all that others have sent."""
+        """Stop reading a connection while too many requests are outstanding. A connection with only
+        one pending request is exempt, so that clients that pipeline cannot starve it."""
         limit, pending = self.in_flight_max, len(client.pending)
         if pending > 1 and (self._to_peer.outstanding() > limit or pending > limit):
             self._metrics.throttle_waits.value += 1
