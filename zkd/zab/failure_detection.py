@@ -22,7 +22,7 @@ from zkd.zab.zxid import is_new_epoch
 
 REASON: Final = "a quorum of voters does not hear the leader"
 DOUBLINGS: Final = 6
-"""The limit on how often the minimum timeout of a liveness check doubles, up to syncLimit."""
+"""After repeated failures, the timeout of a liveness check doubles at most this many times."""
 
 
 class Called:
@@ -30,10 +30,10 @@ class Called:
 
     def __init__(self, silence: Heartbeats, now_ms: int) -> None:
         self.silence = silence
-        """The measurement of the server's silence, in which each answer counts as a heartbeat."""
+        """The timer of the called server's silence. Each answer counts as a heartbeat."""
         self.answered = False
         self.absent = False
-        """The server has denied for half a timeout that it shares this server's leader."""
+        """For half a timeout, the called server has answered ABSENT: it lacks our leader."""
         self._since_ms = now_ms
         """When the last answered CALL was sent. Answers to earlier CALLs are ignored."""
         self._absent_ms: int | None = None
@@ -43,8 +43,8 @@ class Called:
         self.answered, self.absent, self._absent_ms = True, False, None
 
     def take(self, answer: Doubt, now_ms: int, span_ms: int) -> None:
-        """Record a PRESENT or ABSENT answer. The server becomes `absent` after `span_ms` of ABSENT
-        answers, measured by when the CALLs were sent, so that network delay does not matter."""
+        """Record the answer to a CALL. Sets `absent` once the CALLs sent over a period of `span_ms`
+        have all been answered with ABSENT."""
         if not self._since_ms <= answer.asked_ms <= now_ms:
             return
         self._since_ms = answer.asked_ms
@@ -134,7 +134,7 @@ class RollCall:
             self._called = {}
 
     def silence(self) -> Heartbeats | None:
-        """The timer of the leader's silence if its answers to CALL are overdue; otherwise None."""
+        """The timer of the leader's silence, if the leader's answer to CALL is overdue."""
         for called in self._called.values():
             if called.silence.overdue(self._state.now_ms):
                 return called.silence
@@ -143,7 +143,7 @@ class RollCall:
     # ---- a leader
 
     def _call_voters(self, role: Leader) -> None:
-        """Send CALL to the voters; step down if a quorum needs voters that follow no longer."""
+        """As leader, send CALL to the voters. Step down if too many have left to keep a quorum."""
         state, stated, now_ms = self._state, self._election.identities, self._state.now_ms
         handlers = {handler.sid: handler for handler in role.handlers.values()}
         awaits_all = role.phase is LeaderPhase.DISCOVERY
@@ -197,8 +197,8 @@ class RollCall:
     def _answer(
         self, sid: int, call: Doubt, role: Leader | Learner | None, appointed: int | None
     ) -> int | None:
-        """Answer a liveness check: PRESENT if this server has or expects the caller's leader, else
-        ABSENT. None in place of ABSENT if this server has no role and cannot vote."""
+        """The answer to a CALL: PRESENT if this server has or expects the same leader as the
+        caller, otherwise ABSENT. A server that has no role and cannot vote never says ABSENT."""
         election = self._election
         if isinstance(role, Leader):
             broken = call.epoch and sid in role.learners.departed  # only this end has got a reset
@@ -240,7 +240,7 @@ class Suspicion:
         """The last epoch whose end this server has announced since it began to serve."""
 
     def begin(self) -> None:
-        """Forget the last suspicion, because this server serves in a new role."""
+        """Stop suspecting the previous leader, because this server now serves in a new role."""
         self._since_ms = None
         self._announced = 0
 
@@ -263,7 +263,7 @@ class Suspicion:
             self._since_ms = None
 
     def _silence(self, role: Learner) -> Heartbeats | None:
-        """The timer of the leader's silence if the leader is overdue; otherwise None."""
+        """The timer of the leader's silence, if its heartbeats or answers to CALL are overdue."""
         if role.heartbeats is None:
             return self._roll_call.silence() if role.over is None else None
         return role.heartbeats if role.suspects() else None
@@ -307,8 +307,8 @@ class Suspicion:
             self._send((sid,), Doubt(OVER, doubt.leader, doubt.epoch, doubt.asked_ms))
 
     def _count(self, sid: int, asked_ms: int, role: Learner) -> None:
-        """Record that voter `sid` does not hear the leader either, and leave if a quorum agrees. An
-        answer counts for one heartbeat timeout, and only while the same silence lasts."""
+        """Record that voter `sid` does not hear the leader either, and end `role` once a quorum
+        agrees. An answer is valid for one heartbeat timeout, or until the leader is heard again."""
         state, since_ms, silence = self._state, self._since_ms, self._silence(role)
         if since_ms is None or not since_ms <= asked_ms <= state.now_ms or silence is None:
             return

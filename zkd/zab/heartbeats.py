@@ -16,11 +16,11 @@ from zkd.base.jute.quorum import Kind, Packet, beat, read_beat
 from zkd.zab.settings import ZabSettings
 
 MARGIN: Final = 4
-"""The timeout as a multiple of the longest recent gap or round trip."""
+"""The heartbeat timeout is this multiple of the longest recent silence or round trip."""
 REMEMBERED_MS: Final = 30_000
 """The length in ms of a window of measured delays. The last two windows set the timeout."""
 TIME_MAX: Final = 1 << 61
-"""The upper limit in ms for the time in a heartbeat, so that its echo cannot overflow a long."""
+"""A heartbeat's timestamp must be below this, so that the echoed value fits in 64 bits."""
 OPENING: Final[Packet] = (Kind.BEAT, 0, None, None)
 """The packet by which a learner asks for heartbeats. A leader without heartbeats ignores it."""
 
@@ -36,7 +36,7 @@ class Heartbeats:
         """The time for which this process had run at the last `tick`, excluding pauses."""
         self._heard_ms = 0
         self._longest_ms = self._earlier_ms = self._period_ms
-        """The longest silence or round trip in this measuring window, and in the last one."""
+        """The longest silence or round trip in the current and the previous REMEMBERED_MS."""
         self._window_ms = REMEMBERED_MS
         self._offset_ms: int | None = None
         """The time in the other end's last heartbeat, minus the local time of its arrival."""

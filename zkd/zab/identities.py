@@ -22,7 +22,7 @@ from zkd.zab.zxid import LOWEST
 NO_SHARED_ZXID: Final = -1
 """The zxid in an IDENTITY packet if the leader's log begins after the learner's log ends."""
 ADOPTED_ID: Final = -2
-"""Replaces NO_SHARED_ZXID (the logs do not overlap) if the leader took its ID from a learner."""
+"""Sent in place of NO_SHARED_ZXID by a leader that has taken its ensemble ID from a learner."""
 
 _MARK: Final = "#ensemble "
 _ROLL_CALL: Final = "roll_call"
@@ -30,8 +30,8 @@ _NONE: Final = EnsembleIdentity()
 
 
 def best(identities: Iterable[EnsembleIdentity]) -> EnsembleIdentity:
-    """The ensemble identity that ranks highest, with the highest `floor` (epoch bound) of all. The
-    identities must not belong to different ensembles."""
+    """The identity with the highest `rank`, with its lower bound for new epochs (`floor`) raised to
+    the highest among `identities`. They must not belong to different ensembles."""
     candidates = list(identities)
     return replace(max(candidates, key=rank), floor=max(identity.floor for identity in candidates))
 
@@ -76,7 +76,7 @@ class StatedIdentities:
         }
 
     def successor(self, own: EnsembleIdentity) -> int | None:
-        """A server that has a leader, in an ensemble that a recovery made from `own`; or None."""
+        """A leading or following server whose ensemble has replaced `own` in a recovery, if any."""
         for sid, theirs in self.strangers(own).items():
             if own.id in theirs.former and self._said[sid].state is not ServerState.LOOKING:
                 return sid
@@ -85,9 +85,10 @@ class StatedIdentities:
     def exclude(self, own: EnsembleIdentity, verifier: Verifier) -> bool:
         """Whether this server's data belongs to another ensemble, so that it must not vote.
 
-        True if a `successor` exists. Also true if a quorum has had a leader, and that quorum has a
-        server of another ensemble and no server with this server's final ID. That result lasts
-        while any such foreign server is known, because servers without IDs might elect this server.
+        True if a recovery has replaced the ensemble `own` (see `successor`). Also true if a quorum
+        with a leader includes a foreign server and no server with this server's final ID. It then
+        stays true while any foreign server is known, because servers without IDs might elect this
+        server.
         """
         strangers = self.strangers(own)
         led: dict[tuple[int, int], set[int]] = {}
@@ -104,11 +105,10 @@ class StatedIdentities:
         return self._outnumbered or self.successor(own) is not None
 
     def has_heard(self, sids: frozenset[int]) -> bool:
-        """Whether all these servers have sent a notification."""
         return sids <= self._said.keys()
 
     def has_data(self, sids: Iterable[int]) -> bool:
-        """Whether the vote of any of these servers shows that an ensemble has a history."""
+        """Whether any of these servers has voted for a nonempty log, or serves in an epoch."""
         return any(
             said.zxid not in (0, LOWEST)
             or (said.state is not ServerState.LOOKING and said.peer_epoch > 0)
@@ -116,7 +116,7 @@ class StatedIdentities:
         )
 
     def under(self, leader: int, own: EnsembleIdentity) -> dict[int, EnsembleIdentity]:
-        """The ensemble identities of the servers that back `leader`, except foreign ensembles."""
+        """The ensemble identities of the servers that vote for `leader`, except foreign ones."""
         stated = {sid: said.identity for sid, said in self._said.items() if said.leader == leader}
         return {
             sid: theirs
@@ -137,7 +137,7 @@ class Abstention:
     def __init__(self, init_ms: int, sync_ms: int) -> None:
         self._lapse_ms = init_ms
         self._proof_ms = 2 * init_ms + sync_ms
-        """The maximum time for which a deposed leader stays in its role."""
+        """Refusals that last longer than this cannot come from a leader that is already deposed."""
         self._by: tuple[int, int] | None = None
         """The server ID and the epoch of the leader that has refused this server."""
         self._first_ms = self._last_ms = 0
@@ -173,8 +173,8 @@ def read_identity(data: bytes | None) -> EnsembleIdentity:
 
 
 def before(config: str, identity: EnsembleIdentity | None, *, roll_call: bool = False) -> str:
-    """Prefix a notification's configuration text with a comment line that has `identity`. Servers
-    without ensemble IDs skip the line, and release 1.0.0 skips `roll_call`."""
+    """Prefix a notification's configuration text with a comment line that states `identity`.
+    `roll_call` also announces liveness checks. Servers ignore what they do not support."""
     if identity is None:
         return config
     fields = identity.fields() | ({_ROLL_CALL: True} if roll_call else {})

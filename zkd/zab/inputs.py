@@ -176,14 +176,14 @@ class SnapshotStarted:
 
 @dataclass(frozen=True, slots=True)
 class AllSent:
-    """The snapshot or history for a learner is fully written, so its time to answer begins."""
+    """A learner's snapshot or history is completely sent, so the deadline for its ACK starts."""
 
     conn: int
 
 
 @dataclass(frozen=True, slots=True)
 class LearnerSync:
-    """A learner's sync request has reached its turn: all earlier requests are proposed."""
+    """Answer the sync of the learner at `conn`. All requests before it have been proposed."""
 
     conn: int
 
@@ -256,7 +256,7 @@ class HandOver:
 
 @dataclass(frozen=True, slots=True)
 class NeighborAsks:
-    """Another member has sent its status to the quorum port. `AnswerNeighbor(tag)` answers."""
+    """Another member sends its `status` and asks for ours, which `AnswerNeighbor(tag)` returns."""
 
     tag: int
     status: Status

@@ -162,7 +162,7 @@ class AnswerNeighbor:
 
 @dataclass(frozen=True, slots=True)
 class Moved:
-    """Answer a request with SESSIONMOVED: its session is now at another server of the region."""
+    """Refuse a client's request with SESSIONMOVED: the session has moved to an observer."""
 
     session: int
     cxid: int
@@ -177,7 +177,7 @@ class ConnectSide:
 
 @dataclass(frozen=True, slots=True)
 class Close:
-    """Close a quorum connection, and pass in nothing more from it."""
+    """Close a quorum connection. The driver must send no further inputs for the connection."""
 
     conn: int
     reason: str
@@ -187,8 +187,6 @@ class Close:
 
 @dataclass(init=False, slots=True)
 class SendPackets:
-    """Queue packets on a connection."""
-
     conn: int
     packets: Sequence[Packet]
 
@@ -251,7 +249,7 @@ class SendAcks:
 
 @dataclass(frozen=True, slots=True)
 class SendHistory:
-    """Queue PROPOSAL and COMMIT of the logged zxids in (`after`, `upto`]; answer `AllSent`."""
+    """Send PROPOSAL and COMMIT for each logged zxid in (`after`, `upto`]; answer with `AllSent`."""
 
     conn: int
     after: int
@@ -267,7 +265,7 @@ class SendSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class SendPing:
-    """Send the leader a PING with the sessions touched since the last PING (the touch table)."""
+    """Send the leader a PING with the *touch table*: the sessions active since the last PING."""
 
     conn: int
     zxid: int
@@ -349,8 +347,8 @@ class Touched:
 
 @dataclass(frozen=True, slots=True)
 class Synced:
-    """The sync `tag` is complete: all commits before it, up to `zxid`, are visible here. The
-    client's later writes have higher zxids, even if the same step commits them."""
+    """A client's sync (`tag`) is complete: the commits before it, up to `zxid`, are visible here.
+    That client's later writes have higher zxids, even if the same step commits them."""
 
     tag: int
     zxid: int
@@ -358,11 +356,12 @@ class Synced:
 
 @dataclass(frozen=True, slots=True)
 class Confirmed:
-    """The leader knows the session activity reported as `tag`, and has had a quorum since."""
+    """The answer to `ReportSessions(tag)`: the leader has received the report of session activity,
+    and still had a quorum afterward."""
 
     tag: int
     late_ms: int = 0
-    """The confirmation covers only activity reported at least this many ms before report `tag`."""
+    """The leader may not know the session activity of the last `late_ms` before the report."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -401,7 +400,7 @@ class Warned:
 
     text: str
     role_over: str | None = None
-    """The reason, if the warning reports the end of this server's role."""
+    """Why this server's role has ended; None if the warning is about something else."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -414,8 +413,8 @@ class Suspected:
 
 @dataclass(frozen=True, slots=True)
 class LeaderBelow:
-    """This server cannot follow `leader`, because it has accepted a higher epoch. It leaves, and
-    the next election will send it to the same leader."""
+    """This server has accepted a higher epoch than the `epoch` of `leader`, and so cannot follow.
+    It ends its role, although the next election will find the same leader."""
 
     leader: int
     epoch: int

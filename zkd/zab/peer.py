@@ -50,12 +50,12 @@ from zkd.zab.state import DISK_STALLED, DiskWatch, PeerState
 
 SPREAD_BY_SID: Final = 0.6180339887
 SPREAD_BY_PAUSE: Final = 0.4142135624
-"""Irrational factors that spread the observers' pauses before an election evenly."""
+"""Irrational factors that give each observer a different pause before each election."""
 RETIRES_EVERY_MS: Final = 60_000
 """The minimum interval in ms between handovers by a leader that is not in its own member list.
 Servers that have missed the handover may elect that leader again."""
 ASKED_WITHIN_MS: Final = 2000
-"""The maximum age in ms of an observer's query that is answered when an election ends."""
+"""When an election ends, observers that asked for the leader within this many ms get the result."""
 
 
 class QuorumPeer:
@@ -85,7 +85,7 @@ class QuorumPeer:
         self._suspicion = Suspicion(state, self.election, self._roll_call, self._notify)
         self._neighbor_failures = NeighborFailures()
         self._configured = state.configured
-        """The count of configuration changes when the election was last updated."""
+        """The value of `state.configured` when the election was last given the configurations."""
         self._was_serving = False
         """This server was serving at the end of the last step."""
 
@@ -374,8 +374,8 @@ class QuorumPeer:
         self._elect(self.election.fle.answer_non_voter(sid))
 
     def _agree_among_learners(self) -> None:
-        """Agree on an ensemble identity under a leader that has no such feature: adopt the best
-        identity among its learners, and send it to the learners that have a worse one."""
+        """Under a leader without ensemble IDs, agree on an identity with the other learners: adopt
+        the highest-ranking one, and notify the learners whose identity ranks lower."""
         state, role, own = self.state, self.role, self.state.identity
         if own is None or not isinstance(role, Learner):
             return
@@ -480,8 +480,8 @@ class QuorumPeer:
         self.state.out.append(Halt(reason, log_is_good))
 
     def _leave_outvoted(self, role: Leader) -> None:
-        """Truncate this former leader's proposal that a quorum has refused, then halt. With that
-        proposal the server would be ahead of every later leader, which would refuse it."""
+        """Remove from the log the proposal whose tree digest a quorum has disputed, then halt. With
+        that proposal, this former leader would be ahead of every later leader, and be refused."""
         state = self.state
         if not state.settled:
             return

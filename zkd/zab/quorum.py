@@ -125,8 +125,9 @@ class OracleMajority:
 class Hierarchical:
     """A quorum has more than half of the weight in more than half of the groups that have weight.
 
-    `group_of` and `weights` name every voter. A group may also name a server that has a weight and
-    no vote. As in Apache ZooKeeper, that weight counts for the total and is never reached."""
+    `group_of` and `weights` name every voter. As in Apache ZooKeeper, a non-voter's weight counts
+    toward its group's total, although that server never contributes to a quorum.
+    """
 
     voters: frozenset[int]
     observers: frozenset[int]
@@ -224,7 +225,6 @@ def tracked(committed: Verifier, last_seen: Verifier | None = None) -> tuple[Ver
 
 
 def voters_of(verifiers: Iterable[Verifier]) -> frozenset[int]:
-    """The servers that vote in at least one of the verifiers."""
     return frozenset().union(*(verifier.voters for verifier in verifiers))
 
 

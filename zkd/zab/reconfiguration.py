@@ -56,7 +56,6 @@ def role_of(sid: int, membership: Membership) -> str:
 
 
 def is_participant(sid: int, membership: Membership) -> bool:
-    """Whether the configuration gives the server a vote."""
     line = membership.servers.get(sid)
     return line is not None and line.role == PARTICIPANT
 

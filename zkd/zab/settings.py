@@ -13,15 +13,13 @@ BEAT_MS = 200
 
 @dataclass(frozen=True, slots=True)
 class ElectionSettings:
-    """The times and options of the leader election."""
-
     min_interval_ms: int = 200
     """The first wait for notifications before the vote is sent again. Each timeout doubles it."""
     max_interval_ms: int = 60_000
     finalize_ms: int = 200
     """The time to wait for a better vote after a quorum has agreed."""
     brief_ms: int | None = None
-    """The shorter wait after a quorum agrees, if no better vote is expected. None: no shortcuts."""
+    """Replaces `finalize_ms` when no better vote is expected. None turns zkd's shortcuts off."""
     reconfig_enabled: bool = False
     founding_ms: int = 0
     """How long after its start a server without data waits to hear from all voters."""
@@ -39,14 +37,14 @@ class ZabSettings:
     """The limits beyond which a learner gets a snapshot in place of rows of the log
     (`zookeeper.commitLogCount`, `zookeeper.snapshotSizeFactor`)."""
     snap_syncs_max: int = 10
-    """The number of concurrent snapshot transfers at which observers are refused
+    """Observers are refused while this many snapshot transfers are under way
     (`zookeeper.leader.maxConcurrentSnapSyncs`)."""
     diff_syncs_max: int = 100
-    """The number of concurrent DIFF or TRUNC transfers at which observers are refused
+    """Observers are refused while this many DIFF or TRUNC transfers are under way
     (`zookeeper.leader.maxConcurrentDiffSyncs`)."""
     epoch_wait_ms: int | None = None
-    """How long a new leader waits for its epoch before a looking voter makes it give up
-    (`zookeeper.leader.maxTimeToWaitForEpoch`). None: initLimit."""
+    """A new leader that has had no quorum for this long steps down when it sees a voter looking for
+    a leader (`zookeeper.leader.maxTimeToWaitForEpoch`). None: initLimit."""
     force_snapshot: bool = False
     """Send every learner a snapshot (`zookeeper.forceSnapshotSync`)."""
     observer_master: bool = False
@@ -103,4 +101,4 @@ class StoredState:
     """The ensemble to which the data belongs. With None the server behaves like Apache ZooKeeper,
     which knows no identities and lets empty servers vote."""
     new_id: str = ""
-    """A random ensemble ID, in case this server has to name the ensemble."""
+    """A random ID that this server proposes as the ensemble ID if the ensemble has none."""

@@ -89,11 +89,9 @@ class PeerState:
         self.configure(committed, last_seen if self._counts(committed, last_seen) else None)
 
     def _counts(self, committed: Membership, last_seen: Membership | None) -> bool:
-        """Whether the stored `last_seen` configuration is still valid after a restart.
-
-        It is stored before its transaction, which a crash may have lost. If it stems from
-        NEWLEADER, a member list edited since overrides it; `lists` preserves its quorum.
-        """
+        """Whether the stored `last_seen` configuration is still valid after a restart. One from a
+        reconfig is valid if the log has that transaction, which a crash may have lost. One from
+        NEWLEADER is valid unless an operator has edited the member list since."""
         if last_seen is None or not is_new_epoch(last_seen.version):
             return last_seen is not None and self.history.has(last_seen.version)
         first = self.lists[0].membership if self.lists else committed
@@ -111,7 +109,7 @@ class PeerState:
         self.verifiers: tuple[Verifier, ...] = (*both, *others(both, self.lists))
         """The verifiers that each need a quorum: committed, last seen, and earlier lists."""
         self.edited = any(kept.version == committed.version for kept in self.verifiers[len(both) :])
-        """An operator has edited the member list, and no epoch is established with it yet."""
+        """An operator has edited the member list, and no leader has served with the new list."""
 
     def see(self, membership: Membership) -> None:
         """Make `membership` the last seen configuration, and store it."""
@@ -122,8 +120,8 @@ class PeerState:
                 self.out.append(ConfigurationSeen(membership))
 
     def see_next(self, membership: Membership) -> None:
-        """Record the next configuration in the log as last seen. A leader proposes one
-        reconfiguration at a time, so a pending earlier one is thereby committed."""
+        """Record a reconfig's `membership` as last seen. This also commits any pending earlier
+        reconfig, because a leader proposes only one at a time."""
         later = membership.version > self.last_seen.version and not is_new_epoch(membership.version)
         if later and self._is_reconfiguring():
             self.activate()
@@ -162,13 +160,13 @@ class PeerState:
 
     @property
     def highest_epoch(self) -> int:
-        """The epoch that a new leader's epoch must exceed."""
+        """The highest epoch that may have been used. A new leader must choose a higher one."""
         return self.accepted if self.identity is None else max(self.accepted, self.identity.floor)
 
     # ---- the kept lists (`electing/lists.py`)
 
     def begin_by(self, membership: Membership, epoch: int, lists: Sequence[Served]) -> None:
-        """Store the member list of a new `epoch` with the earlier `lists`, before its epoch."""
+        """Store `lists` plus the member list of a new `epoch`. Call this before saving `epoch`."""
         self.keep(begun(lists, self._as_here(membership), epoch))
 
     def serve_by(self, membership: Membership, epoch: int) -> None:
@@ -176,14 +174,14 @@ class PeerState:
         self.keep(established(self.lists, self._as_here(membership), epoch))
 
     def take_over(self, membership: Membership, lists: Sequence[Served]) -> None:
-        """Adopt another server's newer committed configuration, and its earlier member lists."""
+        """Adopt another server's newer committed configuration and its stored member `lists`."""
         epoch = epoch_of(membership.version)
         self.keep(tuple(lists) or (Served(membership, epoch),))
         self.configure(membership, self.last_seen)
 
     def _as_here(self, membership: Membership) -> Membership:
-        """`last_seen`, for its locally known addresses, if it has the same quorums as `membership`.
-        Otherwise `membership`."""
+        """This server's own version of the member list (`last_seen`) if its quorums are the same,
+        because the addresses may differ between servers. Otherwise `membership`."""
         own = self.last_seen
         return own if counts_alike(verifier_of(own), verifier_of(membership)) else membership
 
@@ -279,8 +277,8 @@ class PeerState:
         self.receiving = None
 
     def install(self, zxid: int, txns: list[Txn], fuzzy_upto: int, epoch: int) -> None:
-        """Replace the tree by the snapshot, the log by the rows above it, and set the epoch. The
-        snapshot may hold changes of the rows up to `fuzzy_upto` already."""
+        """Replace the tree with the received snapshot at `zxid`, the log with `txns`, and both
+        epochs with `epoch`. The snapshot may already include changes up to `fuzzy_upto`."""
         if self.settings.reconfig_enabled:
             self.see_in(txns)
         self.wanted = (epoch, epoch)
@@ -307,7 +305,7 @@ class PeerState:
         self.deliver()
 
     def mark(self, zxid: int, at_ms: int) -> None:
-        """Record the leader's last committed `zxid` as of `at_ms`, to track the data's age."""
+        """Record that `zxid` was the leader's last commit at `at_ms`, to track the data's age."""
         self.freshness.mark(0 if is_new_epoch(zxid) else zxid, at_ms, self.positions.delivered)
 
     def deliver(self) -> None:

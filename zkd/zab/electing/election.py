@@ -34,8 +34,8 @@ ANSWERS_A_POLL: Final = 3
 AWAITED_POLLS: Final = 3
 """The number of notification timeouts after which a server logs the voters that it waits for."""
 CUT_OFF_POLL: Final = 4
-"""The maximum notification timeout of an observer or of a voter that reaches no quorum, as a
-multiple of the first timeout. These servers learn of a leader only by asking."""
+"""An observer, or a voter that reaches no quorum, lets its notification timeout grow only by this
+factor, because such a server learns of a leader only by asking."""
 YIELD_POLLS: Final = 2
 """The number of notification timeouts after which a candidate may withdraw."""
 RETURN_POLLS: Final = 4
@@ -179,8 +179,8 @@ class Election:
         return self.searching and not awaits_others and self.fle.last_zxid != MUST_NOT_VOTE
 
     def misses(self, leader: int) -> bool:
-        """Whether this server can vote, and has waited in vain for `leader` to claim to lead. The
-        wait is one notification timeout, so that a server that has just started does not count."""
+        """Whether this server can vote, and has waited at least one notification timeout without
+        receiving a LEADING notification from `leader`."""
         vote = self.fle.settled_votes.get(leader)
         leads = vote is not None and vote.state is ServerState.LEADING
         return self.can_vote and self._polls > 0 and not leads
@@ -220,7 +220,6 @@ class Election:
         return outputs
 
     def received(self, from_sid: int, theirs: Notification, now_ms: int) -> list[Output]:
-        """Process a notification of another server, voter or not."""
         assert from_sid != self.sid, "a message to oneself is counted when it is sent"
         fle = self.fle
         outputs = self._hear_lists(from_sid, theirs.config)
@@ -288,8 +287,8 @@ class Election:
     def hear_identity(
         self, from_sid: int, theirs: Notification, own: EnsembleIdentity
     ) -> dict[int, EnsembleIdentity]:
-        """Record the ensemble identity in a notification, and return the known servers of other
-        ensembles. Call this before `received`."""
+        """Record the ensemble identity in a notification. Returns the servers known to belong to an
+        ensemble other than `own`. Call this before `received`."""
         electorate = self.electorate
         self.identities.hear(from_sid, theirs)
         strangers = self.identities.strangers(own)
@@ -320,7 +319,7 @@ class Election:
     # ---- `Additions`: the algorithm calls these
 
     def may_answer(self, sid: int) -> bool:
-        """Count an answer to non-voter `sid`; False beyond the limit that stops endless replies."""
+        """Whether to answer non-voter `sid` again. A limit prevents an endless exchange."""
         self._answers[sid] = self._answers.get(sid, 0) + 1
         return self._answers[sid] <= ANSWERS_A_POLL
 
@@ -336,7 +335,7 @@ class Election:
         return None
 
     def may_elect(self, proposal: Vote) -> bool:
-        """Whether `proposal` may win. Servers without data must not outvote a server with data."""
+        """Whether the vote `proposal` may win. Empty servers must not outvote one with data."""
         has_data = self._empty and self.identities.has_data(self.electorate.voters)
         if _is_blank(proposal) and (has_data or self._ensemble_exists):
             return False
@@ -347,8 +346,8 @@ class Election:
         return self._cut_off and not self._has_strangers and not self.electorate.unlike(sid)
 
     def finalize_ms(self) -> int:
-        """The time to wait for a better vote: brief if all voters run zkd and agree. The previous
-        leader is left out if it has not been heard since."""
+        """How long to wait for a better vote. The wait is brief if all voters run zkd and agree;
+        the previous leader need not agree unless it has voted in this election."""
         settings, lost = self.settings, self._lost_leader
         if settings.brief_ms is None or lost is None:
             return settings.finalize_ms
@@ -420,8 +419,8 @@ class Election:
         return NewerConfiguration(theirs.config, newer, restart, lists)
 
     def _is_to_change_candidature(self) -> bool:
-        """Whether to withdraw as a candidate, or to stand again. A candidate withdraws for a while
-        if its supporters are too few by its member lists, but enough by another server's lists."""
+        """Whether this server should withdraw as a candidate or, if withdrawn, stand again. It
+        withdraws if its supporters are a quorum only by another voter's member lists."""
         fle = self.fle
         if not fle.candidate:
             return self._polls >= RETURN_POLLS
@@ -473,7 +472,8 @@ class Election:
         return awaited_voters(lists, present, empty)
 
     def _notice_ensemble(self, sid: int, theirs: Notification) -> None:
-        """Record it if this server has no data and `sid` serves with another member list."""
+        """Note that an ensemble exists if this server is empty and `sid` serves with a different
+        member list."""
         empty = _is_blank(self.fle.own_vote) and not self.electorate.lists
         settled = theirs.state is not ServerState.LOOKING and theirs.peer_epoch > 0
         if empty and settled and self.electorate.unlike(sid):
@@ -481,8 +481,8 @@ class Election:
             self.fle.recount()
 
     def _is_early_to_found(self, now_ms: int) -> bool:
-        """Whether servers without data should delay founding an ensemble for an unheard voter. Of
-        servers that start together, the one with data tends to be the last."""
+        """Whether empty servers should wait for a voter that has sent nothing yet before they found
+        an ensemble. When servers start together, the one with data tends to start last."""
         founds = self._empty and _is_blank(self.fle.proposal)
         early = self._founds_at_ms is not None and now_ms < self._founds_at_ms
         others = self.electorate.voters - {self.sid}
@@ -494,8 +494,8 @@ class Election:
         return self.electorate.verifier.contains_quorum(self.fle.reached)
 
     def _becomes_cut_off(self) -> bool:
-        """Whether this voter now finds that it reaches other voters, but no quorum. It must then
-        withdraw, or a voter that reaches a quorum would pass on the vote for it forever."""
+        """Whether this voter has just found that it reaches other voters, but no quorum. It must
+        then withdraw as a candidate, or the others would keep voting for it in vain."""
         if self._cut_off or self._polls < YIELD_POLLS or self.sid not in self.electorate.voters:
             return False
         others = self.fle.reached - {self.sid}
@@ -513,7 +513,7 @@ class Election:
         return fle.enter_round(fle.round + 1, fle.own_vote)
 
     def _stand_again(self) -> list[Action]:
-        """Become a candidate again within the round, because a new round could break a quorum."""
+        """Become a candidate again. No new round begins, since that would discard others' votes."""
         fle = self.fle
         self._cut_off = False
         fle.set_candidate(self._may_lead)
@@ -532,8 +532,8 @@ class Election:
         return later and sid in self.electorate.known and self.takes_shortcuts(sid)
 
     def _greet(self, sid: int) -> list[Action]:
-        """Repeat this server's vote, once, to a voter that has just begun to look. That voter has
-        dropped the first notification if it still had a leader then."""
+        """Repeat this server's vote, once, to a voter that has just begun to look for a leader.
+        That voter has ignored the first notification if it still had a leader then."""
         votes = self.sid in self.electorate.voters
         if sid in self._greeted or not votes or not self.takes_shortcuts(sid):
             return []

@@ -61,13 +61,13 @@ class ReportedLists:
         self._warned: set[tuple[int, str]] = set()
 
     def is_news(self, sid: int, text: str, own: str) -> bool:
-        """Whether `sid` has sent a new configuration text. Its first is compared with `own`."""
+        """Whether `text` differs from the last configuration text of `sid` (default: `own`)."""
         before = self._heard.get(sid)
         return bool(text) and text != (own if before is None else before.text)
 
     def hear(self, sid: int, text: str, ours: Membership, known: AbstractSet[int]) -> bool:
-        """Record the member lists of server `sid` if it is in `known`. True if its configured list
-        differs from `ours`, and that difference is yet to be logged."""
+        """Record the member lists in `text` if their sender `sid` is in `known`. True if the caller
+        should warn that the sender's member list differs from `ours`."""
         if sid not in known and len(self._warned) >= REPORTS_MAX:
             return False
         heard = _read(text, ours.version)
@@ -91,7 +91,7 @@ class ReportedLists:
         return heard.verifiers if heard is not None else ()
 
     def kept_by(self, sid: int) -> tuple[Served, ...]:
-        """The member lists that the last leaders of server `sid` used; empty if not reported."""
+        """The member lists that server `sid` has stored from its recent leaders, if reported."""
         heard = self._heard.get(sid)
         return heard.kept if heard is not None else ()
 
@@ -162,11 +162,11 @@ class Electorate:
         self._use(self.committed, self.last_seen, self.lists)
 
     def is_news(self, from_sid: int, text: str) -> bool:
-        """Whether the member lists in `text` differ from those that `from_sid` sent before."""
         return self._reported.is_news(from_sid, text, self.text)
 
     def hear(self, from_sid: int, text: str) -> Membership | None:
-        """Record a server's member lists. Returns its configured list if that needs a warning."""
+        """Record the member lists in a notification's `text`. Returns the sender's configured list
+        if it differs from this server's list and no warning has been logged yet."""
         reported = self._reported.hear(from_sid, text, self.committed, self.known)
         self._find_known()
         return parse_membership(text) if reported else None
@@ -198,7 +198,7 @@ class Electorate:
 
     def _find_known(self) -> None:
         """Compute who votes and who can lead, by the member lists of this server and, transitively,
-        of its voters. A reconfig's new voters count too: one may be alone in having the whole
+        its voters. A pending reconfig's new voters count, since only they may have the whole
         log."""
         differ = any(self.unlike(sid) for sid in self.voters)
         named = self.lists if self.kept or differ else ()
@@ -217,7 +217,7 @@ class Electorate:
         """The configuration text for notifications, with the earlier member lists if any differ."""
 
     def needed(self) -> tuple[Served, ...]:
-        """The member lists of earlier leaders, except those that another voter shows obsolete."""
+        """The earlier leaders' member lists that no other voter's report has proved obsolete."""
         lists = self.lists
         for sid in self.voters:
             lists = without_superseded(lists, self._reported.kept_by(sid))
@@ -231,13 +231,13 @@ class Electorate:
         return self.sid in self.verifier.observers and self.sid not in self.voters
 
     def is_to_vote_for(self, leader: int) -> bool:
-        """Whether this server is a voter in the configured or next member list of `leader`."""
+        """Whether `leader` counts this server as a voter, now or after a pending reconfig."""
         lists = (*self._reported.of(leader)[:1], *self._reported.next_of([leader]))
         return self.sid in voters_of(lists)
 
     def heirs(self) -> frozenset[int]:
-        """The suitable successors of this leader: servers that can lead by its configuration and by
-        their own. Those that are voters in every server's configuration are preferred."""
+        """The servers to which this leader may hand over: both its member list and their own let
+        them lead. If some of them are voters in every reported list, only those are returned."""
         files = {
             sid: lists[:1] for sid in self._reported.sids() if (lists := self._reported.of(sid))
         }
@@ -271,7 +271,6 @@ class Electorate:
     # ---- votes
 
     def is_better(self, one: Notification | Vote, other: Vote) -> bool:
-        """Whether vote `one` wins over `other`."""
         return is_better(one, other, self.verifier, self._can_lead, self._can_lead_next)
 
     def supporters(self, votes: Mapping[int, Vote], vote: Vote) -> Tracker:
@@ -280,10 +279,10 @@ class Electorate:
         return tally(votes, vote, (*self.verifiers, *self.unlike(vote.leader)))
 
     def followers(self, votes: Mapping[int, Vote], vote: Vote) -> Tracker | None:
-        """The servers that lead or follow according to `vote`; None if they are not a majority.
+        """The servers whose `votes` agree with `vote` on the leader; None if they are no quorum.
 
-        Joining a leader decides nothing, so a majority of any member list of this server or of the
-        leader suffices, except an uncommitted one. To lead, this server needs all its lists.
+        To follow another server, a quorum of one member list of either server suffices, except an
+        uncommitted list. To lead, this server needs a quorum of each of its committed lists.
         """
         if vote.leader == self.sid:
             return _sufficient(tally(votes, vote, (self.verifier, *self.kept)))
@@ -294,7 +293,7 @@ class Electorate:
         return None
 
     def could_lead_instead(self, votes: Mapping[int, Vote], vote: Vote) -> bool:
-        """Whether the supporters of `vote` are a majority by another voter's member lists."""
+        """Whether the supporters of `vote` would be a quorum by another voter's member lists."""
         lists = [
             self._reported.of(sid) for sid in votes if sid in voters_of(self._reported.of(sid))
         ]
@@ -302,8 +301,8 @@ class Electorate:
 
     def served_by(self, leader: int, *, heard: bool) -> list[Verifier]:
         """The verifiers whose quorums may have committed transactions that candidate `leader`
-        lacks. `heard`: the candidate has voted, so it has this server's lists unless it reported
-        others."""
+        lacks. `heard`: its vote has arrived, so if it named no member lists, it has this
+        server's."""
         if leader != self.sid and leader in self._reported.sids():
             kept, upcoming = self._reported.kept_by(leader), self._reported.next_of([leader])
         elif heard:

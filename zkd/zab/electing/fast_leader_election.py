@@ -36,7 +36,7 @@ from zkd.zab.zxid import LOWEST
 MUST_NOT_VOTE: Final = -1
 """The zxid of a server that has lost its database: it neither counts votes nor is counted."""
 POLL_INTERVALS_MAX: Final = 2
-"""The limit to which arriving votes extend a notification timeout, as a multiple of it."""
+"""Arriving votes extend a wait for notifications to at most this multiple of its interval."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,11 +63,11 @@ class Additions(Protocol):
         ...
 
     def may_elect(self, proposal: Vote) -> bool:
-        """Whether a quorum for `proposal` is enough to elect it. Apache: always."""
+        """Whether the vote `proposal` may win once a quorum supports it. Apache: always."""
         ...
 
     def trusts_leader(self, sid: int) -> bool:
-        """Whether to follow a leader whose quorum is not seen. Apache: never."""
+        """Whether to follow `sid` without seeing a quorum that follows it. Apache: never."""
         ...
 
     def finalize_ms(self) -> int:
@@ -304,7 +304,7 @@ class FastLeaderElection:
         self.current_vote = vote
 
     def established(self, epoch: int) -> None:
-        """Put the established epoch into the vote that looking servers get (updateElectionVote)."""
+        """Set `epoch` in the vote with which this server answers others (updateElectionVote)."""
         assert self.state is not ServerState.LOOKING, "no leader, no epoch"
         assert self.current_vote is not None
         self.current_vote = dataclasses.replace(self.current_vote, peer_epoch=epoch)

@@ -48,8 +48,8 @@ def established(lists: Sequence[Served], membership: Membership, epoch: int) -> 
 
 
 def without_superseded(lists: tuple[Served, ...], theirs: Sequence[Served]) -> tuple[Served, ...]:
-    """Drop the member lists that another server's lists (`theirs`) prove obsolete. If that server
-    has only one list, and `lists` contains it, the older lists need no majority any more."""
+    """Return `lists` without the obsolete member lists. If another server has stored only one list
+    (`theirs`) and `lists` contains that list, then all lists of earlier epochs are obsolete."""
     if len(theirs) != 1:
         return lists
     verifier, epoch = verifier_of(theirs[0].membership), theirs[0].epoch
@@ -83,7 +83,7 @@ def moved(sid: int, membership: Membership, lists: Iterable[Served]) -> bool:
 
 
 def share_a_server(sid: int, one: Membership, other: Membership) -> bool:
-    """Whether both lists name a server besides `sid` with the same server ID and address."""
+    """Whether some server other than `sid` has the same ID and address in both member lists."""
     common = (one.servers.keys() & other.servers.keys()) - {sid}
     return any(_places(one.servers[n]) & _places(other.servers[n]) for n in common)
 

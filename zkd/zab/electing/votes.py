@@ -50,7 +50,7 @@ class Vote:
     state: ServerState = ServerState.LOOKING
     """The state of the server that has sent the vote."""
     version: int = 0
-    """The format version of the notification that carried the vote; 0 where it is ignored."""
+    """The format version of the vote's notification, or 0. Only `same` depends on the version."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,8 +81,8 @@ def is_better(
     lists: AbstractSet[int] = frozenset(),
     proposed: AbstractSet[int] = frozenset(),
 ) -> bool:
-    """Whether vote `one` wins over `other` (totalOrderPredicate). A leader of weight 0 never wins.
-    Servers can also lead by an edited member list (`lists`) or a pending reconfig (`proposed`)."""
+    """Whether vote `one` beats `other` (totalOrderPredicate). Its candidate needs a weight, or must
+    be able to lead by an edited member list (in `lists`) or pending reconfig (in `proposed`)."""
     if verifier.weight(one.leader) == 0 and one.leader not in lists | proposed:
         return False
     without_weight = {sid for sid in proposed - lists if verifier.weight(sid) == 0}

@@ -32,7 +32,7 @@ from zkd.zab.state import PeerState
 from zkd.zab.zxid import COUNTER_MAX, start_of, text
 
 CUT_OFF_TIMEOUTS: Final = 2
-"""The number of heartbeat timeouts after which a leader gives up a silent quorum."""
+"""A leader steps down if a quorum of followers is silent for this many heartbeat timeouts."""
 
 
 class AwaitingQuorum:
@@ -64,11 +64,11 @@ class Broadcast:
         self._question = 0
         """The number of the last check whether a quorum still follows this leader."""
         self._followed = 0
-        """The last zxid that a quorum has acknowledged in this epoch."""
+        """The last zxid of this epoch that a quorum has acknowledged; 0 before the first."""
 
         self._next_ping_ms = 0
         self._busy = False
-        """Heartbeats warn of a delay by a large transaction, until the next timer tick."""
+        """The learners have been warned, since the last tick, of a slow, large transaction."""
         self._long_zxid = 0
         """The zxid of the last large transaction, which followers are slow to apply."""
 
@@ -188,7 +188,7 @@ class Broadcast:
         return Vote(leader, zxid, 0, self._epoch)
 
     def deliver(self) -> None:
-        """Report the transactions that are committed and durable here, and answer their syncs."""
+        """Emit `Committed` for what is committed and durable here, and answer waiting syncs."""
         self._state.deliver()
         delivered, bodies = self._state.positions.delivered, self.bodies
         if delivered >= self.proposed:
@@ -207,13 +207,13 @@ class Broadcast:
         self.ask_quorum()
 
     def report(self, side: int | None, tag: int) -> None:
-        """Confirm a server's report of session activity once a quorum proves to follow still."""
+        """Confirm the session report `tag` once a quorum shows that it still follows."""
         self._reports.append(AwaitingQuorum(self.proposed, self._question + 1, side, tag))
         self.ask_quorum()
 
     def ask_quorum(self) -> None:
-        """Answer the syncs and session reports for which a quorum has proved that it still follows,
-        and start a quorum check for the rest. Only one check runs at a time."""
+        """Check that a quorum still follows, on behalf of the waiting syncs and session reports,
+        and answer those that an earlier check covers. Only one check runs at a time."""
         if not self.syncs and not self._reports:
             return
         wanted = self.syncs[-1].question if self.syncs else 0
@@ -309,7 +309,7 @@ class Broadcast:
         return all(verifier.contains_quorum(silent) for verifier in state.verifiers)
 
     def quorum_heard_ms(self) -> int:
-        """The latest time at or after which every member of some quorum has been heard."""
+        """The latest time since which this leader has heard from a whole quorum."""
         state, learners = self._state, self._learners
         heard = {
             handler.sid: handler.heard_ms

@@ -28,7 +28,7 @@ from zkd.zab.outputs import AskNeighbor
 from zkd.zab.state import PeerState
 
 PROBES: Final = 1
-"""The zxid in a follower's answer to HAND_OVER if it can test the successor's port (REACH)."""
+"""A follower sends this as the zxid of its HAND_OVER answer to show that it supports REACH."""
 PROBE_MS: Final = 2000
 """The time limit in ms for a quorum to connect to the successor, unless tickTime is longer."""
 MOVE_WITHIN_MS: Final = 1000
@@ -61,14 +61,14 @@ class SuccessorProbe:
         self.tick()
 
     def tick(self) -> None:
-        """Ask again if the last attempt has failed: the port may have been about to open."""
+        """Retry a failed connection test, because the successor may have opened its port since."""
         state = self._state
         if not self._asking and state.now_ms < self._until_ms:
             self._asking = True
             state.out.append(AskNeighbor(self._sid, Status(state.sid)))
 
     def succeeds(self, sid: int, status: Status | None) -> bool:
-        """Record the result of a status query to `sid`. True if the successor has answered."""
+        """Whether server `sid` is the successor and has answered. `status` is None on failure."""
         if sid == self._sid and status is None:
             self._asking = False
         return sid == self._sid and status is not None
@@ -122,7 +122,7 @@ class LeadershipTransfer:
         self._own_probe: SuccessorProbe | None = None
 
     def is_quorum(self, followers: AbstractSet[int]) -> bool:
-        """Whether these followers, with the leader if it stays, are a quorum."""
+        """Whether `followers` are a quorum. The old leader counts too, unless it is stopping."""
         sids = followers | {self._state.sid} if self.stays else followers
         return all(verifier.contains_quorum(sids) for verifier in self._state.verifiers)
 
@@ -134,7 +134,7 @@ class LeadershipTransfer:
             handler.send((Kind.HAND_OVER, 0, None, None))
 
     def answered(self, handler: LearnerHandler, zxid: int) -> int | None:
-        """Record that a follower agrees to the handover. Returns the successor if certain."""
+        """Record a follower's consent to the handover. Returns the successor once it is final."""
         if handler.sid is None or not is_electable(self._state, handler.sid):
             return None
         self._willing[handler.sid] = handler.acked
@@ -143,7 +143,7 @@ class LeadershipTransfer:
         return self._advance()
 
     def _choose(self) -> int | None:
-        """The best successor among the followers that agree; None until it and a quorum have."""
+        """The best successor; None until that server and a quorum have agreed to the handover."""
         willing = self._willing
         for sid in list(willing):
             if sid not in self._learners.acks or not is_electable(self._state, sid):
@@ -188,7 +188,7 @@ class LeadershipTransfer:
             self._own_probe = SuccessorProbe(self._state, candidate)
 
     def reached(self, sid: int | None, candidate: int) -> int | None:
-        """Record that `sid` has reached the port of `candidate`. Returns the successor, if any."""
+        """Record that `sid` can connect to `candidate`. Returns the successor once it is final."""
         if sid is None or sid not in self._asked or candidate != self._candidate:
             return None
         self._reached.add(sid)
@@ -200,7 +200,7 @@ class LeadershipTransfer:
         return self._advance()
 
     def probed(self, sid: int, status: Status | None) -> int | None:
-        """Record the leader's own test of the successor's port. Returns the successor, if any."""
+        """Record the leader's own connection test. Returns the successor once it is final."""
         if self._own_probe is not None and self._own_probe.succeeds(sid, status):
             return self.reached(self._state.sid, sid)
         return None
@@ -227,8 +227,8 @@ class LeadershipTransfer:
         return Vote(successor, proposed, self._round, epoch)
 
     def unproven_successor(self) -> int | None:
-        """The successor for a leader that must leave before the connection tests finish, since they
-        may only be slow. None if no test has begun, or if a certain server was requested."""
+        """The successor to appoint if the leader must leave before the connection tests finish.
+        None if no test has begun, or if the request for the handover named a successor."""
         return self._choose() if self.to is None and self._candidate is not None else None
 
     def failure(self) -> str:

@@ -81,15 +81,15 @@ _AWAITING_QUORUM: Final = (
 )
 _EPOCH_MAX: Final = 0x7FFFFFFF
 APPOINTED_WAIT_MS: Final = 400
-"""How long in ms a leader named by a handover waits for its epoch before a looking voter makes it
-give up. Followers that know of the handover connect at once."""
+"""A leader appointed by a handover steps down if it has no quorum after this many ms and sees a
+voter looking for a leader. Followers that know of the handover connect at once."""
 
 
 class Leader:
     """This server's role as the leader of one epoch. Outputs go to `state.out`."""
 
     def __init__(self, state: PeerState, *, appointed: bool = False) -> None:
-        """`appointed`: the last leader has named this one, which then waits less for a quorum."""
+        """`appointed`: this server leads by a handover, and so waits less long for a quorum."""
         assert state.settled, "a leader knows what its log holds"
         self.state = state
         self.phase = LeaderPhase.DISCOVERY
@@ -113,7 +113,7 @@ class Leader:
         self.halt: str | None = None
         """Why this server must discard its tree, if a quorum has a different tree."""
         self.refused: int | None = None
-        """The zxid that a quorum has refused to log because its tree differs, if any."""
+        """The zxid of the proposal whose tree digest a quorum has disputed, if any."""
         self.appointed: Vote | None = None
         """The vote for the successor that this server is to follow, if it has named one."""
         self.retires = False
@@ -142,7 +142,6 @@ class Leader:
 
     @property
     def pending_syncs(self) -> int:
-        """The number of syncs that are not answered yet."""
         return len(self.broadcast.syncs)
 
     @property
@@ -170,7 +169,7 @@ class Leader:
             self._serve()
 
     def epochs_saved(self) -> None:
-        """Enter the next phase if the epoch that the present phase writes is durable."""
+        """Enter the next phase if the new acceptedEpoch or currentEpoch is now durable."""
         if self.phase is LeaderPhase.PROMISING and self.state.accepted == self.epoch:
             self.broadcast.begin_epoch(self.epoch)
             self._await_quorum(LeaderPhase.EPOCH_ACK)
@@ -233,8 +232,8 @@ class Leader:
         return all(verifier.contains_quorum(sids) for verifier in verifiers)
 
     def _version_first_configuration(self) -> None:
-        """Give a version to the first configuration, or to a list that an operator has edited. The
-        learners take it over with NEWLEADER."""
+        """Set the configuration's version to the start of this epoch, if it has no version yet or
+        an operator has edited the member list. The learners receive it with NEWLEADER."""
         state, seen = self.state, self.state.last_seen
         is_new = seen.version == 0 or (state.edited and is_participant(state.sid, seen))
         if state.settings.reconfig_enabled and state.committed.version == seen.version and is_new:
@@ -242,7 +241,7 @@ class Leader:
             state.configure(state.committed, versioned)
 
     def _propose_identity(self) -> None:
-        """Stamp a provisional ensemble identity with this epoch, and give it an ID if needed."""
+        """Propose an ensemble ID for this epoch, unless the ID is final. Creates one if needed."""
         state, own = self.state, self.state.identity
         if own is not None and not own.settled:
             own = dataclasses.replace(own, floor=min(own.floor, self.epoch - 1))
@@ -297,7 +296,7 @@ class Leader:
                 self._acknowledge(sid, handler.acked)
 
     def receiving(self, conn: int) -> None:
-        """Extend the deadlines, because a transfer on connection `conn` is making progress."""
+        """Extend the deadlines for the learner at `conn`, because its transfer makes progress."""
         handler = self.handlers.get(conn)
         if handler is None:
             return
@@ -492,7 +491,7 @@ class Leader:
             self._end("the epoch has run out of zxids")
 
     def appended(self) -> None:
-        """Count the progress of this server's disk as its ack."""
+        """Count the newly durable proposals as the leader's own acks."""
         if self.phase is LeaderPhase.BROADCAST:
             self._acknowledge(self.state.sid, self.state.positions.logged)
             self.broadcast.deliver()
@@ -515,7 +514,8 @@ class Leader:
             self.broadcast.sync(conn, tag)
 
     def report(self, side: int | None, tag: int) -> None:
-        """Queue a report of session activity for confirmation. `side`: its connection, or None."""
+        """Confirm the session report `tag` once a quorum shows that it still follows. `side`: the
+        reporting learner's second connection; None for this server's own report."""
         if self.phase is not LeaderPhase.BROADCAST:
             raise DriverFault("a report before the leader serves")
         self.broadcast.report(side, tag)
@@ -596,11 +596,11 @@ class Leader:
             self._end(reason)
 
     def is_handing_over(self) -> bool:
-        """Whether a transfer of the leadership is under way."""
         return self._transfer is not None
 
     def blocks_others(self) -> bool:
-        """Whether this server is saving its epoch, and the others would be a quorum without it."""
+        """Whether this leader waits for its disk to save the epoch, while the other voters could
+        form a quorum without it."""
         state = self.state
         return self.phase in (LeaderPhase.PROMISING, LeaderPhase.ADOPTING) and all(
             verifier.contains_quorum(verifier.voters - {state.sid}) for verifier in state.verifiers
@@ -638,8 +638,8 @@ class Leader:
         return self.broadcast.quorum_heard_ms() + self.state.settings.sync_ms
 
     def seen_looking(self, sid: int, *, moved_on: bool = False) -> None:
-        """Give up a long discovery phase because voter `sid` is looking for a leader, so that the
-        others need not wait for initLimit. `moved_on`: the voter is in a later election round."""
+        """Record that voter `sid` is looking for a leader, and step down if discovery has taken too
+        long. `moved_on`: the voter is in a later election round."""
         state, limit_ms = self.state, self._epoch_wait_ms
         if limit_ms is None and moved_on:
             limit_ms = state.settings.tick_ms

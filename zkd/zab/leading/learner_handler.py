@@ -82,7 +82,7 @@ class LearnerHandler:
         self.empty = False
         """The learner has never taken part in an epoch."""
         self.identity: EnsembleIdentity | None = None
-        """The learner's ensemble identity; None if it or this server has no such feature."""
+        """The learner's ensemble identity; None unless both servers use ensemble IDs."""
         self.last_zxid = 0
         """The end of the learner's log, from its ACKEPOCH."""
 
@@ -119,7 +119,7 @@ class LearnerHandler:
         """When the last packet arrived; None before UPTODATE."""
 
     def enter(self, phase: HandlerPhase) -> None:
-        """Begin a phase, and the deadline for the answer that it needs."""
+        """Enter `phase`, and set the deadline for the learner's next packet."""
         state = self._state
         self.phase = phase
         if phase is HandlerPhase.LIVE:
@@ -150,7 +150,7 @@ class LearnerHandler:
 
     def check_identity(self, sid: int, *, named: bool) -> None:
         """Raise PeerFault if the learner's data belongs to another ensemble. `named`: this server's
-        ensemble ID cannot change in this epoch, even if it is provisional."""
+        ensemble ID is fixed for this epoch, so it can no longer adopt the learner's ID."""
         own, theirs = self._state.identity, self.identity
         if own is None or theirs is None:
             return
@@ -181,8 +181,8 @@ class LearnerHandler:
         )
 
     def begin_sync(self, decision: Decision) -> None:
-        """Send DIFF or TRUNC, or request a snapshot. The caller continues with `send_history` and
-        `send_new_leader`, after SNAP only once the snapshot has started."""
+        """Send DIFF or TRUNC, or have the driver send a snapshot. The caller must then call
+        `send_history` and `send_new_leader`; for a snapshot, only after `SnapshotStarted`."""
         self.sync = decision.transfer
         if decision.kind == Kind.SNAP:
             self._sending = True
@@ -209,8 +209,8 @@ class LearnerHandler:
     def send_new_leader(
         self, epoch: int, history: LoggedHistory, unshared: int = NO_SHARED_ZXID
     ) -> None:
-        """Send IDENTITY and NEWLEADER. IDENTITY carries the last zxid that the two logs can share,
-        or `unshared` if `history` does not reach back to the end of the learner's log."""
+        """Send NEWLEADER, after IDENTITY if the learner uses ensemble IDs. IDENTITY has the last
+        zxid that both logs may share, or the marker `unshared` if the logs do not overlap."""
         if self.identity is not None:
             shared = history.floor(self.last_zxid)
             self.send_identity(unshared if shared is None else shared)
@@ -223,7 +223,7 @@ class LearnerHandler:
         self.send((Kind.IDENTITY, shared, identity.text().encode(), None))
 
     def all_sent(self) -> None:
-        """Begin the time for the learner's answer, because all queued data is written."""
+        """Start the deadline for the learner's ACK, because its history or snapshot is sent."""
         self._sending = False
         self.extend_sync()
 
@@ -247,9 +247,8 @@ class LearnerHandler:
         self.send((Kind.UP_TO_DATE, -1, self.side_offer(), None))
 
     def side_offer(self) -> bytes | None:
-        """The token in UPTODATE with which the learner can open a second connection for pings; None
-        if that is turned off. No other connection, even of an earlier process, has the same
-        token."""
+        """A unique token, sent in UPTODATE, with which the learner opens its second (side)
+        connection for pings. None if side connections are turned off."""
         if not self._state.settings.side_connections:
             return None
         return f"side {self._state.current} {self.sid} {self.conn}".encode()

@@ -49,8 +49,8 @@ class Learners:
         self.sides: dict[int, LearnerHandler] = {}
         """The learners by side connection, the second connection for pings and heartbeats."""
         self.acks: dict[int, int] = {}
-        """The last zxid acknowledged by the leader and by each serving follower. An entry ends with
-        its connection, because a follower that returns may have to truncate its log."""
+        """By server ID: the last zxid acknowledged by the leader and each serving follower. A
+        follower's entry is dropped when it disconnects, because it may then truncate its log."""
         self.departed: set[int] = set()
         """The voters whose connection has ended, and that have not connected again."""
         self.next_beat_ms = 0
@@ -113,7 +113,7 @@ class Learners:
                 self.drop(handler, f"timed out in phase {handler.phase.name}", dead=True)
 
     def reconnected(self, sid: int, *, dead: bool) -> None:
-        """Close the earlier connection of a server that is introducing itself, if it has one."""
+        """Close the old connection of server `sid`, which has reconnected. `dead` resets it."""
         for handler in list(self.handlers.values()):
             if handler.sid == sid:
                 self.drop(handler, f"server {sid} has reconnected", dead=dead)
@@ -245,12 +245,12 @@ class PhaseQuorum:
         """The voters counted in any phase that have never taken part in an epoch."""
 
     def restart(self) -> None:
-        """Begin the count of the next phase with the leader alone."""
+        """Reset the count for the next phase, so that it includes only the leader."""
         self.tracker = Tracker(self._state.verifiers, (self._state.sid,))
 
     def count(self, handler: LearnerHandler) -> None:
-        """Count a learner's answer if any member list in use gives the learner a vote. A server
-        without data on a new machine does not count: the last owner of its ID may still serve."""
+        """Count a learner's answer if any member list in use gives the learner a vote. An empty
+        server at a new address does not count, because the old server with its ID may still run."""
         state, sid = self._state, handler.sid
         if sid is None:
             return
@@ -296,7 +296,6 @@ class Disputes:
         self._digests: dict[int, int] = {}
 
     def record(self, sid: int, zxid: int, digest: int) -> None:
-        """Record the digest that the tree of voter `sid` has at `zxid`."""
         self._zxids[sid], self._digests[sid] = zxid, digest
 
     def has_quorum(self, sid: int, verifiers: tuple[Verifier, ...]) -> bool:

@@ -58,7 +58,7 @@ class ForwardedSessions:
         """The connection that has last created or revalidated each session; HERE if local."""
 
     def admits(self, session: int, op: int, conn: int) -> bool:
-        """Whether a request from `conn` may be forwarded. A createSession claims its session."""
+        """Whether `conn` may send this request. A createSession makes `conn` own `session`."""
         if op == Op.CREATE_SESSION:
             self.known[session] = conn
         return op == Op.SYNC or self.known.get(session, conn) == conn
@@ -70,7 +70,6 @@ class ForwardedSessions:
         self.known.pop(session, None)
 
     def forget_closed(self, txns: Sequence[Txn]) -> None:
-        """Forget the sessions that these transactions close."""
         for _, body in txns:
             if body.startswith(_CLOSE_SESSION, _TYPE_OFFSET):
                 self.forget(int.from_bytes(body[:8], "big", signed=True))
@@ -167,7 +166,7 @@ class ObserverMaster:
             self._state.out.append(SendInforms(conns, txns))
 
     def revalidated(self, session: int, valid: bool) -> bool:
-        """Forward the leader's answer to REVALIDATE. False if it is for a local client."""
+        """Forward the leader's REVALIDATE answer to the observer that asked; False if none did."""
         if not valid:
             self.owners.forget(session)
         conns = self._revalidating.get(session)
@@ -180,12 +179,12 @@ class ObserverMaster:
         return conn != HERE
 
     def synced(self, conn: int, zxid: int) -> None:
-        """Answer an observer's sync, which the leader has answered behind the commit of `zxid`."""
+        """Answer the sync of the observer at `conn`, after sending all commits up to `zxid`."""
         self._inform_upto(zxid)
         self.learners.send(conn, (Kind.SYNC, 0, None, None))
 
     def pass_on_mark(self) -> None:
-        """If this server is a relay, forward the leader's latest commit position at once."""
+        """As a relay, pass the leader's last announced committed zxid to the observers at once."""
         if self.relay and self._announced_mark != self._state.freshness.latest:
             self._announce_commit()
 
@@ -205,15 +204,15 @@ class ObserverMaster:
     # ---- sessions
 
     def revalidates(self, session: int, conn: int) -> None:
-        """Record a REVALIDATE that is forwarded for the observer at `conn`, or for HERE."""
+        """Record that `conn` (an observer, or HERE) awaits the revalidation of `session`."""
         self._revalidating.setdefault(session, []).append(conn)
         self.owners.claim(session, conn)
 
     def without_moved(
         self, requests: Sequence[tuple[bytes, Authinfo]]
     ) -> list[tuple[bytes, Authinfo]]:
-        """Refuse the requests of this server's clients whose sessions have moved to an observer.
-        Returns the other requests."""
+        """Return the `requests` of this server's clients that may go to the leader. A request whose
+        session has moved to an observer is refused with `Moved`."""
         kept = []
         for request in requests:
             data, _ = request
@@ -303,7 +302,8 @@ class ObserverMaster:
     # ---- an observer's synchronization
 
     def _synchronize(self, handler: LearnerHandler) -> None:
-        """Begin to synchronize an observer, unless it is ahead or must queue. Raises PeerFault."""
+        """Begin to synchronize an observer. It must wait if it is ahead of this server, or if this
+        relay has too many transfers under way. Raises PeerFault."""
         end, epoch = self._informed, self._epoch
         if handler.last_zxid > end and epoch_of(handler.last_zxid) == epoch:
             return

@@ -25,8 +25,6 @@ from zkd.zab.zxid import COUNTER_MAX, counter_of, epoch_of, is_new_epoch, start_
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """How a learner is synchronized."""
-
     kind: int
     zxid: int
     """The zxid for the DIFF or TRUNC packet; unused for SNAP."""
@@ -44,7 +42,7 @@ class DiffLimits:
     """The limits beyond which a learner gets a snapshot in place of rows of the log."""
 
     commit_log_count: int = 500
-    """The number of transactions that are sent as a DIFF even if a snapshot would be smaller."""
+    """A DIFF of up to this many transactions is used even if a snapshot would be smaller."""
     size_factor: float = 0.33
     """The maximum size of a DIFF beyond `commit_log_count`, as a fraction of the tree's size. 0
     means no limit; a negative value allows no such DIFF."""
@@ -126,7 +124,7 @@ def decide(
 def _within(
     history: LoggedHistory, after: int, upto: int, limits: DiffLimits, least_bytes: int
 ) -> bool:
-    """Whether the rows above `after` up to `upto` are few or small enough to be sent."""
+    """Whether the transactions in (`after`, `upto`] are within the `limits` for a DIFF."""
     count, factor = limits.commit_log_count, limits.size_factor
     if count_rows(history, after, upto, count) <= count or factor == 0:
         return True

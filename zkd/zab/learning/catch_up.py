@@ -47,7 +47,7 @@ class CatchUp:
         self.identified = False
         """The leader has sent its ensemble identity."""
         self._leader_adopted_id = False
-        """The leader was elected without this ensemble's ID, so its data may be foreign."""
+        """The leader took the ensemble ID from a learner, so its data may be another ensemble's."""
         self._shared = NO_SHARED_ZXID
         """The last zxid that the leader's log shares with this log; negative if it is unknown."""
 
@@ -121,7 +121,7 @@ class CatchUp:
             self.snapshot, self._held = None, []
 
     def up_to_date(self, epoch: int, committed: int) -> None:
-        """Handle UPTODATE: commit the history, and any configuration that it establishes."""
+        """Handle UPTODATE: commit the log up to `committed`, and activate its configuration."""
         state, seen = self._state, self._state.last_seen
         state.commit(committed)
         changes = state.settings.reconfig_enabled and seen.version > state.committed.version
@@ -150,8 +150,8 @@ class CatchUp:
         return lists
 
     def _see(self, config: Membership) -> None:
-        """Record the leader's configuration as last seen, after any reconfig that precedes it among
-        the transactions that follow a snapshot."""
+        """Record the configuration in NEWLEADER as last seen. If the transactions that are held
+        back after a snapshot contain an earlier reconfig, record that reconfig first."""
         state = self._state
         if self.snapshot is not None:
             before = last_configuration([txn for txn in self._held if txn[0] < config.version])
@@ -164,8 +164,8 @@ class CatchUp:
     # ---- committed data that the leader lacks
 
     def _leader_is_behind(self, evidence: str, epoch: int) -> PeerFault:
-        """The error for a leader of `epoch` that lacks transactions committed here: Diverged,
-        unless this observer merely comes from a faster server of the same epoch."""
+        """The exception to raise if the leader lacks transactions committed here: Diverged, or a
+        plain PeerFault for an observer that is merely ahead within the leader's `epoch`."""
         committed = self._had_committed
         if self._observer and epoch_of(committed) == epoch:
             return PeerFault(f"{evidence}, which is behind {text(committed)} here")
@@ -190,8 +190,8 @@ class CatchUp:
             )
 
     def _is_newcomer(self) -> bool:
-        """Whether this server's data may be foreign, unnoticed by a leader without ensemble IDs:
-        the data has a final ID, and has never served with any present member."""
+        """Whether this server's data may be another ensemble's, which a leader without IDs cannot
+        detect: the data has a final ensemble ID, but never served with any present member."""
         state = self._state
         if self.identified or state.identity is None or not state.identity.settled:
             return False

@@ -35,9 +35,9 @@ from zkd.zab.zxid import start_of
 RELAY_TIMEOUTS: Final = 2
 """The number of heartbeat timeouts after which an observer leaves a silent relay."""
 SIDE_TIMEOUTS: Final = 2
-"""How many heartbeat timeouts the second connection to the leader, for pings, may be silent."""
+"""A learner leaves if its second (side) connection is silent for this many heartbeat timeouts."""
 SIDE_DOUBLINGS: Final = 6
-"""The limit on how often the side connection's timeout doubles after stalls, up to syncLimit."""
+"""Each stall of the side connection doubles its timeout, at most this many times."""
 
 
 class Following:
@@ -56,7 +56,7 @@ class Following:
         via_relay: bool,
         began_ms: int,
     ) -> None:
-        """`offer`: the token in UPTODATE for a second connection. `began_ms`: the role's start."""
+        """`offer`: the leader's token for a side connection. `began_ms`: when the role began."""
         self._state = state
         self._leader = leader
         self._epoch = epoch
@@ -74,11 +74,11 @@ class Following:
         self.heartbeats: Heartbeats | None = None
         """The heartbeat exchange with the leader; None until the leader's first heartbeat."""
         self._next_beat_ms = 0
-        """When the next heartbeat is due, so that it leaves even if the timer is late."""
+        """When the next heartbeat is due. Incoming data triggers it too, as ticks may be late."""
         self._pinged_ms = state.now_ms
-        """When the leader was last sent a sign of life on the main connection."""
+        """When this learner last answered a PING, or sent an ACK only to show that it is alive."""
         self._side_left_ms = state.settings.sync_ms
-        """How much longer the second (side) connection may be silent while the main one works."""
+        """The time left until the silence of the second (side) connection ends this role."""
         self._side_stalled = False
         self._ticked_ms = began_ms
         if not via_relay:
@@ -118,7 +118,7 @@ class Following:
             self.acked = logged
 
     def deliver(self) -> None:
-        """Report the transactions that are committed and durable here, and answer their syncs."""
+        """Emit `Committed` for what is committed and durable here, and answer waiting syncs."""
         self._state.deliver()
         self._answer_syncs()
         if self.master is not None:
@@ -215,7 +215,7 @@ class Following:
         self.upstream.send((Kind.REACH, successor, None, None))
 
     def probed(self, sid: int, status: Status | None) -> None:
-        """Notify the leader if this answer shows that its successor's quorum port is reachable."""
+        """Handle a connection test in a handover: send REACH if the successor has answered."""
         if self._probe is not None and self._probe.succeeds(sid, status):
             self._probe = None
             self.upstream.send((Kind.REACH, sid, None, None))
@@ -284,8 +284,8 @@ class Following:
         return min(SIDE_TIMEOUTS * heartbeats.timeout_ms << self._state.side_stalls, sync_ms)
 
     def _side_is_silent(self, heard_ms: int) -> bool:
-        """Whether the second (side) connection to the leader has been silent for too long. Time
-        counts only while the main connection is alive; otherwise the voters judge the leader."""
+        """Whether the second (side) connection to the leader has been silent for too long. Silence
+        counts only while data arrives on the main connection; `Suspicion` handles a dead leader."""
         state, heartbeats = self._state, self.heartbeats
         passed_ms = min(state.now_ms - self._ticked_ms, state.settings.period_ms)
         self._ticked_ms = state.now_ms

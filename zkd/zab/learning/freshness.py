@@ -25,7 +25,8 @@ class Freshness:
         self._fresh_ms: int | None = None
 
     def mark(self, zxid: int, at_ms: int, delivered: int) -> None:
-        """Record the leader's last committed `zxid` at `at_ms`. `delivered`: the last zxid here."""
+        """Record that `zxid` was the leader's last commit at `at_ms`. `delivered`: the last zxid
+        that is visible to this server's clients."""
         while self._marks and (self._marks[-1].zxid >= zxid or len(self._marks) >= MARKS_MAX):
             self._marks.pop()
         self.latest = CommitMark(zxid, at_ms)

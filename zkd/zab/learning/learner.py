@@ -75,7 +75,7 @@ _UNTIMED: Final = (
     LearnerPhase.PERSISTING,
     LearnerPhase.OVER,
 )
-"""The phases in which the leader may be silent, because this server does not wait for it."""
+"""The phases in which the leader's silence has no deadline, because no packet is awaited."""
 _STREAMING: Final = (
     LearnerPhase.BROADCAST,
     LearnerPhase.SYNCING,
@@ -252,8 +252,8 @@ class Learner:
             state.save_epochs(epoch, state.current)
 
     def _acknowledge_epoch(self, current: int) -> None:
-        """Send ACKEPOCH. `current` is -1 if this server had accepted the epoch before. The leader
-        does not count such an ack, so the server may claim an empty log to get a snapshot."""
+        """Send ACKEPOCH. `current` is the currentEpoch, or -1 if the epoch was accepted before. The
+        leader does not count a -1, so a server can then claim an empty log to get a snapshot."""
         zxid = -1 if current == -1 and self.catch_up.wants_tree else self.state.last_zxid
         self._send((Kind.ACK_EPOCH, zxid, current.to_bytes(4, "big", signed=True), None))
         self._enter(LearnerPhase.HEAD)
@@ -261,7 +261,7 @@ class Learner:
             self.neighbors.fetches()
 
     def epochs_saved(self) -> None:
-        """Send the ack that has waited for the disk, if its epoch is durable."""
+        """Send ACKEPOCH or the ACK of NEWLEADER, if the epoch that it promises is now durable."""
         state = self.state
         if self.phase is LearnerPhase.PROMISING and state.accepted == self.epoch:
             self._acknowledge_epoch(state.current)
@@ -497,7 +497,7 @@ class Learner:
         self.state.out.append(SendPackets(self.conn, (packet,)))
 
     def appended(self) -> None:
-        """Acknowledge the proposals that have become durable, and report the committed ones."""
+        """Acknowledge the newly durable proposals, and emit `Committed` for the committed ones."""
         if self.following is not None:
             self.following.acknowledge()
             self.following.deliver()
@@ -570,8 +570,8 @@ class Learner:
                 self.abandon(reason)
 
     def _watch_relay(self, neighbors: Neighbors) -> None:
-        """Abandon a relay that sends no heartbeats yet and stops answering status queries. A relay
-        that announces commits without heartbeats has turned them off, and is not checked."""
+        """Until the relay's heartbeats begin, check it with status queries, and leave if it is
+        silent. A relay that has heartbeats turned off is not checked."""
         reports = self.reports
         uses_side = reports is not None and reports.leader_committed > 0
         if self.over is None and self.heartbeats is None and not uses_side:
@@ -595,6 +595,6 @@ class Learner:
 
 
 def _check_later_epoch(zxid: int, before: int, packet_name: str) -> None:
-    """Raise PeerFault unless `zxid`, which is not the successor of `before`, has a later epoch."""
+    """Raise PeerFault unless `zxid` is in a later epoch than `before`. Call this at a zxid gap."""
     if epoch_of(zxid) <= epoch_of(before):
         raise PeerFault(f"{packet_name} of {text(zxid)} after {text(before)}")

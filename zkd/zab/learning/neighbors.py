@@ -1,7 +1,7 @@
 """The choice of a region's relay, the member that passes the leader's stream to its observers.
 
-A member behind a relay has the stage NONE, so there are no cycles. A member's rank only rises,
-except after a hang, so two members never leave for each other. See docs/development/regions.md.
+A member that uses a relay never offers to be one, so there are no cycles. A member's `rank` falls
+only after a hang, so two members never choose each other. See docs/development/regions.md.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from zkd.zab.state import PeerState
 ANSWER_MS: Final = 250
 """The minimum time in ms for which an observer waits for the status of its region's members."""
 ATTEMPTS: Final = 3
-"""How many attempts of another member to synchronize and become the relay an observer awaits."""
+"""An observer waits for a would-be relay through at most this many attempts to synchronize."""
 DOUBLINGS: Final = 6
-"""The limit on how often the period doubles for which a failed relay is avoided."""
+"""A failed relay is avoided for a period that doubles per failure, at most this many times."""
 
 
 class NeighborFailures:
@@ -29,10 +29,10 @@ class NeighborFailures:
         self.interrupted = False
         """This server has begun to synchronize with the leader, and has not served since."""
         self.left_for: int | None = None
-        """The better relay for which this server has left the leader in its last role."""
+        """The better relay for which this observer has left the leader. Its answer is awaited."""
         self._attempts: dict[int, list[int]] = {}
         self._avoided: dict[int, tuple[int, int, int]] = {}
-        """For each failed relay: its `Status.attempt`, its failures, and until when to avoid it."""
+        """By relay: its `Status.attempt`, its failure count, and the time until it is avoided."""
 
     def may_await(self, other: Status) -> bool:
         """Whether to wait for `other` to synchronize and become the relay. Only its first ATTEMPTS
@@ -86,8 +86,8 @@ class Neighbors:
         self.relay: Status | None = None
         """The status of the member that relays the leader's stream to this observer, if any."""
         self.outdated = False
-        """A member of the region names another leader for this epoch. Behind an observer master,
-        which does not say who leads, this observer may remember an earlier leader."""
+        """This observer's leader ID may be out of date: another member of the region names a
+        different leader for this epoch. An observer master does not say who leads."""
         stage = Stage.CONNECTING if voter else Stage.ASKING
         self._own = Status(state.sid, stage, leader, 0, state.last_zxid, state.now_ms, voter)
         self._heard: dict[int, tuple[Status, int]] = {}
@@ -107,7 +107,7 @@ class Neighbors:
     # ---- this server
 
     def status(self) -> Status:
-        """This server's status for its region. A long gap between two calls counts as a hang."""
+        """The status that this server reports to its region. Also detects that it has hung."""
         now_ms, settings = self._state.now_ms, self._state.settings
         stood_ms, self._ran_ms = now_ms - self._ran_ms, now_ms
         timeout_ms = settings.heartbeat_timeout_ms or settings.sync_ms // 2
@@ -135,7 +135,7 @@ class Neighbors:
             self._ask(())
 
     def refused(self) -> None:
-        """Avoid the relay, because the role has ended before this observer was fully connected."""
+        """Avoid the chosen relay for a while, because joining it has failed."""
         state = self._state
         if self.relay is not None:
             self._failures.refused(self.relay, state.now_ms, state.settings.sync_ms)
@@ -161,7 +161,8 @@ class Neighbors:
         return sids
 
     def tick(self, fed: Collection[int | None]) -> None:
-        """Ask the region's members for their status when due, except this relay's own (`fed`)."""
+        """Poll the region's members for their status, except the observers in `fed`, which already
+        use this server as their relay."""
         tick_ms = self._state.settings.tick_ms
         due_ms = self._asked_ms + (tick_ms // 2 if self.choosing else tick_ms)
         if self.relay is None and not self._own.voter and self._state.now_ms >= due_ms:

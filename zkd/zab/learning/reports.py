@@ -35,15 +35,13 @@ SYNC_REQUEST: Final = request(0, 0, Op.SYNC, b"\0\0\0\1/")
 """The data of a REQUEST for a sync that belongs to no session."""
 SYNC: Final[Packet] = (Kind.REQUEST, -1, SYNC_REQUEST, None)
 FOR_REPORTS: Final = -1
-"""The pseudo connection number of a sync that confirms a report of session activity."""
+"""Replaces the connection number in a sync that was sent only to confirm a session report."""
 
 
 class ForwardedSync:
-    """A sync that was sent to the leader."""
-
     def __init__(self, conn: int | None, tag: int) -> None:
         self.conn = conn
-        """The source: an observer's connection, FOR_REPORTS, or None for this server's client."""
+        """Who awaits the answer: an observer's connection, FOR_REPORTS, or None (a client)."""
         self.tag = tag
         self.zxid = 0
         """The last zxid committed when the leader's answer arrived; 0 before that."""
@@ -84,7 +82,7 @@ class ReportSync:
         self.number = number
         self.sent_ms = sent_ms
         self.prompts = prompts
-        """The counter of the leader's PINGs and proposals when the sync was sent."""
+        """The value of `SessionReports._prompts` when the sync was sent."""
 
 
 class SessionReports:
@@ -101,9 +99,9 @@ class SessionReports:
         self.side: int | None = None
         self.side_lost_ms: int | None = None
         self.leader_committed = 0
-        """The last zxid that the leader has announced as committed, ahead of the stream."""
+        """The last commit announced on the second (side) connection; the main one may lag."""
         self.marked_ms = state.now_ms
-        """When the leader's last commit announcement arrived here, or at this server's relay."""
+        """When the leader last announced its committed zxid, to this server or to its relay."""
         self._undelivered: deque[CommitMark] = deque()
         """The announced commits that are not visible here yet, each with its time of arrival."""
 
@@ -122,7 +120,8 @@ class SessionReports:
             state.out.append(ConnectSide(upstream.conn))
 
     def ask(self, side: int | None, tag: int) -> None:
-        """Report session activity to the leader. `side`: the asking observer's connection."""
+        """Report session activity to the leader, and get a confirmation for `tag`. `side`: the
+        connection of the observer that wants the confirmation; None for this server."""
         self._wanted += 1
         self._pending.append(PendingReport(self._wanted, side, tag))
         self._report()
@@ -150,7 +149,7 @@ class SessionReports:
                 out.append(SendPackets(report.side, (packet,)))
 
     def tick(self) -> None:
-        """Send the touch table regularly, because some observers never ask for a confirmation."""
+        """Report the active sessions regularly, even if nobody has asked for a confirmation."""
         silent_ms, tick_ms = self._state.now_ms - self._sent_ms, self._state.settings.tick_ms
         if self.side is not None and silent_ms >= tick_ms // 2:
             self._report()
@@ -158,7 +157,7 @@ class SessionReports:
             self._send_table(self._upstream.conn, 0)
 
     def behind_ms(self) -> int:
-        """For how long this server is known to have lacked data that the leader has sent."""
+        """How long, in ms, the oldest known commit of the leader has not been visible here."""
         self._forget_delivered()
         if self._undelivered:
             return self._state.now_ms - self._undelivered[0].at_ms
@@ -172,8 +171,8 @@ class SessionReports:
     # ---- the main connection
 
     def pinged(self, zxid: int) -> None:
-        """Answer the leader's PING, with the touched sessions unless a second (side) connection
-        carries them: here they could arrive after a later report has been confirmed."""
+        """Answer the leader's PING with the active sessions. If a second (side) connection reports
+        the sessions, the answer is empty, so that no report can overtake another."""
         if self._offer:
             self._upstream.send((Kind.PING, zxid, b"", None))
             return

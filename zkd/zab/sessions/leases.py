@@ -27,8 +27,8 @@ from heapq import heappop, heappush
 from typing import Final
 
 SILENT_SHARE = 9 / 10
-"""The fraction of the session timeout for which a silent client is served. The rest allows for
-clock drift and network delay."""
+"""The fraction of the session timeout for which a silent client is served. It is below 1 to allow
+for clock drift and network delay."""
 UNCONFIRMED_SHARE = 2 / 3
 """The fraction of the session timeout for which a client is served without proof that the leader
 has a quorum. Clients give up a silent server after the same time."""
@@ -40,15 +40,15 @@ PING_LATE_MS: Final = 50
 GRACE_MS: Final = 250
 """The delay in ms between a session's timeout and its expiry, for late pings and client timers."""
 PATIENCE_SHARE = 1 / 6
-"""The fraction of the session timeout after which the leader's renewal of a lease is overdue: one
-interval between requests, plus a tenth for the round trip."""
+"""A lease's renewal is overdue after this fraction of the session timeout: the interval between
+renewals, plus a tenth of the timeout for the round trip."""
 ASKS: Final = 16
 """How many times per shortest session timeout the leader is asked to renew the leases."""
 NEVER: Final = 1 << 61
 
 
 class Lease:
-    """The times that limit how long a connection is served before its session may expire."""
+    """The timeouts and last activity of one connection, from which its lease's end is computed."""
 
     __slots__ = ("began_ms", "heard_ms", "shortest_ms", "timeout_ms")
 
@@ -71,13 +71,13 @@ class Leases:
         self._due: list[tuple[int, int]] = []
         """A heap of (earliest possible end of the lease, connection)."""
         self._waiting: dict[int, tuple[int, int]] = {}
-        """The reconnecting clients: each one's timeout, and the last `ask` time before it came."""
+        """By reconnecting client: its session timeout, and the time of the `ask` before it came."""
         self._timeouts: dict[int, int] = {}
         """The number of leases and reconnecting clients for each session timeout."""
         self._shortest_ms = 0
         self._heard: dict[int, int] = {}
         self._reported: deque[tuple[int, dict[int, int]]] = deque()
-        """The client activity that the leader has not confirmed yet, by when it was reported."""
+        """Unconfirmed reports to the leader: each one's time, and when its clients were heard."""
         self._asked_ms = -1
         self._confirmed_ms = -1
         self._expected = False
@@ -98,8 +98,8 @@ class Leases:
         self._count(timeout_ms, 1)
 
     def begin(self, key: int, timeout_ms: int, asked_ms: int, created_with_ms: int = 0) -> None:
-        """Begin the lease of connection `key`, whose session was requested at `asked_ms` and
-        granted. `created_with_ms`: the session's original timeout, which a new leader would use."""
+        """Begin the lease of connection `key`. `asked_ms`: when its session was requested from the
+        leader. `created_with_ms`: the session's original timeout, which a new leader would use."""
         self.end(key)
         shortest_ms = min(timeout_ms, created_with_ms or timeout_ms)
         self._leases[key] = Lease(timeout_ms, shortest_ms, asked_ms)
@@ -127,7 +127,7 @@ class Leases:
     # ---- renewal
 
     def heard(self, key: int, heard_ms: int) -> None:
-        """Record a client's activity, which the caller must report before the next `ask`."""
+        """Record a client's activity. The caller must report it to the leader before `ask`."""
         if key in self._leases:
             self._heard[key] = heard_ms
 
@@ -145,8 +145,8 @@ class Leases:
         self._lost = True
 
     def role_began(self, now_ms: int) -> None:
-        """Record that this server serves in a new role. Earlier session activity may have reached
-        no leader, so only later renewals count, and the first is due at once."""
+        """Record that this server serves in a new role. Answers to earlier renewal requests no
+        longer count, since no leader may have received them. A new request is due at once."""
         self._asked_ms = self._role_ms = max(now_ms, self._asked_ms)
         self._expected = False
 
@@ -158,9 +158,9 @@ class Leases:
             self._heard = {}
 
     def confirmed(self, asked_ms: int, late_ms: int, now_ms: int) -> list[int]:
-        """Renew the leases by the leader's answer to `ask(asked_ms)`, which covers activity
-        reported `late_ms` before. Returns the reconnecting clients that may now revalidate their
-        sessions."""
+        """Renew the leases, because the leader has answered `ask(asked_ms)`. The answer omits the
+        activity of the last `late_ms` before that request. Returns the keys of the reconnecting
+        clients that may now revalidate their sessions."""
         if asked_ms <= self._role_ms:
             return []
         self._confirmed_ms, self._lost = max(self._confirmed_ms, asked_ms), False
@@ -179,7 +179,7 @@ class Leases:
     # ---- replies
 
     def replies_until(self, key: int) -> int:
-        """The time from which connection `key`, if it owns a lock, must get no replies."""
+        """The time until which connection `key` may get replies if its session owns a lock."""
         lease = self._leases[key]
         confirmed_ms, timeout_ms = max(self._confirmed_ms, lease.began_ms), lease.shortest_ms
         safe_ms = min(lease.heard_ms, confirmed_ms) + int(timeout_ms * REPLY_SHARE) + PING_LATE_MS

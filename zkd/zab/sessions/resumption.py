@@ -20,21 +20,21 @@ REASSURE_SHARE = 2 / 5
 """The fraction of the session timeout after which a waiting client gets an unsolicited ping reply.
 An idle client pings after 1/3, so it never gets one."""
 FRESH_SHARE = 1 / 5
-"""The fraction of the session timeout after a request for which a client counts as connected, even
-if replies are lost. Its sum with REASSURE_SHARE must stay below 2/3."""
+"""A client counts as connected for this fraction of its session timeout after its last request,
+even if replies are lost. FRESH_SHARE + REASSURE_SHARE must stay below 2/3."""
 NO_REQUEST: Final = -1
 """A result of `answered`: the transaction answers none of the requests."""
 UNKNOWN: Final = -2
-"""A result of `answered`: a request is answered, but an earlier write's result is unknown."""
+"""A result of `answered`: the transaction answers a write, but an earlier write has no answer."""
 
 
 def present_until(heard_ms: int, answered_ms: int, timeout_ms: int) -> int:
-    """The time until which a client that has received every reply surely keeps its connection."""
+    """The time until which a client will not disconnect, provided that no reply was lost."""
     return min(heard_ms, answered_ms) + int(timeout_ms * PRESENT_SHARE)
 
 
 def reassure_at(answered_ms: int, timeout_ms: int) -> int:
-    """When a waiting client is sent an unsolicited ping reply, so that it keeps its connection."""
+    """When to send an unsolicited ping reply, so that a waiting client does not disconnect."""
     return answered_ms + int(timeout_ms * REASSURE_SHARE)
 
 
@@ -54,15 +54,15 @@ def is_present(
 
 
 def must_revalidate(earlier_epoch: int, epoch: int) -> bool:
-    """Whether a member must revalidate its sessions after reconnecting to a leader. The same leader
-    still has the old connection as their owner; a new leader knows no owners."""
+    """Whether a member must revalidate its sessions after reconnecting to a leader. In the same
+    epoch, the leader still assigns them to the member's old connection; a new leader does not."""
     return epoch == earlier_epoch
 
 
 def is_fenced(earlier_epoch: int, epoch: int, *, local: bool, relayed: bool) -> bool:
-    """Whether a session's writes in flight can be resent after a change of role, because the leader
-    will not execute the originals. Within one epoch that is unsure for a `local` session, and if
-    the member reached the leader through another member in either role (`relayed`)."""
+    """Whether a session's unanswered writes can be resent after a change of role without running
+    twice. In a new epoch they always can. In the same epoch they cannot if the session is `local`,
+    or if either role reached the leader through another member (`relayed`)."""
     return epoch != earlier_epoch or not (local or relayed)
 
 
@@ -75,10 +75,10 @@ def has_moved(err: int, results: Sequence[int] | None) -> bool:
 
 
 def answered(requests: Sequence[tuple[int, int]], cxid: int, kind: int) -> int:
-    """The index of the request that a transaction of its session answers, NO_REQUEST or UNKNOWN.
+    """The index in `requests` of the request that a transaction answers, NO_REQUEST or UNKNOWN.
 
-    `requests`: xid and opcode of the forwarded requests, oldest first. `kind`: the transaction's
-    type. All requests before the index are syncs, which the transaction completes too.
+    `requests`: xid and opcode of the session's forwarded requests, oldest first. `cxid` and `kind`
+    are the transaction's. Any requests before the index are syncs, which are complete too.
     """
     if kind == Op.CREATE_SESSION:
         return NO_REQUEST

@@ -26,7 +26,6 @@ _MASK_48: Final = (1 << 48) - 1
 
 
 def clamp_timeout(requested_ms: int, min_ms: int, max_ms: int) -> int:
-    """The session timeout that a client gets: its request, within the server's limits."""
     return min(max(requested_ms, min_ms), max_ms)
 
 
@@ -72,8 +71,6 @@ def _keyed(key: bytes) -> tuple[Any, Any]:
 
 
 class TrackedSession:
-    """The timeout and the expiry of one session."""
-
     __slots__ = ("closing", "expiry", "filed", "id", "timeout_ms")
 
     def __init__(self, id_: int, timeout_ms: int) -> None:
@@ -83,7 +80,7 @@ class TrackedSession:
         self.expiry = 0
         """The time of expiry, on a clock that excludes the server's stalls."""
         self.filed = 0
-        """The time of the expiry bucket that holds the session; other entries for it are stale."""
+        """The expiry time of the session's current bucket, or 0. Other buckets ignore it."""
 
 
 class SessionTracker:
