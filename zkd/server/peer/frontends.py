@@ -33,8 +33,8 @@ if TYPE_CHECKING:
 
 
 EVICT_LIMIT_S: Final = 0.5
-"""The longest wait of a reconnecting client for its old connection to close. After that, the old
-connection can only read, until the grant of its front-end ends."""
+"""How long a reconnecting client waits at most for its old connection to be closed. If the old
+connection is still open then, it can only read, and only until its front-end's grant expires."""
 
 
 class _Reattach:
@@ -150,8 +150,8 @@ class FrontEndLinks:
         return old
 
     def attach(self, conn: Conn, timeout_ms: int | None, *, after: Conn | None = None) -> None:
-        """Queue the answer to a client's handshake; a timeout of None refuses the session. If the
-        session's old connection `after` is open on another front-end, wait until it closes."""
+        """Queue the answer to a client's handshake; a timeout of None refuses the session. The
+        answer waits while `after`, the session's old connection, is open on another front-end."""
         if after is not None and after.link is not conn.link and after.number in after.link.conns:
             deadline = monotonic() + EVICT_LIMIT_S
             self._reattaching.append(_Reattach(conn, timeout_ms, after, deadline))
@@ -205,8 +205,8 @@ class FrontEndLinks:
         alone: bool,
         forget: bool = False,
     ) -> None:
-        """Let a front-end serve the tree at zxid `committed` until the monotonic time `until`.
-        `pending`: the later transactions. `forget`: its open requests will never be answered."""
+        """Send a front-end BEGIN, with a grant (`until`, `writes`). `pending`: the transactions
+        above `committed`. `alone`: standalone. `forget`: its open requests will get no answer."""
         storage = self._storage
         link.outbox.send(
             BeginMessage(

@@ -56,8 +56,8 @@ class PeerMetrics(Metrics):
         self._prepare = self.summary("prep_process_time")
         self.stalls = Stalls(self, child.config, log)
         self._iterations: list[tuple[int, int, int, float, float, float]] = []
-        """The loop iterations not yet added to the metrics: last zxid, number of requests, when a
-        front-end sent them (ms), and when the iteration began, submitted its batch, and ended."""
+        """The event loop iterations not yet added to the metrics. Each is (last zxid, number of
+        requests, time the front-end sent them in ms, start time, submit time, end time)."""
         self.marks = {name: Marks() for name in ("begun", "prepared", "committed")}
         """When transactions reached each stage, for the log of slow requests."""
         self._queued = self.summary("prep_processor_queue_size")
@@ -90,7 +90,6 @@ class PeerMetrics(Metrics):
         self.gauge_set("zkd_quota_used_percent", self._quota_percent)
 
     def _of_tree(self, read: Callable[[TreeState], int]) -> int:
-        """Return `read(tree)`; 0 while no tree is loaded."""
         tree = self._tree()
         return read(tree) if tree is not None else 0
 
@@ -110,7 +109,7 @@ class PeerMetrics(Metrics):
         self._tree_opened_s = took_s
 
     def loaded(self, ephemerals: int, tree: TreeState, zxid: int, took_s: float) -> None:
-        """Record that the tree was loaded up to `zxid`. `ephemerals` counts the tree file's."""
+        """Record a load of the tree up to `zxid`. The tree file has `ephemerals` ephemerals."""
         self._zxid = zxid
         self._ephemerals_before = ephemerals
         self._replayed = (tree.ephemerals_created, tree.ephemerals_deleted)
@@ -226,7 +225,7 @@ class PeerMetrics(Metrics):
         return totals
 
     def _quota_percent(self) -> dict[str, int]:
-        """Return the highest use of an enforced hard quota, in percent, by top-level znode."""
+        """Return, by top-level znode, the percentage used of its fullest enforced hard quota."""
         tree = self._tree()
         totals: dict[str, int] = {}
         if tree is None or not tree.settings.enforce_quota:

@@ -103,14 +103,14 @@ class Parts:
 
 AGAIN_S: Final = 60.0
 SCHEMES_MAX: Final = 16
-"""The maximum number of unknown auth schemes logged in AGAIN_S, since clients choose the names."""
+"""The most unknown auth schemes logged per AGAIN_S, since clients can invent any number."""
 SCHEME_CHARS_MAX: Final = 64
 MEND: Final = "if other members have a plugin for this scheme, install and configure it here too"
 
 
 class WarningRegistry(AuthRegistry):
-    """A registry of auth providers that logs a warning about a scheme that this server lacks. The
-    leader checks the ACLs of all members' clients, and a client sees only INVALIDACL."""
+    """A registry of auth providers that logs a warning when an unknown scheme is used. Otherwise a
+    plugin missing on the leader would show only as INVALIDACL for the clients of all members."""
 
     def __init__(self, plugins: PluginSet, config: Config, log: Log) -> None:
         super().__init__(plugins, config)

@@ -34,13 +34,13 @@ if TYPE_CHECKING:
     from zkd.telemetry.logs import Log
 
 SUBMIT_AT: Final = 32
-"""The number of transactions at which a standalone server logs a batch although requests wait."""
+"""The batch size at which a standalone server submits the batch even if more requests wait."""
 SUBMIT_EFFECTS: Final = 256
 """A transaction with this many effects ends its batch, so that other processes can start on it."""
 SUBMIT_BYTES: Final = 64 << 10
 """A transaction of this many bytes ends its batch, to be sent while it is in the CPU cache."""
 LONG_MULTI: Final = 16 << 10
-"""A multi of this many bytes takes milliseconds to validate, so the batch is submitted first."""
+"""The size in bytes from which a multi is so slow that earlier transactions are submitted first."""
 EXPIRED_AT_ONCE: Final = 16
 """The maximum number of expired sessions that are ended before requests are handled again."""
 REREAD_S: Final = 1.0
@@ -181,10 +181,10 @@ class Primary(PeerRole):
             self._close_lost_sessions(now)
 
     def _close_lost_sessions(self, now: float) -> None:
-        """Close sessions again whose ephemeral znodes were unreadable the first time.
+        """Repeat the closeSession of each session whose ephemeral znodes could not be read before.
 
-        SQLite does not distinguish a failed read from damage, so the read is retried. The
-        transaction lists the paths, so a server that has already deleted them gets the same tree.
+        The read error may have been temporary. The new transaction lists the znodes' paths, so a
+        server that has already deleted them ends up with the same tree.
         """
         tree = self.validator.tree
         assert tree is not None
@@ -208,8 +208,8 @@ class Primary(PeerRole):
         self.expiring = ended == EXPIRED_AT_ONCE
 
     def begin_renewed_epoch(self) -> None:
-        """Prepare an empty multi as the first transaction after a restore or a recovery. A client
-        that has seen a discarded zxid then learns of its expiry, and is not refused as ahead."""
+        """Prepare an empty multi to begin the epoch after a restore or a recovery. Without it, a
+        client that has seen a discarded zxid would be refused and never learn of its expiry."""
         self.validator.prepare(0, 0, 0, Op.REWRITE, b"", 0, (TRUSTED,))
 
     def close_ended_sessions(self) -> None:
@@ -221,7 +221,7 @@ class Primary(PeerRole):
             self.log.warning("restore.sessions_closed", sessions=len(ended))
 
     def ended_sessions(self) -> list[int]:
-        """Return the sessions that a restore has marked as ended in the tree."""
+        """Return the sessions that a restore has marked to be closed."""
         tree = self.validator.tree
         assert tree is not None
         return sorted(session for session, ms in tree.sessions.items() if ms == ENDED_SESSION_MS)

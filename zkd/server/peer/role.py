@@ -59,12 +59,12 @@ class PeerRole:
         """Do the work that was deferred while the Zab core's outputs were being executed."""
 
     def answered_by(self, applied: Applied) -> tuple[int, int, int, Any]:
-        """Return the launch, connection and xid of the local request that a leader's transaction
-        answers (NOBODY if it answers none), and the results for the client."""
+        """Return (launch, connection, xid, results) for the client that waits for the transaction
+        `applied`. The first three are NOBODY if no client of this server waits."""
         return (*NOBODY, applied.results)
 
     def before_commit(self, zxid: int) -> None:
-        """Release the answers that may be sent once `zxid` is committed."""
+        """Queue the answers held for commits up to `zxid`, before front-ends get COMMITTED."""
 
     def synced(self, output: Synced) -> None:
         """Answer a client's sync, which the Zab core has completed."""

@@ -1,10 +1,8 @@
-"""The derivation of session passwords.
+"""The derivation of a session's password from its ID.
 
-| configuration | a session's password |
-|---|---|
-| `session.key` is set | HMAC of its id under the key in that file: the same key on all members |
-| server lines, no `session.key` | Apache ZooKeeper's, which anybody can compute from the id |
-| neither | HMAC under a key that the server makes at its first start |
+With `session.key`, the password is an HMAC of the ID under the key in that file, which all members
+must share. Without it, an ensemble uses Apache ZooKeeper's passwords, which anybody can compute
+from the ID, and a standalone server uses an HMAC under a key that it creates at its first start.
 """
 
 from __future__ import annotations

@@ -80,7 +80,7 @@ class LearnerOwner:
 
 VACATED: Final = LearnerOwner(-1)
 """The placeholder owner of a session whose connection to this server has closed. A learner must
-revalidate such a session first; otherwise its writes are from a connection that the client left."""
+revalidate the session to own it, so that late writes of an abandoned connection are refused."""
 
 
 class SessionTable:
@@ -137,13 +137,12 @@ class SessionTable:
         return int(clamp_timeout(timeout_ms, least, most))
 
     def create(self, session: int, timeout_ms: int, conn: Conn, now_s: float) -> None:
-        """Begin to track a session that `conn` owns."""
         self.owners[session] = conn
         self.tracker.create(session, timeout_ms, int(now_s * 1000))
 
     def reattach(self, conn: Conn, password: bytes, timeout_ms: int, now_s: float) -> int | None:
-        """Make `conn` the owner of its session, and return the negotiated timeout; None if the
-        session is unknown or the password is wrong. The old connection loses the session anyway."""
+        """Make `conn` the owner of its session, and return the negotiated timeout. Return None for
+        an unknown session or a wrong password; the old connection loses the session even then."""
         session = conn.session
         if isinstance(self.owners.get(session), Conn):
             self.owners[session] = VACATED
@@ -155,7 +154,7 @@ class SessionTable:
         return timeout_ms
 
     def attached(self, answer: tuple[int, int, bytes]) -> tuple[Any, ...]:
-        """Return the payload of a successful handshake for a session's ID, timeout, password."""
+        """Return the ATTACHED payload for `answer`: a session's ID, timeout and password."""
         return answer
 
     def adopt(self, conn: Conn) -> bool:
@@ -178,7 +177,7 @@ class SessionTable:
     # -- time ----------------------------------------------------------------------------------
 
     def stalled(self, late_s: float) -> None:
-        """Postpone all expiries by the event loop's delay `late_s`, if that exceeds STALL_MS."""
+        """Postpone all expiries by `late_s`, a stall of the event loop, if over STALL_MS."""
         late_ms = late_s * 1000
         if late_ms > STALL_MS:
             self.given_back_ms += late_ms
@@ -195,7 +194,8 @@ class SessionTable:
         return now_ms - link.heard_ms > 2 * self._touch_ms + STALL_MS
 
     def touched(self, link: FrontEndLink, sent_ms: int, touches: list[tuple[int, int]]) -> None:
-        """Touch the sessions in a front-end's report; all of its sessions if the report is late."""
+        """Touch the sessions that a front-end reports as active in `touches` (ID, time). If the
+        report was overdue, touch all sessions of that front-end."""
         stalled = self.is_stalled(link, float(sent_ms))
         link.heard_ms = float(sent_ms)
         tracker = self.tracker
@@ -206,9 +206,8 @@ class SessionTable:
                 tracker.touch(conn.session, sent_ms)
 
     def expired(self, now_s: float, links: Iterable[FrontEndLink]) -> Iterator[int]:
-        """Yield the sessions that had expired when the slowest front-end last reported its active
-        sessions. The caller may pause between two; a client that returns meanwhile keeps its
-        session."""
+        """Yield the expired sessions, judged at the time up to which all front-ends have reported
+        activity. The caller may iterate slowly: a session whose client has returned is skipped."""
         now_ms = now_s * 1000
         limit_ms = now_ms
         stalled = set()

@@ -80,7 +80,7 @@ class Standalone(Primary):
         self._away_at = 0.0
         """When the storage process died, by the monotonic clock."""
         self._refusing = False
-        """Whether storage has been away for longer than AWAY_S, so that writes are refused."""
+        """Whether writes are refused because storage has been down for longer than AWAY_S."""
         self._retry_at = 0.0
 
     # -- seen from outside ---------------------------------------------------------------------
@@ -107,7 +107,7 @@ class Standalone(Primary):
             self._refuse(link, items)
 
     def _refuse(self, link: FrontEndLink, items: list[Any]) -> None:
-        """Handle requests while the log is unwritable: allow reconnects, disconnect writers."""
+        """While the log is unwritable, disconnect clients that write or ask for a new session."""
         for number, xid, op, payload in items:
             if op in (REATTACH, GONE, IDENTITIES):
                 self.handle_connection(link, number, xid, op, payload)
@@ -118,10 +118,10 @@ class Standalone(Primary):
         link.answers.append((conn.number, xid, self.validator.zxid, SYNCED, None))
 
     def submit(self) -> None:
-        """Send the waiting answers, and then the prepared batch to storage and to all front-ends.
+        """Send the queued answers, and then the prepared batch to storage and to all front-ends.
 
-        A front-end cannot use a batch before it is durable, so a small batch does not wake the
-        front-end. A large batch does, so that the front-end reads it during storage's fsync.
+        A front-end cannot use a batch before it is durable, so it is not woken for a small batch.
+        It is woken for a large batch, which it can then decode during storage's fsync.
         """
         frontends, validator = self.frontends, self.validator
         frontends.send_answers()
@@ -169,7 +169,7 @@ class Standalone(Primary):
             self.frontends.grant(now + self.frontends.grace_s, self._writes())
 
     def tick(self, now: float) -> None:
-        """Do the periodic work: expire sessions and containers, or else wait for storage."""
+        """Expire sessions and containers; while storage cannot write, postpone expiry instead."""
         if self.state == FULL:
             self.sessions.postpone(now)
             if now >= self._retry_at:
@@ -199,8 +199,8 @@ class Standalone(Primary):
             self._begin(link, [], forget=True)
 
     def _drop_waiting(self) -> None:
-        """Drop the requests that wait for storage, but handle logins and disconnects: these get no
-        answer, so a front-end would not notice their loss."""
+        """Drop the requests that wait for storage, except notices of logins and disconnects. Those
+        are handled, because a front-end expects no answer and would not notice their loss."""
         waiting, self._waiting = self._waiting, []
         for link, items in waiting:
             for number, xid, op, payload in items:
@@ -260,7 +260,7 @@ class Standalone(Primary):
         )
 
     def _rise_above_floor(self) -> None:
-        """After a restore or a recovery, begin an epoch above every discarded zxid."""
+        """If a restore or a recovery has discarded zxids, begin an epoch above all of them."""
         validator = self.validator
         floor = identity.read_or_empty(self._config.data_dir).floor
         if floor and epoch_of(validator.zxid) <= floor:

@@ -82,15 +82,15 @@ class _Batch:
         self.first: int = txns[0][ZXID]
         self.last: int = txns[-1][ZXID]
         self.count = len(txns)
-        """The number of transactions, counted from the batch's end, that are not dropped yet."""
+        """How many of the batch's transactions are still held. The oldest are dropped first."""
         self.frame = frame
 
 
 class HeldTxns:
-    """The consecutive transactions that the peer has sent and may have to send again, oldest first.
+    """Transactions, oldest first, that the peer resends if storage or a front-end restarts.
 
-    They are kept as encoded messages, and decoded only when another process has restarted. The
-    objects of a batch are thus freed while they are still in the CPU cache.
+    They are kept as encoded messages and decoded only then, so that a batch's Python objects can be
+    freed while they are still in the CPU cache.
     """
 
     def __init__(self) -> None:
@@ -112,7 +112,6 @@ class HeldTxns:
         self._batches.append(_Batch(txns, frame))
 
     def replace(self, txns: list[tuple[Any, ...]]) -> None:
-        """Replace all held transactions with `txns`."""
         self._batches.clear()
         if txns:
             self.add(txns, for_storage(0, 0, txns))
@@ -131,7 +130,6 @@ class HeldTxns:
             first.count = len([txn for txn in _txns(first) if txn[ZXID] > upto])
 
     def txns(self) -> list[tuple[Any, ...]]:
-        """Decode and return all held transactions."""
         return [txn for batch in self._batches for txn in _txns(batch)]
 
 

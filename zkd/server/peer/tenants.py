@@ -1,7 +1,7 @@
 """The peer's accounting of tenants: the usage of their subtrees, and their refused writes.
 
-A subtree is counted when the tree is loaded, or when a configuration reload adds the subtree. A
-thread counts in SQLite, with its own reader and without the GIL, so writes do not wait.
+A subtree's usage is measured when the tree is loaded, or when a configuration reload adds the
+subtree. A thread queries the tree file for this, without the GIL, so writes do not wait.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class PeerTenants:
         metrics.gauge_set("zkd_tenant_bytes_limit", lambda: self._limits(lambda t: t.data_bytes))
 
     def use(self, book: TenantUsage | None) -> None:
-        """Track tenants in the usage table of a newly loaded tree; None while there is no tree."""
+        """Switch to `book`, the tenants' usage in a newly loaded tree; None without a tree."""
         self._book = book
         self.configure()
 

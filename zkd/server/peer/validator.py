@@ -35,8 +35,8 @@ if TYPE_CHECKING:
     from zkd.telemetry.logs import Log
 
 HOLD_SHARE: Final = 4
-"""Large multis are delayed while the changes not yet in the tree file take 1/HOLD_SHARE of
-`cache.bytes`. All writes are delayed at 1.5 times that size."""
+"""Large multis are delayed while the changes not yet in the tree file exceed `cache.bytes` /
+HOLD_SHARE. All writes are delayed while those changes exceed 1.5 times that limit."""
 RELEASE_PATHS: Final = 32
 """The number of changed znodes that are freed from memory between two checks of the clock."""
 RELEASE_S: Final = 0.00005
@@ -46,12 +46,12 @@ RELEASE_MAX_S: Final = 0.003
 READER_CACHE_BYTES: Final = 4 << 20
 DIGESTS_MAX: Final = 1024
 DIGEST_EVERY: Final = 128
-"""The tree's digest is kept every this many zxids, for the command `hash` (`DataTree.java`)."""
+"""The interval in zxids at which digests are kept for the command `hash` (`DataTree.java`)."""
 
 
 def writes_at(pinned_bytes: int, cache_bytes: int) -> int:
-    """Return the rule for writes (ACCEPT, HOLD_MULTIS or HOLD) when the changes in memory take
-    `pinned_bytes`. Bulk imports are delayed before other writes."""
+    """Return the grant's rule for writes (ACCEPT, HOLD_MULTIS or HOLD), given the size
+    `pinned_bytes` of the tree's changes in memory. Multis are held first, to slow bulk imports."""
     held = cache_bytes // HOLD_SHARE
     if pinned_bytes < held:
         return ACCEPT
@@ -59,7 +59,7 @@ def writes_at(pinned_bytes: int, cache_bytes: int) -> int:
 
 
 def release_s(pinned_bytes: int, cache_bytes: int) -> float:
-    """Return how long one loop iteration frees changes, given their size `pinned_bytes`."""
+    """Return the seconds that one `release` may take, when changes occupy `pinned_bytes`."""
     share = min(HOLD_SHARE * pinned_bytes / cache_bytes, 1.0)
     return max(RELEASE_S, RELEASE_MAX_S * share)
 
@@ -120,7 +120,7 @@ class Validator:
         return TreeState(base, cache_bytes=cache_bytes, settings=self.settings)
 
     def begin(self, base: TreeReader, tree: TreeState, zxid: int, took_s: float) -> None:
-        """Start validating against `tree`, which was loaded up to `zxid` in `took_s` seconds."""
+        """Start validating against `tree`, loaded from `base` up to `zxid` in `took_s`."""
         config = self._config
         self.tree = tree
         self.zxid = zxid
@@ -183,7 +183,7 @@ class Validator:
         old.close()
 
     def release(self) -> None:
-        """Free some changes that the tree file has; more of them if they take much memory."""
+        """Free in-memory changes that have reached the tree file, for a limited time."""
         tree = self.tree
         if tree is None:
             return
@@ -233,7 +233,7 @@ class Validator:
         return batch
 
     def _note_digest(self, batch: list[tuple[Any, ...]]) -> None:
-        """Record the batch's digest at a multiple of DIGEST_EVERY, the same on all servers."""
+        """Keep the tree's digest for the batch's last zxid that is a multiple of DIGEST_EVERY."""
         first: int = batch[0][ZXID]
         at: int = batch[-1][ZXID] // DIGEST_EVERY * DIGEST_EVERY
         if at < first:

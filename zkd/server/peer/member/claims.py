@@ -1,7 +1,7 @@
 """Handles the front-ends' requests to reclaim sessions in a new role, and to renew their leases.
 
-For connections that a front-end has kept through an election, a learner revalidates the sessions,
-so that the leader refuses older writes (the fence), and then sends a sync (the barrier). See
+A front-end can keep client connections through an election. A learner then revalidates their
+sessions, so that the leader refuses their older writes, and waits for a sync before it answers. See
 docs/development/elections.md and `zkd/server/frontend/writing/resumption.py`.
 """
 
@@ -62,11 +62,12 @@ class SessionClaims:
         self._sessions = sessions
 
     def on_spare(self, message: SpareMessage) -> None:
-        """Remember a session that a partition has disconnected, to recreate it if it expires."""
+        """Note that a session cut off by a partition may be recreated if its client returns."""
         self._sessions.spare(message.session, message.until, monotonic())
 
     def on_recall(self, message: RecallMessage) -> None:
-        """Answer whether a client may reconnect to this cut-off observer and read stale data."""
+        """Tell a front-end whether a returning client's session is known and its password is right.
+        An observer without a leader then lets the client read stale data."""
         session = message.session
         service, sessions, link = (
             self._service,
@@ -107,7 +108,8 @@ class SessionClaims:
         identities: Any,
         how: int,
     ) -> Claim:
-        """Return a connection's claim to its session, and make it the owner if no other is."""
+        """Make connection `number` its session's owner if possible, and return the `Claim`. `how`
+        has the front-end's flags for the session, such as LOCAL and REVIVE."""
         sessions = self._sessions
         conn = link.conns.get(number)
         if conn is None:
@@ -142,8 +144,8 @@ class SessionClaims:
     def _passed(
         self, role: LearnerRole, launch: int, tag: int, claims: list[Claim], zxid: int
     ) -> None:
-        """Answer the session claims after the leader has answered the sync behind them at `zxid`.
-        Expired sessions that may be recreated are created first."""
+        """Answer `claims`, now that the sync sent after their revalidations has completed at
+        `zxid`. Expired sessions with the flag REVIVE are recreated first."""
         sessions = self._sessions
         known, revived = sessions.known(), False
         for claim in claims:
@@ -207,5 +209,5 @@ class Confirmations:
             link.outbox.send(ConfirmedMessage(output.tag, output.late_ms))
 
     def role_over(self) -> None:
-        """Forget the unanswered requests, at the end of a role."""
+        """Forget the lease renewals that the leader has not answered."""
         self._launches.clear()

@@ -32,7 +32,7 @@ class Configurations:
         self.seen: Membership | None = None
         """A newer configuration that was proposed and is not known to be committed."""
         self.lists: tuple[Served, ...] = ()
-        """The member lists, with their epochs, in which quorums were last counted."""
+        """The member lists from which recent leaders formed quorums, each with its first epoch."""
         self._given = remembered.last_given(config.listed, kept)
         if kept is not None:
             self.lists = tuple(Served(membership, epoch) for epoch, membership in kept.lists)
@@ -43,10 +43,10 @@ class Configurations:
                         self._keep()
 
     def servers(self) -> dict[int, ServerLine]:
-        """Return the server lines of all known configurations by ID; the committed line wins.
+        """Return the server lines of all known configurations by ID, preferring the committed one.
 
-        A stored member list that shares no other server with the committed configuration is left
-        out: the data directory may be a copy, with the addresses of the original ensemble.
+        An entry of `lists` is ignored if it shares no other server with the committed
+        configuration: the data directory may be a copy, with the original ensemble's addresses.
         """
         sid = self._config.my_id or 0
         lists = [served.membership for served in self.lists]
@@ -61,7 +61,7 @@ class Configurations:
         self._keep()
 
     def count_by(self, lists: tuple[Served, ...]) -> None:
-        """Store the member lists in which quorums are now counted."""
+        """Store the member lists from which recent leaders formed quorums."""
         self.lists = lists
         self._keep()
 

@@ -62,9 +62,8 @@ class LeaderConnector:
         return [(a.host, a.quorum_port) for a in line.addresses] if line is not None else []
 
     def candidates(self, leader: int) -> tuple[dict[Address, int], float]:
-        """Return the addresses for a learner to try, with server IDs, and a pause before it does.
-        An observer uses observer masters if there are any. The Zab core's state decides whether
-        this server observes, not its files: a leader needs to hear all of its followers."""
+        """Return the addresses to connect to, each with its server ID, and the seconds to wait
+        first. An observer uses the observer masters, if any. A follower always uses the leader."""
         core = self._driver.core
         if self._masters and core is not None and core.server_state is ServerState.OBSERVING:
             return self._masters.next(leader, self._remote.resumable_from)
@@ -102,8 +101,8 @@ class LeaderConnector:
             self._tasks.spawn(self._connect_side(main.dialed, self._links.role_number))
 
     async def _connect_side(self, address: Address, role: int) -> None:
-        """Open a second connection, for session reports, to the main connection's address. Try only
-        once: the address has just worked, and no session is reported in the meantime."""
+        """Open a second connection to `address`, for reports of active sessions. Try only once,
+        because the main connection has just succeeded, and the reports wait meanwhile."""
         within_s = self._config.sync_limit * self._config.tick_time / 2000
         link = await self._dial([address], role, within_s, tries=1)
         if link is not None:
@@ -135,7 +134,7 @@ class LeaderConnector:
 
 
 class Masters:
-    """The voters that an observer tries in turn as observer masters; false if it uses none."""
+    """The voters that an observer tries in turn as observer masters. Falsy if there are none."""
 
     def __init__(self, config: Config, rng: random.Random) -> None:
         port = config.observer_master_port
@@ -152,10 +151,10 @@ class Masters:
         return bool(self._all)
 
     def next(self, leader: int, first: int | None = None) -> tuple[dict[Address, int], float]:
-        """Return the observer masters' addresses in order, with IDs, and a pause before use.
+        """Return the masters' addresses, each with its server ID, and the seconds to wait first.
 
-        Each call begins with the next master, and a pause follows each full round. The leader is
-        left out, because its port is closed. `first`: a server to try before the others.
+        Each call begins with the next master, and only a new round waits. Server `first` goes
+        before the others. The leader is left out, because its observer master port is closed.
         """
         at = self._tried % len(self._all)
         pause_s = self._rng.random() * self._delay_s if self._tried and not at else 0.0
@@ -169,8 +168,8 @@ class Masters:
 class RetryDelay:
     """Computes the growing pause before reconnecting to a leader that has rejected this server.
 
-    The cause may last: a higher accepted epoch, an unknown configuration, too many learners.
-    Elections then repeat with the same result, and without a pause would occupy both servers.
+    A rejection can persist, for example over an epoch conflict or an unknown configuration. Without
+    a pause, the same election and rejection would repeat and keep both servers busy.
     """
 
     def __init__(self, longest_s: float, refused_s: float = 0.0) -> None:
@@ -182,7 +181,7 @@ class RetryDelay:
         self._times = 0
 
     def connected(self, leader: int) -> None:
-        """Count a connection to a leader as rejected, until `kept` is called."""
+        """Note a connection to `leader`. It counts as a rejection unless `kept` follows."""
         self._times = self._times + 1 if leader == self._leader else 1
         self._leader = leader
 

@@ -1,9 +1,9 @@
 """Sends the Zab core's disk writes to storage in order, and keeps the peer's tree current.
 
-`sent` is the last zxid given to storage, and `logged` the last durable zxid. The tree includes
-uncommitted transactions, and computes the effects of each append. An append, and every later write,
-therefore waits while the tree is loaded. After TRUNC or a snapshot the tree is reloaded in short
-slices, so that elections and heartbeats continue.
+`Disk.sent` is the last zxid given to storage, and `Disk.logged` the last durable zxid. Storage
+needs each transaction's effects, which are computed by applying it to the peer's tree. Appends, and
+the writes behind them, therefore wait until the tree is loaded. After TRUNC or a snapshot the tree
+is reloaded in short slices, so that elections and heartbeats continue.
 """
 
 from __future__ import annotations
@@ -66,9 +66,9 @@ class Disk:
         halt: Callable[[str], None],
         installed: Callable[[int], None],
     ) -> None:
-        """Start with an empty queue. `fences` gets a transaction with a wrong digest, and returns
-        whether to stop serving. `halt` gets the reason why only a snapshot can repair the data.
-        `installed` gets the zxid of each installed snapshot."""
+        """Set the callbacks. `fences` is called on a digest mismatch, and returns whether to stop
+        serving. `halt` is called with a reason when only a snapshot can repair this server's data.
+        `installed` is called with the zxid of each installed snapshot."""
         self._loop = loop
         self._log_path = log_dir / LOG_NAME
         self._driver = driver
@@ -87,11 +87,11 @@ class Disk:
         self._version_read = -1
         """Storage's version number of the tree file when the peer last opened that file."""
         self._put_aside = ""
-        """Why storage must keep the old data at the next snapshot; empty if it need not."""
+        """The reason to keep a copy of the data that the next snapshot replaces; "" if none."""
         self._fenced = False
         """Whether a digest mismatch has stopped all writes until the next incarnation."""
         self._differs: Applied | None = None
-        """The last transaction, if its digest does not match the tree."""
+        """The last applied transaction, if its digest differs from the digest of the tree."""
 
     def begin(self, durable: int) -> None:
         """Start with a new incarnation of storage, whose log ends at `durable`."""
@@ -102,8 +102,8 @@ class Disk:
         self.reload()
 
     def may_serve(self) -> bool:
-        """Return whether this learner may serve, judging by the last transaction's digest. Another
-        ensemble's data may have been mistaken for a prefix of the leader's log."""
+        """Return whether this learner may serve; not if its digest differs from the leader's after
+        synchronization. A DIFF compares only zxids, and so can extend another ensemble's data."""
         if self._differs is not None and self._fences(self._differs):
             self._fenced = True
         return not self._fenced
@@ -115,7 +115,7 @@ class Disk:
         self._drop()
 
     def keep_old_data(self, reason: str) -> None:
-        """Have storage keep a copy of its data at the next snapshot; an empty reason cancels."""
+        """Have storage keep a copy of the data that the next snapshot replaces; "" cancels."""
         self._put_aside = reason
 
     # -- the core's writes ---------------------------------------------------------------------
@@ -219,7 +219,7 @@ class Disk:
         self._driver.feed(EpochsSaved(accepted, current))
 
     def truncated(self, zxid: int) -> None:
-        """Reload the tree after a truncation at `zxid`; ask for a snapshot if truncation failed."""
+        """Reload the tree after storage truncated the log; get a snapshot if it could not."""
         under_way, self._under_way = self._under_way, None
         assert isinstance(under_way, Truncate)
         if zxid == IMPOSSIBLE:
@@ -310,7 +310,7 @@ class _Loading:
     """A tree that is being loaded, by replaying the log over the tree file."""
 
     def __init__(self, validator: Validator, log: Path, committed: int, upto: int) -> None:
-        """Prepare to replay the log to `upto`; `held` collects what is above `committed`."""
+        """Prepare to replay up to `upto`, collecting transactions above `committed` in `held`."""
         self.took_s = 0.0
         self.held: list[tuple[Any, ...]] = []
         self.base = validator.open_tree()
@@ -356,7 +356,7 @@ class LogHistory:
         """The highest zxid found damaged while a learner was synchronized; 0 if none was."""
 
     def skip(self, zxid: int) -> None:
-        """Treat the log as beginning at the damaged `zxid`: an older learner gets a snapshot."""
+        """Stop offering the log before the damaged `zxid`. Learners that need it get a SNAP."""
         self._damaged = max(self._damaged, zxid)
 
     def first(self) -> int | None:

@@ -1,13 +1,12 @@
 """Detects and repairs a member whose tree differs from the trees of the other members.
 
-A serving learner compares each proposal's digest with its own before logging the proposal; before
-serving, it compares the digest of the last transaction. After a mismatch the learner stops serving,
-notifies the leader, and gets a snapshot from a leader that a quorum agrees with
-(`zkd/zab/leading/learners.py`). The evidence is kept in dataDir: as `diverged.json` until the
-snapshot is installed, so that it survives a restart, and then as `diverged-ZXID.json`.
+A learner compares the leader's digest with its own tree's: once before it serves, and then before
+it logs each proposal. After a mismatch the learner stops serving, notifies the leader, and gets a
+snapshot from a leader whose digest a quorum shares (`zkd/zab/leading/learners.py`). The mismatch is
+recorded in dataDir/diverged.json, which becomes `diverged-ZXID.json` after the repair.
 
-If a leader's digests do not match its own snapshot, another snapshot cannot help. The repair
-therefore happens once an epoch, and later mismatches are only counted, as in Apache ZooKeeper.
+If a leader's digests do not match its own snapshot, another snapshot cannot help. A learner is
+therefore repaired once per epoch, and later mismatches are only counted, as in Apache ZooKeeper.
 """
 
 from __future__ import annotations
@@ -90,7 +89,7 @@ class Divergence:
     # -- a learner -----------------------------------------------------------------------------
 
     def fences(self, applied: Applied) -> bool:
-        """Handle a transaction with a wrong digest. Return True if this server stops serving."""
+        """Handle a digest mismatch at `applied`. Return True if this server stops serving."""
         core, tree = self._driver.core, self._validator.tree
         assert tree is not None
         if core is None or not isinstance(core.role, Learner) or not core.serving:
@@ -166,8 +165,8 @@ class Divergence:
             self._over(zxid, "a snapshot has replaced the tree")
 
     def serves(self, committed: int) -> None:
-        """Clear a recorded digest mismatch when this server serves again: its tree matches the new
-        leader's, so the earlier leader's tree was wrong."""
+        """Clear a recorded digest mismatch when this server serves again. Its tree matches the
+        current leader's, so the fault lay with the earlier leader."""
         if self.doubts is not None:
             self._over(committed, "the tree matches the tree of the current leader")
 

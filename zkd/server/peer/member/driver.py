@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from zkd.zab.peer import QuorumPeer
 
 LATE_S: Final = 0.05
-"""If the Zab core's timer fires later than this, the sockets are read before timeouts apply."""
+"""A timer this late means a local stall, so sockets are read before anything is timed out."""
 ROLE_INPUTS: Final = (
     i.Propose,
     i.LearnerSync,
@@ -65,9 +65,9 @@ class Driver:
         settled: Callable[[], None],
         delivered: Callable[[], bool],
     ) -> None:
-        """Set the callbacks. `executors` handles each type of the Zab core's output. `stepped` is
-        called after each input, and `settled` when no input is left. `delivered` returns whether
-        the queue of votes to some server is empty."""
+        """Set the callbacks. `executors` maps each type of the Zab core's output to its handler.
+        `stepped` is called after each input, and `settled` when no input is left. `delivered`
+        returns whether any server has been sent all its votes (Apache's `haveDelivered`)."""
         self._executors = executors
         self._stepped = stepped
         self._settled = settled
@@ -107,8 +107,8 @@ class Driver:
         self._arm()
 
     def busy(self, zxid: int) -> None:
-        """Notify the learners at once that preparing `zxid` may delay heartbeats. This bypasses the
-        input queue, because learners' requests are prepared while that queue is being processed."""
+        """Warn the learners that heartbeats may pause while this leader prepares `zxid`. The
+        warning bypasses the input queue, which may be blocked by that very preparation."""
         if self.core is not None and self.core.next_zxid is not None:
             for output in self.core.step(i.Busy(zxid), now_ms()):
                 self._executors[type(output)](output)
@@ -116,7 +116,7 @@ class Driver:
     # -- time ----------------------------------------------------------------------------------
 
     def _arm(self) -> None:
-        """Set the Zab core's timer to one period, or to the core's deadline if that is earlier."""
+        """Schedule the Zab core's next tick: after `period_ms`, or at its earlier deadline."""
         if self.core is None:
             return
         deadline_ms = self.core.deadline_ms

@@ -21,13 +21,14 @@ if TYPE_CHECKING:
     from zkd.zab.peer import QuorumPeer
 
 REPORTED_MAX: Final = 100
-"""The maximum number of other ensembles' servers that are logged, since any host can claim one."""
+"""The most servers of other ensembles that are logged, since any host can pose as one."""
 REPORT_AFTER_S: Final = 3.0
 """How long an election waits for absent servers before a warning is logged."""
 
 
 class IdentityKeeper:
-    """Stores the ID of the ensemble that the data belongs to, and logs blocked elections."""
+    """Stores the ID of the ensemble that this server's data belongs to. Also logs servers of other
+    ensembles, and elections that wait for absent servers."""
 
     def __init__(self, config: Config, log: Log) -> None:
         self._config = config
@@ -38,8 +39,8 @@ class IdentityKeeper:
         self._report_at: float | None = None
 
     def read(self, *, blank: bool) -> EnsembleIdentity:
-        """Read the ensemble identity from disk. `blank`: the server has neither a transaction nor
-        an epoch, so an ID from a standalone start is dropped. Raises OperatorError."""
+        """Read the ensemble identity from disk, or raise OperatorError. If the server is `blank`
+        (it has neither a transaction nor an epoch), an ID left by a standalone start is dropped."""
         stored = identity.read(self._config.data_dir)
         self._identity = (
             EnsembleIdentity(floor=stored.floor) if blank and stored.settled else stored
@@ -147,7 +148,7 @@ class EpochConflict:
         self._logged: LeaderBelow | None = None
         """The epoch conflict that was logged last; None once it is over."""
         self.repeats = False
-        """Whether the current role ends because of a conflict that is already logged."""
+        """Whether the current attempt to follow a leader has failed on an epoch conflict."""
 
     @property
     def reason(self) -> str:
@@ -169,7 +170,7 @@ class EpochConflict:
         )
 
     def role_changed(self, output: RoleChanged) -> bool:
-        """Note a change of role. Return True if it is only a retry in a logged epoch conflict."""
+        """Note a role change. Return True if it merely repeats the logged epoch conflict."""
         if output.role is not ServerState.LOOKING:
             self.repeats = False
             if self._logged is not None and output.leader != self._logged.leader:

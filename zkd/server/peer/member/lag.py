@@ -1,10 +1,8 @@
 """Detects lagging learners, and logs when they fall behind and when they catch up.
 
-    a follower lags   its oldest proposal has waited for an ACK longer than half of syncLimit
-    an observer lags  its oldest PING has waited for an answer as long
-    any learner lags  more than a quarter of its queue's limit (64 MB) waits for it
-
-A follower is disconnected after the whole of syncLimit, and any learner when its queue is full.
+A learner lags if a proposal (for an observer, a PING) has been unanswered for half of syncLimit, or
+if the leader's send queue for that learner is more than a quarter full. A follower is disconnected
+after the whole of syncLimit, and any learner when its send queue is full.
 """
 
 from __future__ import annotations
@@ -40,7 +38,7 @@ class Behind:
     txns: int
     """The number of proposals not acknowledged; for an observer, of commits that it lacks."""
     waiting_ms: int
-    """The age of the oldest unacknowledged proposal; for an observer, of the unanswered PING."""
+    """The age of the oldest unacknowledged proposal, or of an observer's oldest open PING."""
     queued_bytes: int
 
 

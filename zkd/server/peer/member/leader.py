@@ -45,7 +45,7 @@ REASON_MAX: Final = 400
 
 
 class _Slot:
-    """An answer's place in a connection's queue. `tag` identifies a sync; 0 for other answers."""
+    """An answer that waits for a sync on its connection. `tag` numbers a sync; otherwise 0."""
 
     def __init__(self, tag: int, answer: tuple[Any, ...] | None) -> None:
         self.tag = tag
@@ -71,8 +71,8 @@ class LeaderRole(Primary):
         standalone_enabled: bool = True,
         multi_address: bool = False,
     ) -> None:
-        """Create the role. `zxid` precedes the epoch's first transaction. `local` is None unless
-        `localSessionsEnabled` is set. The keyword arguments restrict reconfigurations."""
+        """Create the role. `zxid` precedes the epoch's first transaction. `local` is None without
+        local sessions. The flags are the keys `standaloneEnabled` and `multiAddress.enabled`."""
         super().__init__(log, frontends, sessions, validator, metrics)
         self.leads = True
         self._sessions = sessions
@@ -202,7 +202,7 @@ class LeaderRole(Primary):
         return after.text().encode()
 
     def _is_proposed(self, committed: int) -> bool:
-        """Return whether a reconfig above version `committed` is already prepared in the tree."""
+        """Return whether a reconfig newer than configuration version `committed` is pending."""
         tree = self.validator.tree
         assert tree is not None
         node = tree.get(CONFIG)

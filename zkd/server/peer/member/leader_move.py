@@ -1,7 +1,7 @@
-"""Transfers the leadership: on request, to a preferred server, before a shutdown, or after damage.
+"""Moves the leadership to another server: on request, by preference, at shutdown, or on damage.
 
-A follower forwards `zkd leader move` to the leader. A stopping leader first finds a successor, so
-that the others need not detect its end and vote. The protocol is in `zkd/zab/leading/handover.py`.
+A follower forwards `zkd leader move` to the leader. A stopping leader first finds a successor,
+which saves the other servers a timeout and an election. Protocol: `zkd/zab/leading/handover.py`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 STOP_WITHIN_S: Final = 2.0
 """The maximum time that a stopping leader waits for a successor."""
 STEP_DOWN_EVERY_S: Final = 30.0
-"""The minimum time between leader handovers for a damaged tree, in case all voters are damaged."""
+"""The least time between two `step_down` handovers, lest damaged voters take turns rapidly."""
 
 
 class LeaderMove:
@@ -49,7 +49,6 @@ class LeaderMove:
         self._step_down_at = 0.0
 
     def request(self, to: int) -> None:
-        """Start moving the leadership to server `to`."""
         self.refused = ""
         if self._driver.core is None:
             self.refused = "this server is still starting"
@@ -57,8 +56,8 @@ class LeaderMove:
         self._move(to)
 
     def prefer(self, config: Config, in_step: Collection[int], now: float) -> None:
-        """Hand the leadership to a better server of `leader.preferred` among `in_step`, the
-        followers that keep up, once it has kept up for long enough."""
+        """Hand over to a follower that ranks above this server in `leader.preferred`, once that
+        follower has been in `in_step` (the followers that keep up) for long enough."""
         order, after_s = config.leader_preferred, config.leader_preferred_after / 1000
         better = self._preference.choose(order, config.my_id or 0, in_step, now, after_s)
         if better is not None:
@@ -97,7 +96,7 @@ class LeaderMove:
             self._stop()
 
     def role_over(self) -> None:
-        """Complete a stop that has waited for the handover."""
+        """Stop the process if `stop` was waiting for this server to cease leading."""
         if self._stopping:
             self._stop()
 
@@ -119,8 +118,8 @@ class Preference:
     ) -> int | None:
         """Return the server that should take over; None if the current leader should stay.
 
-        `order`: server IDs, the best first. `in_step`: the followers that keep up with the leader.
-        The best of these is returned once every `after_s` seconds for which it stays the best.
+        `order` ranks the server IDs, best first. The candidate is the best server above `leader` in
+        `in_step`, the followers that keep up. It is returned after each `after_s` as the candidate.
         """
         better = order[: order.index(leader)] if leader in order else order
         best = next((sid for sid in better if sid in in_step), None)

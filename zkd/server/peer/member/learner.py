@@ -55,7 +55,7 @@ TXN: Final = 0
 SYNC: Final = 1
 """The state of a sync that waits for the leader's answer."""
 ANSWER: Final = 2
-"""The state of a request whose answer needs no transaction, and waits for earlier requests."""
+"""The state of a request that is answered without a transaction, after earlier requests."""
 DONE: Final = 3
 """The state of a request whose transaction has arrived while an earlier request still waits."""
 
@@ -66,9 +66,9 @@ class Waiting:
     __slots__ = ("answer", "launch", "number", "state", "xid")
 
     def __init__(self, state: int, xid: int, launch: int, number: int, answer: Any = None) -> None:
-        """Record a request of connection `number` on front-end `launch`; both 0 without a client.
-        `answer` depends on `state`: for TXN, results to replace the transaction's, or None; for
-        ANSWER, the kind and the payload; for DONE, the transaction's zxid."""
+        """Record a request of connection `number` on front-end `launch`; both are 0 if no client
+        waits. `answer` is, in state TXN, the client's results (None: use the transaction's); in
+        state ANSWER, the answer's kind and payload; in state DONE, the transaction's zxid."""
         self.state = state
         self.xid = xid
         self.launch = launch
@@ -112,11 +112,11 @@ class LearnerRole(PeerRole):
         self._requests: list[Request] = []
         """The requests that are collected to be forwarded to the leader in one batch."""
         self._ordered: list[_Ordered] = []
-        """The answers without a transaction that wait for a commit."""
+        """The answers that need no transaction, each held until an earlier zxid is committed."""
         self._syncs: dict[int, tuple[FrontEndLink, Conn, Waiting]] = {}
         """The clients' syncs that wait for the leader, by the sync's number."""
         self._barriers: dict[int, Callable[[int], None]] = {}
-        """The callback of each sync that this server has sent for itself, by the sync's number."""
+        """The callback of each sync that `barrier` has sent, by the sync's number."""
         self._last_tag = 0
         self._screens = bool(config.enable_eager_acl_check and not config.skip_acl)
         """Whether ACLs are checked before a write is forwarded (enableEagerACLCheck)."""
@@ -203,7 +203,7 @@ class LearnerRole(PeerRole):
         self._driver.feed(Sync(self._last_tag, data, conn.identities))
 
     def barrier(self, then: Callable[[int], None]) -> None:
-        """Send a sync, and call `then` with its zxid once the leader has handled all before it."""
+        """Send a sync of this server's own, and call `then` with the zxid of its answer."""
         self._send()
         self._last_tag += 1
         self._barriers[self._last_tag] = then
@@ -227,7 +227,7 @@ class LearnerRole(PeerRole):
     def _ask(
         self, link: FrontEndLink, number: int, session: int, cxid: int, timeout: bytes, results: Any
     ) -> None:
-        """Queue a createSession for the leader. The client gets `results`, unless that is None."""
+        """Queue a createSession for the leader. `results`, if given, is the client's answer."""
         self._requests.append((quorum.request(session, cxid, Op.CREATE_SESSION, timeout), None))
         line = self._forwarded.setdefault(session, [])
         line.append(Waiting(TXN, cxid, link.launch, number, results))
@@ -286,7 +286,7 @@ class LearnerRole(PeerRole):
     def _answer_behind(
         self, link: FrontEndLink, session: int, number: int, xid: int, answer: tuple[int, Any]
     ) -> None:
-        """Queue an answer without a transaction after the session's waiting requests."""
+        """Queue `answer` (kind, payload) behind the session's unanswered requests."""
         line = self._forwarded.setdefault(session, [])
         line.append(Waiting(ANSWER, xid, link.launch, number, answer))
         self._settle(line, session, self._last_logged())
@@ -393,8 +393,8 @@ class LearnerRole(PeerRole):
         return self._service.held.last(self._service.announced)
 
     def _settle(self, line: list[Waiting], session: int, zxid: int) -> None:
-        """Pass on the finished answers at the head of a session's queue `line`, to be sent once
-        `zxid`, the zxid of the session's earlier requests, is committed."""
+        """Remove the finished requests from the head of `line`, a session's queue. Their answers
+        are sent once `zxid` and the session's earlier transactions are committed."""
         while line and line[0].state in (ANSWER, DONE):
             request = line.pop(0)
             if request.state == DONE:

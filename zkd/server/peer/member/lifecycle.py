@@ -94,7 +94,7 @@ class Lifecycle:
             fences=self.divergence.fences, halt=self._halt, installed=self._snapshot_installed,
         )  # fmt: skip
         self.freshness = Freshness()
-        """Tracks when this server last had all of the leader's commits, across Zab cores."""
+        """When this server last had all of the leader's commits. It outlives each Zab core."""
         self.looking = True
         """Whether this server knows no leader."""
         self.looking_since = 0.0
@@ -248,8 +248,8 @@ class Lifecycle:
         self.divergence.healed(zxid)
 
     def send_failed(self, error: Exception) -> None:
-        """Handle damage found while synchronizing a learner, so that its next attempt can succeed:
-        step down if the tree file is damaged, and stop sending a damaged part of the log."""
+        """Handle damage to this server's files that was found while synchronizing a learner. Step
+        down if the tree file is damaged; if the log is, stop offering the damaged part."""
         if isinstance(error, RowDamaged):
             self._peer_metrics.damaged(error)
             self._leader_move.step_down()

@@ -1,6 +1,6 @@
 """The quorum connections (links) of the current role, which the Zab core knows by number.
 
-Numbers are never reused, and the events of a link without a number are dropped.
+Numbers are never reused. Events on a link that is no longer registered are dropped.
 """
 
 from __future__ import annotations
@@ -128,8 +128,8 @@ class QuorumLinks:
             link.abort("the role has ended")
 
     async def wait_closed(self) -> None:
-        """Wait until the closing connections have ended, so that followers read who leads next. If
-        this process exited first, its kernel would answer their packets with a reset."""
+        """Wait until the closing connections have ended, so that followers can read the name of the
+        next leader. If this process exited first, the kernel would reset the connections."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(CLOSE_WITHIN_S):
                 while self._closing:
@@ -200,8 +200,8 @@ class QuorumLinks:
     def _send(
         self, conns: Iterable[int], data: bytes, count: int = 1, *, at_once: bool = True
     ) -> None:
-        """Send `count` encoded packets on each connection. Without `at_once` they wait for `flush`;
-        with it, the receivers can work in parallel with this server."""
+        """Send `data`, which holds `count` encoded packets, on each connection. If `at_once` is
+        false, the data is only buffered until `flush`."""
         for conn in conns:
             link = self.by_number.get(conn)
             if link is not None:
@@ -215,7 +215,7 @@ class QuorumLinks:
                     self._unflushed.append(link)
 
     def flush(self) -> None:
-        """Write the packets that were queued until the Zab core became idle."""
+        """Write the buffered packets to their sockets. Called when the Zab core is idle."""
         while self._unflushed:
             self._unflushed.pop().flush()
 
@@ -244,7 +244,7 @@ class QuorumLinks:
             self._metrics.master_sent(monotonic() - began)
 
     def send_commits(self, output: o.SendCommits) -> None:
-        """Queue COMMITs for learners, to be written after this server's front-ends are served."""
+        """Buffer COMMITs for learners until `flush`, so that local front-ends come first."""
         zxids = range(output.first, output.last + 1)
         self._send(output.conns, quorum.encode_commits(zxids), len(zxids), at_once=False)
 
@@ -264,7 +264,7 @@ class QuorumLinks:
         return sum(handler.sync == kind for handler in leader.handlers.values())
 
     def _waits_at_relay(self, conn: int) -> bool:
-        """Return whether `conn` is an observer that silently waits for this relay to sync it."""
+        """Return whether the observer on `conn` is waiting for this relay to synchronize it."""
         role = self._driver.core.role if self._driver.core is not None else None
         if not isinstance(role, Learner) or role.master is None or conn not in self.by_number:
             return False
@@ -273,8 +273,8 @@ class QuorumLinks:
 
 
 class PacketLog:
-    """Logs the last packets of a quorum connection when it ends (`MessageTracker.java`): their kind
-    and time, `size` for each direction. Of packets sent together, only the first is kept."""
+    """Logs the kind and time of the last `size` packets in each direction when a quorum connection
+    ends (`MessageTracker.java`). Only the first packet of each sent batch is recorded."""
 
     def __init__(self, log: Log, size: int) -> None:
         self._log = log

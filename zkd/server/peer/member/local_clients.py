@@ -43,8 +43,8 @@ class LocalClients:
     def filter(
         self, link: FrontEndLink, items: list[Any], settle: Settle | None = None
     ) -> list[Any]:
-        """Handle the handshakes of local sessions, and return the other requests for the role, with
-        upgrades and refusals inserted. `settle` waits for the writes forwarded to the leader."""
+        """Handle local sessions' handshakes, and return the other requests, with UPGRADE, END and
+        REFUSE items where a local session needs them. `settle` is passed to `reattach`."""
         sessions = self._sessions
         local, owners, conns = sessions.local, sessions.owners, link.conns
         left = []
@@ -73,8 +73,8 @@ class LocalClients:
         return left
 
     def _fences(self, claim: tuple[int, bytes, int, Any]) -> bool:
-        """Make a reconnecting client's local session global if writes from an earlier role may
-        still reach the leader. Return whether the session was upgraded."""
+        """Apply `MemberSessions.fence` to a reconnecting client's session if the password in
+        `claim`, the handshake, is right. Return whether the session became global."""
         sessions, (session, password, _, _) = self._sessions, claim
         return sessions.password_fits(session, password) and sessions.fence(session, monotonic())
 
@@ -97,8 +97,8 @@ class LocalClients:
         claim: tuple[int, bytes, int, Any],
         settle: Settle | None = None,
     ) -> None:
-        """Move a local session to a new connection. `settle`, if given, delays the answer until the
-        old connection's writes have completed, because clients reuse xids."""
+        """Move a local session to a new connection; `claim` is the handshake. `settle` delays the
+        answer until the old connection's writes have completed, because clients reuse xids."""
         session, password, timeout_ms, identities = claim
         sessions, frontends = self._sessions, self._frontends
         conn = link.add(number, session, identities)

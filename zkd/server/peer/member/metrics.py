@@ -31,7 +31,7 @@ class MemberMetrics:
     """Records a member's metrics of elections and replication, across all of its roles."""
 
     def __init__(self, metrics: Metrics, marks: Mapping[str, Marks]) -> None:
-        """Register the metrics. `marks` records when transactions are prepared and committed."""
+        """Register the metrics. `marks` gets the times of proposals and commits, by stage."""
         self._metrics = metrics
         self._marks = marks
         self._looking = metrics.counter("looking_count")
@@ -114,7 +114,7 @@ class MemberMetrics:
 
     @property
     def proposal_sizes(self) -> tuple[int, int, int]:
-        """The last, smallest and largest proposal of this leader in bytes; -1 before the first."""
+        """The sizes in bytes of the last, smallest and largest proposal; -1 if none was made."""
         return self._sizes.dump() if self._sizes is not None else (-1, -1, -1)
 
     def _count_leaderless(self, now: float) -> None:
@@ -123,7 +123,7 @@ class MemberMetrics:
             self._counted_upto = now
 
     def left_by_voters(self, times: int) -> None:
-        """Record how often the Zab core has quit leading because a voter chose another server."""
+        """Record how often in all this server has quit leading because a voter left it."""
         if times > self._left:
             counter = self._metrics.counter("quit_leading_due_to_disloyal_voter")
             counter.value += times - self._left
@@ -138,7 +138,6 @@ class MemberMetrics:
     # -- transactions --------------------------------------------------------------------------
 
     def proposed(self, batch: Sequence[tuple[Any, ...]]) -> None:
-        """Count a batch that this leader has proposed."""
         count = len(batch)
         self._proposals.value += count
         if self._sizes is not None:
@@ -202,7 +201,6 @@ class MemberMetrics:
         self._metrics.summary("socket_closing_time").add(int(took_s * 1000))
 
     def revalidation_received(self) -> None:
-        """Count a learner's request to revalidate a session."""
         self._revalidated.value += 1
 
     def revalidation_sent(self) -> None:
@@ -211,21 +209,20 @@ class MemberMetrics:
 
 
 SAMPLES_MAX: Final = 25
-"""The maximum number of batches whose latency is sampled between two checks of the learners."""
+"""The maximum number of batches that are timed between two calls of `sample_queues`."""
 
 
 class Latencies:
     """Sampled latencies of transactions between servers, under Apache ZooKeeper's metric names.
 
-        at a learner   prepared at the leader -> proposal here -> durable here -> committed here
-        at a leader    proposed -> acknowledged by each follower
-
-    The time of preparation comes from the leader's clock, so the figures show changes better than
-    absolute values. Source: `Follower.java`, `Leader.java`, `Request.logLatency`."""
+    A leader times each follower's ACK of a proposal. A learner times a transaction's arrival, fsync
+    and commit from the leader's timestamp, so its figures include any clock skew. Source:
+    `Follower.java`, `Leader.java`, `Request.logLatency`.
+    """
 
     def __init__(self, metrics: Metrics) -> None:
         self.left = SAMPLES_MAX
-        """The number of batches that may still be sampled in this period. Callers check it."""
+        """How many more batches may be timed until `sample_queues`. Callers must stop at 0."""
         self.proposed_at: tuple[int, float] | None = None
         """The zxid and the time of the proposal whose ACKs are being timed."""
         self._acked: set[int] = set()
@@ -249,7 +246,7 @@ class Latencies:
         self._since.clear()
 
     def proposed(self, zxid: int, body: bytes) -> None:
-        """Begin to time a transaction that this leader has proposed."""
+        """Begin to time the fsync and the ACKs of a transaction that this leader has proposed."""
         self.left -= 1
         self._undurable.append((zxid, time_of(body)))
         now = monotonic()
@@ -278,7 +275,7 @@ class Latencies:
             _add(self._committed, waiting.popleft()[1])
 
     def acknowledged(self, sid: int, packets: Sequence[Packet], followers: int) -> None:
-        """Record a follower's ACK latency if the packets acknowledge the proposal `proposed_at`."""
+        """Record follower `sid`'s ACK latency if `packets` acknowledge the timed proposal."""
         assert self.proposed_at is not None
         zxid, at = self.proposed_at
         if sid in self._acked or not any(p[0] == Kind.ACK and p[1] >= zxid for p in packets):
@@ -301,7 +298,7 @@ class Latencies:
 
 
 def _add(summary: Summary, since_ms: int) -> None:
-    """Add the time since the leader's timestamp `since_ms`, unless clock skew makes it negative."""
+    """Add to `summary` the ms since Unix time `since_ms`, unless clock skew makes them negative."""
     ms = int(time.time() * 1000) - since_ms
     if ms >= 0:
         summary.add(ms)

@@ -136,7 +136,7 @@ class Network:
         self._check = None if check_ms is None else ReachabilityCheck(loop, check_ms, self._all)
 
     def executors(self) -> dict[type, Callable[[Any], None]]:
-        """Return the handler of each type of the Zab core's output for other servers."""
+        """Return the handlers of the Zab core's outputs that use the network, by output type."""
         election, links, transfers = self.election, self.links, self.transfers
         return {
             o.Notify: election.notify,

@@ -14,9 +14,9 @@ FULL_BATCH: Final = 128
 NEAR_S: Final = 0.0002
 """Followers count as near if a commit follows the leader's own fsync within this time."""
 FAR: Final = 16
-"""Followers count as far away at this distance score. A late commit adds 1, up to 2 * FAR."""
+"""Followers count as far away from this score up. A commit later than NEAR_S adds 1 to it."""
 NEAR_WEIGHT: Final = 4
-"""The amount by which a prompt commit lowers the score that estimates the followers' distance."""
+"""The amount by which a commit within NEAR_S lowers the score that is compared with FAR."""
 
 
 class Pacing:
@@ -30,13 +30,12 @@ class Pacing:
         self._score = FAR
 
     def proposed(self, zxid: int) -> None:
-        """Record that a batch ending with `zxid` was proposed."""
         self._proposed = zxid
         if not self._timed:
             self._timed, self._durable_at = zxid, None
 
     def progress(self, durable: int, committed: int, now_s: float) -> None:
-        """Estimate the followers' distance from how long a commit trails the leader's fsync."""
+        """Judge whether followers are near or far, by the delay from local fsync to commit."""
         if not self._timed:
             return
         if committed >= self._timed:

@@ -39,9 +39,8 @@ if TYPE_CHECKING:
     from zkd.zab import outputs as o
 
 BIND_AGAIN_S: Final = 0.5
-"""The pause between attempts to bind a port."""
 LEADS_WITHIN_S: Final = 0.5
-"""How long a learner's connection waits for this server to lead: the learner may know it first."""
+"""How long a learner that has finished its election early may wait for this server to lead."""
 
 
 class LearnerPorts:
@@ -89,12 +88,12 @@ class LearnerPorts:
             self.relay.open(self._last_change)
 
     def open_for_handover(self, output: o.OpenQuorumPort) -> None:
-        """Open the quorum port for a limited time, so that a leader handover can probe it."""
+        """Open the quorum port for a time, so that others can test it before this server leads."""
         self.relay.open(self._last_change, monotonic() + output.for_ms / 1000)
 
     def tick(self, now: float) -> None:
-        """Close a quorum port that was opened for a leader handover, once its time is over and this
-        server serves as a learner. `zkd ensemble add` treats an open quorum port as a mistake."""
+        """Close a quorum port that was opened for a leader handover, if its time is over and this
+        server is a serving learner. Left open, the port would make `zkd ensemble add` complain."""
         core, relay = self._driver.core, self.relay
         if relay.is_expired(now) and core is not None and core.serving and core.next_zxid is None:
             self._last_change = self._tasks.spawn(relay.free(self._last_change))
@@ -145,8 +144,8 @@ class LearnerPorts:
 
 
 class RelayPort:
-    """A quorum port that stays open between roles. It exchanges status with the other members of
-    the region at any time, and admits a learner's connection if the current role accepts it."""
+    """A quorum port that stays open between roles, so that the members of a region can ask for each
+    other's status at any time. A learner is admitted only if the current role can feed it."""
 
     def __init__(
         self,
@@ -172,7 +171,7 @@ class RelayPort:
         """Set after the first attempt to bind the port, whether that succeeded or failed."""
         self._listener = LearnerListener(loop, link_settings, self, addresses, self._asked)
         self._waiting: dict[Link, list[Packet]] = {}
-        """The connections that no role has accepted yet, with their packets."""
+        """The incoming connections not admitted yet, each with the packets received so far."""
         self._askers: dict[int, Link] = {}
         self._tags = itertools.count(1)
         self._questions: set[asyncio.Task[None]] = set()
@@ -182,7 +181,7 @@ class RelayPort:
     # -- the port ------------------------------------------------------------------------------
 
     def open(self, before: asyncio.Task[None] | None, until: float = math.inf) -> None:
-        """Listen until at least the monotonic time `until`, once the task `before` has ended."""
+        """Listen until monotonic time `until` or later. `before` is a task to wait for first."""
         self._until = max(self._until, until)
         if not self.opened:
             self.opened = True
@@ -193,7 +192,7 @@ class RelayPort:
         return self.opened and now > self._until
 
     def free(self, before: asyncio.Task[None] | None) -> Coroutine[Any, Any, None]:
-        """Stop listening. Return a coroutine that waits for `before` and closes the port."""
+        """Stop listening. Return a coroutine that closes the port after the task `before`."""
         assert self._opening is not None
         self.opened = False
         self._opening.cancel()
@@ -293,8 +292,8 @@ class RelayPort:
         task.add_done_callback(self._questions.discard)
 
     async def _ask(self, sid: int, own: Status) -> None:
-        """Ask another member of the region for its status, and pass the result to the Zab core.
-        This server's port opens first, so if two servers ask each other, one gets an answer."""
+        """Send status `own` to region member `sid`, and pass its reply to the Zab core. This server
+        opens its own port first, so that of two servers asking each other, one succeeds."""
         if self.opened:
             await self._tried.wait()
         within_s = self._config.sync_limit * self._config.tick_time / 1000

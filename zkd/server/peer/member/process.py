@@ -55,7 +55,7 @@ class MemberProcess:
         self.over = asyncio.Event()
         self.failure: BaseException | None = None
         self._asked_ms = 0
-        """The time at which a front-end sent the latest requests."""
+        """When a front-end sent the last REQUESTS message that this process has handled."""
         self._tick_at = self._next_grant = self._next_expiry = 0.0
         self.configurations = configurations = Configurations(config, logs.get("peer"))
         config.take({"membership": configurations.committed})
@@ -283,7 +283,6 @@ class MemberProcess:
     # -- the timer -----------------------------------------------------------------------------
 
     def _tick(self) -> None:
-        """Do the periodic work of all parts."""
         now, service = monotonic(), self.service
         self.sessions.stalled(now - self._tick_at)
         self.metrics.stalls.late(now - self._tick_at)
@@ -315,14 +314,14 @@ class MemberProcess:
 
 
 PAUSE_S: Final = 0.001
-"""The pause, left for requests, between two slices of freeing changes and expiring sessions."""
+"""The pause between two slices of `Upkeep`'s work, during which requests are handled."""
 
 
 class Upkeep:
-    """Frees changes that the tree file has, and closes expired sessions, between requests.
+    """Closes expired sessions, and frees in-memory changes that have reached the tree file.
 
-    Both may come by the thousand, and front-ends delay writes while the changes take too much
-    memory. The work therefore continues in short slices even if no message arrives.
+    There can be thousands of either, and front-ends delay writes while the changes take too much
+    memory. The work is therefore done in short slices on a timer, even if no message arrives.
     """
 
     def __init__(
@@ -334,7 +333,7 @@ class Upkeep:
         self._scheduled = False
 
     def schedule(self) -> None:
-        """Schedule the next slice of cleanup if changes or expired sessions are left."""
+        """Schedule a slice of work if there are changes to free or expired sessions to close."""
         if not self._scheduled and (self._has_backlog() or self._expiring() is not None):
             self._scheduled = True
             self._loop.call_later(PAUSE_S, self._step)

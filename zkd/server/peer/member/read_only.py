@@ -1,10 +1,9 @@
 """The role of a member that finds no leader and serves reads (`readonlymode.enabled`).
 
 Only clients that allow read-only mode are served, and the front-end refuses their writes. A new
-client gets a local session, even without `localSessionsEnabled` (Apache ZooKeeper then answers
-NOTREADONLY, which clients treat as a broken connection). A global session cannot be validated, so
-its client is disconnected, and may find another server or return without the session.
-Source: `ReadOnlyZooKeeperServer.java`, `ReadOnlyRequestProcessor.java` of Apache ZooKeeper.
+client gets a local session even without `localSessionsEnabled`, whereas Apache ZooKeeper would
+answer NOTREADONLY. A client with a global session is disconnected, because only a leader can
+validate that session. Source: `ReadOnlyZooKeeperServer.java`, `ReadOnlyRequestProcessor.java`.
 """
 
 from __future__ import annotations
@@ -83,7 +82,8 @@ class ReadOnlyRole(PeerRole):
                 link.answers.append((number, xid, seen, DENIED, Err.NOT_READONLY))
 
     def _reattach(self, link: FrontEndLink, number: int, payload: Any) -> None:
-        """Reattach a local session, disconnect a global session's client, or refuse the session."""
+        """Handle a reconnect. A local session is accepted, and an unknown one refused. The client
+        of a global session is only disconnected, so that it can try another server."""
         session, tree = payload[0], self.validator.tree
         assert tree is not None
         if session in self._sessions.local:

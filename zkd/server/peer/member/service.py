@@ -1,8 +1,7 @@
 """A member's service to its clients: the current role, and the messages to the front-ends.
 
-    begun       there is a role, the tree is loaded, and every front-end has been sent BEGIN
-    announced   the last zxid sent to front-ends as COMMITTED; storage gets it a little later
-    held        the logged transactions above `announced`, with their effects
+`ClientService.begun` is true once the front-ends have been sent BEGIN for the current role.
+`announced` is the last zxid sent to them as COMMITTED, and `held` has the later transactions.
 
 A front-end gets transactions together with their COMMITTED, because it cannot use them earlier and
 each message costs a wake-up. No commit is sent between two roles, so front-ends that have kept
@@ -52,13 +51,13 @@ if TYPE_CHECKING:
 STORAGE_AFTER_S: Final = 0.01
 """The longest time by which storage learns of a commit later than the front-ends."""
 BEGIN_BYTES: Final = 64 << 20
-"""The maximum size of the committed transactions sent to front-ends when a role begins."""
+"""The most bytes of transactions in a BEGIN; beyond that, front-ends read commits from disk."""
 TIMER_S: Final = 0.001
 """The resolution of the loop's timers."""
 
 
 class _Queued:
-    """A batch that front-ends get when its first transaction is committed."""
+    """A batch of transactions that is kept from the front-ends until its first is committed."""
 
     def __init__(self, first: int, last: int, frame: bytes) -> None:
         self.first = first
@@ -97,7 +96,7 @@ class ClientService:
         self._taken_at = 0.0
         """When the current role began."""
         self.configuration: ConfiguredMessage | None = None
-        """The content of /zookeeper/config, if it was activated without a transaction."""
+        """The content of /zookeeper/config, for a configuration that no transaction carries."""
         self.announced = 0
         self.committed = 0
         """The last zxid that the Zab core has committed; front-ends may not know it yet."""
@@ -107,7 +106,7 @@ class ClientService:
         self._pacing = Pacing()
         self._queue: list[_Queued] = []
         self._queued_after = 0
-        """The last zxid that was sent to the front-ends; later batches wait in `_queue`."""
+        """The zxid of the last transaction sent to the front-ends; later ones are in `_queue`."""
         self._storage_knows = 0
         """The last zxid that was reported to storage as committed."""
         self._storage_due = 0.0
@@ -117,17 +116,17 @@ class ClientService:
     # -- beginning and end ---------------------------------------------------------------------
 
     def start_at(self, committed: int) -> None:
-        """Reset the commit positions to `committed`, for a new incarnation of storage."""
+        """Treat `committed` as the last commit, known to storage and to the front-ends."""
         self.announced = self.committed = self._storage_knows = committed
 
     def snapshot_installed(self, zxid: int, end: int) -> None:
-        """Reset the commit positions after a snapshot at `zxid`, with a log that ends at `end`."""
+        """Reset the last committed zxid after a snapshot at `zxid`. The log ends at `end`."""
         self.announced = self._storage_knows = zxid
         # The ensemble may have continued from less than was committed here.
         self.committed = max(zxid, min(self.committed, end))
 
     def configure(self, text: bytes, version: int, time_ms: int) -> None:
-        """Set the content of /zookeeper/config, which front-ends get when the next role begins."""
+        """Set the content of /zookeeper/config. Front-ends get it with their next BEGIN."""
         self.configuration = ConfiguredMessage(text, version, time_ms)
 
     def take(self, role: PeerRole, serving: Serving | None = None) -> None:
@@ -180,7 +179,7 @@ class ClientService:
 
     @property
     def awaited(self) -> bool:
-        """Whether front-ends may still be keeping client connections open for the next role."""
+        """Whether front-ends may still be holding client connections until a new role begins."""
         return monotonic() < self._awaited_until
 
     def dismiss(self) -> None:
@@ -246,7 +245,7 @@ class ClientService:
             self.grant()
 
     def _until(self) -> float:
-        """Return a new grant's deadline: from the Zab core's lease, unless in read-only mode."""
+        """Return the monotonic time at which a grant that is sent now expires."""
         if self.role is not None and self.role.read_only:
             return monotonic() + self._frontends.grace_s
         core = self._driver.core
@@ -271,7 +270,6 @@ class ClientService:
         return self._validator.zxid if self.leads else self.announced
 
     def resume(self) -> None:
-        """Let the role do the work that it deferred while the Zab core's outputs were executed."""
         if self.role is not None:
             self.role.resume()
 
@@ -289,14 +287,12 @@ class ClientService:
             self.role.touched(output)
 
     def answered_by(self, applied: Applied) -> tuple[int, int, int, Any]:
-        """Return the launch, connection and xid of the local request that a leader's transaction
-        answers (NOBODY if it answers none), and the results for the client."""
         if self.role is None:
             return (*NOBODY, applied.results)
         return self.role.answered_by(applied)
 
     def submit_paced(self) -> None:
-        """Send the waiting answers, and propose the batch. A small batch may wait to grow."""
+        """Like `submit`, but hold a small batch back while `Pacing` says that it should grow."""
         if self._waits():
             self._send_answers()
         else:
@@ -359,7 +355,7 @@ class ClientService:
             self.submit()
 
     def announce(self) -> None:
-        """Send the front-ends the waiting answers, and then the new commits."""
+        """Send the front-ends the queued answers that need no transaction, then new commits."""
         if self.role is None or self._validator.tree is None:
             return
         self.role.before_commit(self.committed)
@@ -391,7 +387,7 @@ class ClientService:
             failpoints.hit("peer.between-frontends")
 
     def _announce_to_storage(self) -> None:
-        """Send storage a delayed COMMITTED, unless one has meanwhile gone with a batch."""
+        """Send storage COMMITTED when due, unless a batch has already carried that commit."""
         self._announcing = None
         connected = self._storage.outbox is not None and self._driver.core is not None
         if not connected or self.announced <= self._storage_knows:
@@ -404,8 +400,8 @@ class ClientService:
             self._storage.send(CommittedMessage(self._storage.incarnation, self.announced))
 
     def _send_answers(self) -> None:
-        """Send the waiting answers, each with at most the tree's last zxid. A new leader's zxid
-        belongs to no transaction yet, so a front-end would wait for it in vain."""
+        """Send the queued answers, with their zxids capped at the last transaction's. A new epoch's
+        initial zxid has no transaction, so a front-end would wait for it forever."""
         tree = self._validator.tree
         if tree is not None and self._validator.zxid > tree.zxid:
             for link in self._frontends.links.values():

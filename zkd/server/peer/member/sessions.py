@@ -45,7 +45,7 @@ class MemberSessions(SessionTable):
         self._spared: dict[int, float] = {}
         """The sessions that are recreated after expiry if their client returns, with deadlines."""
         self.unfenced: set[int] = set()
-        """Local sessions whose writes from an earlier role may still reach the present leader."""
+        """Local sessions with writes, forwarded in an earlier role, that may yet be executed."""
         self._epoch = 0
         self.reset()
 
@@ -92,7 +92,8 @@ class MemberSessions(SessionTable):
                 self.local.close(session)
 
     def begin_read_only(self) -> None:
-        """Forget all owners, and remember the existing local sessions, which outlive this mode."""
+        """Enter read-only mode: forget the sessions' owners, and note which local sessions exist.
+        Only those sessions are kept when read-only mode ends."""
         self.reset()
         self._before_read_only = set(self.local.tracker)
 
@@ -113,15 +114,15 @@ class MemberSessions(SessionTable):
         return 0
 
     def create_at(self, session: int, timeout_ms: int, learner: int, now_s: float) -> None:
-        """Track a new session that this learner owns."""
+        """On the leader, track a new session whose client is connected to `learner`."""
         self.owners[session] = LearnerOwner(learner)
         self.tracker.create(session, timeout_ms, int(now_s * 1000))
 
     def revalidate(
         self, session: int, timeout_ms: int, learner: int, now_s: float
     ) -> tuple[bool, Conn | None]:
-        """Make a learner the owner of a session. Return whether the session is valid, and its
-        previous connection to this server, which the caller must close."""
+        """Make a learner the owner of a session. Return whether the session exists, and the
+        client's old connection to this server, if any, which the caller must close."""
         if session not in self.owners or session in self.local:
             return False, None
         old = self.owners[session]
@@ -156,7 +157,7 @@ class MemberSessions(SessionTable):
                 table[session] = timeouts[session]
 
     def own(self, session: int, timeout_ms: int, conn: Conn) -> None:
-        """Make `conn` the owner of a session, which the next report to the leader will touch."""
+        """On a learner, make `conn` the session's owner, and mark the session as active."""
         self._spared.pop(session, None)
         self.owners[session] = conn
         self.timeouts[session] = self.table[session] = timeout_ms
@@ -176,7 +177,7 @@ class MemberSessions(SessionTable):
             self.gone(conn)
 
     def ended(self, session: int) -> None:
-        """Forget a session on a learner: its closeSession is in the log, or its client has gone."""
+        """On a learner, forget a session because it was closed or its client disconnected."""
         self.owners.pop(session, None)
         self.timeouts.pop(session, None)
 
@@ -192,7 +193,7 @@ class MemberSessions(SessionTable):
     # -- sessions that are created again -------------------------------------------------------
 
     def spare(self, session: int, until_s: float, now_s: float) -> None:
-        """Let an expired session without ephemerals be recreated by a reconnect until `until_s`."""
+        """Allow a reconnect until `until_s` to recreate this session if it has expired."""
         spared = self._spared
         spared.pop(session, None)
         spared[session] = until_s
@@ -204,15 +205,15 @@ class MemberSessions(SessionTable):
         return now_s < self._spared.get(session, 0.0)
 
     def serves(self, epoch: int) -> None:
-        """Note the epoch of a new role. A leader executes no request of an earlier epoch, so a new
-        epoch clears the set of local sessions whose old writes may still be in flight."""
+        """Note the epoch in which this server now serves. A new epoch clears `unfenced`, because a
+        leader executes no request that was forwarded in an earlier epoch."""
         if epoch != self._epoch:
             self._epoch = epoch
             self.unfenced.clear()
 
     def fence(self, session: int, now_s: float) -> bool:
-        """Make a local session global if its writes from an earlier role may still reach the
-        leader, whose owner check then refuses them. Return whether the session was upgraded."""
+        """Make a local session global if it has writes in flight from an earlier role, so that the
+        leader checks the session's owner and refuses them. Return whether it became global."""
         if session not in self.unfenced or session not in self.local:
             return False
         self.unfenced.remove(session)
@@ -242,7 +243,7 @@ class MemberSessions(SessionTable):
     # -- seen from outside ---------------------------------------------------------------------
 
     def by_kind(self, known: Mapping[int, int], now_s: float, wall_s: float) -> dict[str, Any]:
-        """Return the local sessions, and on a learner the global sessions `known`, for `dump`."""
+        """Return the local and global sessions for `dump`. A learner lists `known` as global."""
         answer: dict[str, Any] = {}
         if self.config.local_sessions_enabled:
             answer["local_sessions"] = shown(self.local.tracker, now_s, wall_s)

@@ -31,10 +31,10 @@ if TYPE_CHECKING:
 
 QUORUM_QUEUE_BYTES_MAX = 256 << 20
 BRIEF_FINALIZE_MS: Final = 20
-"""How long an election waits for the vote of a former leader that is still running."""
+"""How long an election waits for a better vote when the remaining voters already agree."""
 DIFF_BYTES: Final = 16 << 20
-"""The size up to which a DIFF is preferred to a snapshot. A learner applies that much in about
-`election.wait`, and so keeps its client connections."""
+"""The size up to which a DIFF is preferred to a snapshot. A learner can apply such a DIFF within
+about `election.wait`, the time for which it keeps client connections during an election."""
 CONNECT_S_MAX: Final = 130.0
 """The connect timeout if cnxTimeout=0. Linux gives up an unanswered connection after this time."""
 
@@ -76,7 +76,7 @@ def core_settings(config: Config) -> ZabSettings:
 
 
 def warn_of_slow_sync(took_ms: int, config: Config) -> None:
-    """Warn if a synchronization took over half of initLimit, since a larger one may time out."""
+    """Warn if a synchronization took over half of initLimit: with more data it may time out."""
     enough = math.ceil(2 * took_ms / config.tick_time)
     if enough > config.init_limit:
         logs.get("peer").warning(
@@ -99,8 +99,8 @@ def stored_state(
     doubts: int | None = None,
     identity: EnsembleIdentity | None = None,
 ) -> StoredState:
-    """Return the persistent state from which a new Zab core starts. Imported data may lack epochs,
-    which then come from the last zxid (`QuorumPeer.loadDataBase`)."""
+    """Return the `StoredState` for a new Zab core. The epochs `accepted` and `current` are raised
+    to at least the last zxid's, because imported data may lack them (`QuorumPeer.loadDataBase`)."""
     assert config.my_id is not None
     logged = max(durable, committed)
     current = max(current, epoch_of(logged))
@@ -129,7 +129,7 @@ def reachability_ms(config: Config) -> int | None:
 
 
 def _options(config: Config, ticks: int) -> SocketOptions:
-    """Return socket options that end a connection after `ticks` tickTimes of unaccepted data."""
+    """Return socket options that end a connection whose data is stuck for `ticks` * tickTime."""
     check_ms = reachability_ms(config)
     return SocketOptions(
         nodelay=config.leader_nodelay and config.follower_nodelay,
@@ -193,8 +193,8 @@ def election_settings(config: Config, secured: Security) -> ElectionPortSettings
 
 
 def link_settings(config: Config, secured: Security) -> LinkSettings:
-    """Return the settings of quorum connections. The timeouts cover initLimit, because a learner
-    reads nothing while it stores a snapshot. The Zab core applies syncLimit after UPTODATE."""
+    """Return the settings of quorum connections. Socket timeouts are at least initLimit, because a
+    learner reads nothing while it stores a snapshot. The Zab core enforces syncLimit itself."""
     ticks = max(config.init_limit, config.sync_limit)
     return LinkSettings(
         limit=config.jute_maxbuffer + config.jute_maxbuffer_extrasize,

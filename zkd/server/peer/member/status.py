@@ -1,7 +1,7 @@
 """A member's answers to operators: statistics, gauges, and systemd's status line.
 
 The terms are Apache ZooKeeper's (`QuorumPeer.getDetailedPeerState`,
-`LeaderZooKeeperServer.registerMetrics`). A leader's gauge is None elsewhere, and is not shown.
+`LeaderZooKeeperServer.registerMetrics`). Leader-only gauges are None, and hidden, in other roles.
 """
 
 from __future__ import annotations
@@ -41,8 +41,8 @@ if TYPE_CHECKING:
 READ_ONLY: Final = "read-only"
 
 REFUSED_S: Final = 10.0
-"""How long into an election the status still shows that the last leader's epoch was too low. The
-election usually finds the same leader within that time."""
+"""For how long an election keeps showing an epoch conflict with the last leader in the status. The
+election usually finds the same leader again within that time."""
 _MODES: Final = {
     ServerState.LEADING: "leader",
     ServerState.FOLLOWING: "follower",
@@ -93,7 +93,7 @@ def statistics(core: QuorumPeer, *, read_only: bool = False) -> dict[str, Any]:
 
 
 def behind_ms(core: QuorumPeer | None) -> int:
-    """Return how long this learner is known to have lacked data that its leader has sent."""
+    """Return for how many ms this learner has been waiting for data that the leader has sent."""
     role = core.role if core is not None else None
     return role.reports.behind_ms() if isinstance(role, Learner) and role.reports else 0
 
@@ -145,7 +145,6 @@ class Followers:
         self._core = core
 
     def links(self) -> list[LearnerHandler]:
-        """Return the handlers of all connected learners."""
         role = self._core.role
         if isinstance(role, Leader):
             return list(role.handlers.values())
@@ -192,7 +191,7 @@ class Followers:
 
 
 def _leader_timeout_s(core: QuorumPeer | None) -> float | None:
-    """Return the silence after which a serving learner suspects its leader; otherwise None."""
+    """Return how long the leader may be silent; None unless this server is a serving learner."""
     if core is None or not core.serving or not isinstance(core.role, Learner):
         return None
     heartbeats = core.role.heartbeats
@@ -312,7 +311,7 @@ class MemberStatus:
         return answer
 
     def _hindrance(self) -> str:
-        """Return why this server does not serve; empty if no special reason is known."""
+        """Return what keeps this server from serving, such as a full disk; "" if nothing known."""
         lifecycle, core = self._lifecycle, self._driver.core
         if lifecycle.disk_full:
             return DISK_FULL

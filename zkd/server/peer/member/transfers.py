@@ -55,7 +55,7 @@ class SyncTransfers:
         self._metrics = metrics
         self._send_failed = send_failed
         self._received: int | None = None
-        """The generation of the tree file that was received as a snapshot and is not installed."""
+        """The generation number of a received snapshot that is not installed yet, or None."""
 
     # -- sending -------------------------------------------------------------------------------
 
@@ -89,7 +89,7 @@ class SyncTransfers:
             self._holds.release(link)
 
     def _track(self, link: Link, conn: int, after: int) -> None:
-        """Protect the log above `after` from purging until it is sent; then report AllSent."""
+        """Keep the log above zxid `after` until the transfer on `link` is sent; feed AllSent."""
         progress = TransferProgress(link)
         self._holds.hold(progress, after)
 
@@ -146,7 +146,8 @@ class SyncTransfers:
         self._remote.installing()
 
     def role_over(self) -> None:
-        """Delete an uninstalled snapshot, unless it is resumable and the Zab core continues."""
+        """Delete a received snapshot that is not installed. A partial download that can be resumed
+        is kept, unless the Zab core has ended."""
         self._remove_received()
         if self._driver.core is None:  # storage opens again, and removes unfinished trees
             self._remote.clear()
