@@ -52,8 +52,8 @@ def quiet_collector() -> None:
 
 
 def collect_cycles() -> None:
-    """Free the cycles among the objects created since the last call. Survivors are never examined
-    again, so an object that may outlast a call must break its own cycles when it ends."""
+    """Run the garbage collector on the objects created since the last call. Survivors are never
+    examined again, so a long-lived object must break its own reference cycles when it is closed."""
     gc.collect()
     gc.freeze()
 
@@ -103,7 +103,7 @@ class Child:
     stopping: bool = False
     """Whether the supervisor has ordered a stop. The main loop must then end."""
     served: bool = False
-    """Whether the server was already serving before this process started, so its data exists."""
+    """Whether this process was restarted after the server had begun serving."""
     hung_plugins: tuple[str, ...] = ()
     """The plugins to skip, because earlier launches of this process hung while loading them."""
     deaths: int = 0
@@ -111,7 +111,7 @@ class Child:
     reload_refused: bool = False
     """Whether the supervisor has refused the configuration at the last SIGHUP."""
     progress: str = ""
-    """The text that reports the progress of a long start of storage; empty when that is over."""
+    """Storage's progress message while it is slow to start; otherwise empty."""
     trim_interval_s: float = TRIM_INTERVAL_S
     """The seconds between returns of free heap pages to the system."""
     _last_alive: float = 0.0
@@ -157,8 +157,8 @@ class Child:
         self.say(ready=True, **more)
 
     def alive(self, now: float | None = None, about: Callable[[], str] | None = None) -> None:
-        """Send the supervisor a heartbeat and do periodic upkeep, at most once a second. The main
-        loop must call this often. `about` returns a text for systemd's status line."""
+        """Send the supervisor a heartbeat, and check sockets and heap, at most once a second. The
+        main loop must call this often. `about` returns a text for systemd's status line."""
         now = time.monotonic() if now is None else now
         if now - self._last_alive >= ALIVE_INTERVAL_S:
             self._last_alive = now
@@ -219,7 +219,7 @@ class Child:
                 self._reload(message["reload"])
 
     def _reload(self, changed: str) -> None:
-        """Apply the changed values of a reload that the supervisor has accepted."""
+        """Apply reloaded settings from the supervisor. `changed` has them pickled, in base64."""
         self.config.take(pickle.loads(base64.b64decode(changed)))
         with contextlib.suppress(OperatorError):  # the supervisor has said why
             logs.setup(self.config.log_config, self.name, server=self.config.name)

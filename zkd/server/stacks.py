@@ -32,7 +32,7 @@ SS_DISABLE: Final = 2
 CHILD_MAIN: Final = "_child"
 
 COMPILED: Final = "compiled functions"
-"""The text for a stack that has only compiled functions."""
+"""The placeholder for a stack without Python frames, as when all of it is compiled by mypyc."""
 
 Call = tuple[str, int | str, str]
 """One frame of a stack trace: (file, line, function)."""
@@ -41,7 +41,7 @@ _FRAME: Final = re.compile(r'File "(.*)", line (\d+) in (.*)')
 
 
 def of_threads(interrupted: FrameType | None) -> dict[str, str]:
-    """Return each thread's stack by thread name. `interrupted` replaces the main thread's frame."""
+    """Return all stacks by thread name. In a signal handler, pass its frame as `interrupted`."""
     names = {thread.ident: thread.name for thread in threading.enumerate()}
     main = threading.main_thread().ident
     by_thread = {}
@@ -84,7 +84,7 @@ class SilentStacks:
         _disable_alternate_stack()
 
     def of(self, pid: int) -> str:
-        """Signal a child and return its main thread's stack, or its state if it writes none."""
+        """Return the main thread's stack of child `pid`, or its process state if it sends none."""
         os.ftruncate(self._file, 0)
         os.lseek(self._file, 0, os.SEEK_SET)
         os.kill(pid, SILENT)

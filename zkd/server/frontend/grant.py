@@ -1,10 +1,10 @@
-"""The two conditions for answering a client: the peer's grant, and one order for all clients.
+"""The two conditions for answering a client: a valid grant, and being as current as the board.
 
 The peer renews a grant long before its deadline. A front-end without a grant closes its
 connections, because the server may have lost its quorum, or the peer may hang.
 
 Before it serves a request, a front-end applies transactions up to the highest zxid on the board. So
-all clients of a server see one order, and no write waits for another front-end.
+no client reads an older state than another client of the same server has already seen.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ class Grant:
         self.deadline = 0.0
         """The time until which this front-end may answer clients."""
         self.fresh = 0.0
-        """On an observer, the last time at which the server had every committed transaction."""
+        """The last time at which this server, if an observer, was up to date with the leader."""
         self.replies_due = float("inf")
-        """The earliest time at which a reply may have to wait for the leader to renew a lease."""
+        """The time after which a reply is sent only after checking its session's lease."""
         self.leases_due = float("inf")
         """The earliest time at which a connection's lease on its session may end."""
         self.writes: int = REFUSE

@@ -13,7 +13,7 @@ from zkd.server.frontend.grant import AppliedZxid
 
 
 class OtherFrontEnds:
-    """Waits for the zxids that other front-ends have shown, and sends them counts for limits."""
+    """Keeps this front-end as current as the others, and sends them its use of shared limits."""
 
     def __init__(
         self,
@@ -23,7 +23,7 @@ class OtherFrontEnds:
         admission: Admission,
         take_messages: Callable[[], None],
     ) -> None:
-        """Start unconnected. `take_messages` handles waiting bus messages, if that is safe."""
+        """`frontends` includes this one. `take_messages` handles the waiting bus messages."""
         self._exist = frontends > 1
         self._bus = bus
         self._applied = applied

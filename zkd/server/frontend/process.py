@@ -52,13 +52,13 @@ from zkd.telemetry.status.environment import look_up_names
 
 monotonic: Final = time.monotonic
 MESSAGES_AT_ONCE: Final = 64
-"""The maximum number of bus messages that are handled before clients are served."""
+"""The maximum number of bus messages handled in a row, so that clients are not kept waiting."""
 GRANT_WAIT_S: Final = 0.5
-"""The maximum wait for a new grant after the last has expired. No client is answered meanwhile."""
+"""The maximum wait for the peer to renew an expired grant. No client is answered meanwhile."""
 COLLECT_EVERY_S: Final = 60.0
-"""The interval between garbage collections. Connections and tasks may leave reference cycles."""
+"""The interval between runs of Python's garbage collector, which is otherwise disabled."""
 TIMER_S: Final = 0.001
-"""The seconds by which a timer is late even on an idle event loop. They count as no stall."""
+"""The normal lateness of a timer on an idle event loop. Stall measurements subtract it."""
 
 
 class FrontEndProcess:
@@ -140,7 +140,7 @@ class FrontEndProcess:
         )
 
     def _build_limits(self) -> None:
-        """Build the limits on connections, memory and tenants, which all front-ends share."""
+        """Build the limits on connections, memory and tenants, and links to other front-ends."""
         config, log = self.config, self.log
         self.admission = Admission(config, self.loop, self.clients, Reserve(log))
         self.memory = MemoryGuard(config, log, self.replica, self.admission, ControlGroup().memory)
@@ -300,8 +300,8 @@ class FrontEndProcess:
             self.commits.apply_ready()
 
     def _take_messages_early(self) -> None:
-        """Handle bus messages in the middle of a client's request. Do nothing while a message or
-        transaction is being handled, or while connections wait to be resumed in a new role."""
+        """Handle waiting bus messages during a client's request. Do nothing inside the handling of
+        a message or transaction, or while connections kept from the last role await the next."""
         if not (self._is_handling or self.from_peer.applying or self.resumption.kept):
             self.take_messages()
 
@@ -354,7 +354,7 @@ class FrontEndProcess:
         self._limit_grant_by_staleness()
 
     def _on_begun(self, applied_before: int) -> None:
-        """Start serving after the replica has caught up from `applied_before` to a peer's BEGIN."""
+        """Start serving after BEGIN. `applied_before` is the last zxid applied before BEGIN."""
         if self.replica.applied != applied_before:
             self.resumption.jumped(back=self.replica.applied < applied_before)
         # The snapshot of another server is a state of the tree only with the rows behind it.
@@ -380,7 +380,7 @@ class FrontEndProcess:
                 self.grant.serving = not self.grant.lapsed()
 
     def _limit_grant_by_staleness(self) -> None:
-        """Shorten an observer's grant to the time at which its data reach observer.maxStaleness."""
+        """Make an observer's grant end when its data become older than observer.maxStaleness."""
         self.grant.deadline = min(self.grant.deadline, self.resumption.stale_at())
 
     def _on_role_over(self, *, keep: bool) -> None:
@@ -390,17 +390,14 @@ class FrontEndProcess:
         self.handshakes.role_over()
 
     def _on_lost(self) -> None:
-        """Stop serving on an ensemble member, whose front-end must subscribe to the peer again."""
+        """In an ensemble, stop serving, because the peer's stream of transactions was lost."""
         if self.config.distributed:
             self._on_role_over(keep=False)
 
     def grant_lapsed(self) -> bool:
-        """Close the connections whose leases have expired, and return whether the grant has expired
-        without renewal. If it has, all connections are closed and no client may be answered.
-
-        The call waits up to GRANT_WAIT_S for the renewal, which may be in the inbox because this
-        process was paused, or about to be sent because the whole machine was.
-        """
+        """Return whether the grant has expired; if so, close all connections. Connections with
+        expired leases are closed in any case. Wait up to GRANT_WAIT_S for the peer to renew the
+        grant, because this process or the whole machine may only have been paused."""
         self.renewals.close_overdue()
         if not self.grant.lapsed():
             return False
@@ -458,7 +455,7 @@ class FrontEndProcess:
         self.loop.call_later(self._tick_s, self.tick)
 
     def _tick_role(self, now: float) -> None:
-        """Enforce the deadlines of the grant and of waits for a leader; ping waiting clients."""
+        """End an expired grant and overdue waits for a leader; keep waiting clients connected."""
         if self.grant.serving and self.grant.lapsed():
             self.grant_lapsed()
         if self.resumption.kept:
@@ -496,7 +493,7 @@ class FrontEndProcess:
 
 
 def _close_if_outdated(outbox: Outbox | None, launch: int) -> bool:
-    """Return whether `launch` is newer than the outbox's receiver, and if so close the outbox."""
+    """Return True if `outbox` is None or leads to an earlier launch; close such an outbox."""
     if launch <= (0 if outbox is None else outbox.launch):
         return False
     if outbox is not None:

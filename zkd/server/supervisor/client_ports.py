@@ -55,8 +55,8 @@ def listen_for_admin(config: Config) -> list[socket.socket]:
 
 
 def _port(config: Config, wanted: list[SocketAddress], key: str) -> list[list[socket.socket]]:
-    """Bind one client port, and return the sockets of each front-end. A trial without SO_REUSEPORT
-    comes first: otherwise a second server of the same user would silently share the port."""
+    """Bind the client port of the setting `key`; return each front-end's sockets. First check that
+    the port is free, because SO_REUSEPORT would silently share it with another server."""
     try:
         free, backlog = network.unused(wanted), listen_backlog(config)
         return [network.listen(free, backlog, shared=True) for _ in range(config.frontends)]

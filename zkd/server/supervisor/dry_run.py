@@ -1,5 +1,5 @@
-"""`zkd config check`: runs the steps of a start that can refuse a configuration, without serving.
-No step creates a file or keeps a port, so the check can run beside a running server."""
+"""`zkd config check`: runs those steps of a server's startup that can reject a configuration. No
+step creates a file or keeps a port, so the check can run beside a running server."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ UNIT_DIRECTORIES = (STATE, Path("/run/zkd"))
 
 
 def findings(config: Config, *, with_plugins: bool) -> Iterator[Finding]:
-    """Try the steps of a start. Yield an error for each that would prevent it, and a warning for
-    each that would leave a port closed. `with_plugins` is false if plugins are known to fail."""
+    """Try the steps of a server's startup. Yield an error for each problem that would stop it, and
+    a warning for lesser ones. With `with_plugins` false, skip the step that loads auth plugins."""
     if owner := _other_owner(config):
         what = f"the server's files were not checked, because only {owner} can use dataDir"
         mend = f"run the check as {owner} or as root"
@@ -73,7 +73,7 @@ def findings(config: Config, *, with_plugins: bool) -> Iterator[Finding]:
 
 
 def _other_owner(config: Config) -> str:
-    """Return the name of dataDir's non-root owner if this user cannot write there; otherwise ""."""
+    """Return the name of dataDir's owner (not root) if we cannot write there; otherwise ""."""
     with suppress(OSError):
         owner = config.data_dir.stat().st_uid
         if owner not in (0, os.geteuid()) and not os.access(config.data_dir, os.W_OK):
@@ -114,7 +114,7 @@ def _data(config: Config) -> None:
 
 
 def _ports(config: Config) -> None:
-    """Check that the ports resolve and do not collide; a running server may still hold them."""
+    """Check that the server's addresses resolve and do not overlap. They need not be free now."""
     wanted = client_ports.resolve(config)
     if config.distributed:
         wanted |= _member_ports(config)

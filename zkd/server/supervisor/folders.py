@@ -59,7 +59,7 @@ class SocketFolder:
         self._write_holder()
 
     def _write_holder(self) -> None:
-        """Record in the socket directory which server uses it, as dataDir may be replaced."""
+        """Write into the socket directory which server owns it, to outlast a loss of dataDir."""
         with contextlib.suppress(OSError):
             holder.state(self.path, self._config.data_dir)
             holder.state_whereabouts(self.path, self._config)
@@ -85,7 +85,7 @@ class SocketFolder:
         return all(map(os.path.exists, paths))
 
     def check(self, now: float) -> bool:
-        """At most once a second, recreate the directory if it is gone; return True if recreated."""
+        """Recreate the socket directory if it is gone, and return True. Checks once a second."""
         if now < self._next_check:
             return False
         self._next_check = now + CHECK_EVERY_S
@@ -107,7 +107,7 @@ class SocketFolder:
         return self._move(reason)
 
     def _move(self, reason: str) -> bool:
-        """Recreate the socket directory in the first usable location; return False if all fail."""
+        """Recreate the socket directory, elsewhere if necessary. Return whether that succeeded."""
         before = self.path
         data_dir = self._config.data_dir
         wanted = (self._config.runtime_dir, default_runtime_dir(data_dir, os.environ))
@@ -196,7 +196,7 @@ def temporary_folder(data_dir: Path) -> Iterator[None]:
 
 
 def _has_temporary_folder() -> bool:
-    """Whether `tempfile` has a directory other than the current one, which is its last resort."""
+    """Return whether `tempfile` finds a usable directory other than the working directory."""
     try:
         folder = tempfile.gettempdir()
     except FileNotFoundError:

@@ -56,7 +56,7 @@ STOP_LIMIT_S = 1.7
 """The seconds that each kind of child has to stop before it is killed. The sum for all kinds stays
 below the 10 s that the systemd unit and Docker allow."""
 STORAGE_PATIENCE = 3
-"""The multiple of the watchdog's timeout that storage gets, because it may wait for the disk."""
+"""Storage may be silent this many times longer than other children, as it may wait for the disk."""
 LONG_START_S = 2.0
 """The seconds after which storage's startup progress is sent to the other processes for display."""
 QUICK_DEATH_S = 1.0
@@ -181,7 +181,7 @@ class Supervisor:
         )
 
     def _start(self, worker: Worker) -> None:
-        """Fork one child into a new launch."""
+        """Fork a process for `worker`, with a new launch number."""
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ours.setblocking(False)
         theirs.setblocking(False)
@@ -310,8 +310,8 @@ class Supervisor:
             logs.tick_events()
 
     def _take_members(self) -> None:
-        """Read the ensemble's changed membership, and pass it to all children. They restart only if
-        they cannot apply it while running, for example to listen on other ports."""
+        """Read the ensemble's changed membership, and send it to all children. Schedule a restart
+        if this server's own entry has changed in a way that running children cannot apply."""
         self._members_changed = False
         old = self.config
         try:
@@ -433,7 +433,7 @@ class Supervisor:
                 self._announce()
 
     def _announce(self) -> None:
-        """Report to the log and to systemd that all processes are ready."""
+        """Report to the log, to systemd and to the `ready` callback that the server has started."""
         self.announced = True
         self._give_to_owner()
         first = self.workers[0]
@@ -500,7 +500,7 @@ class Supervisor:
         return refusal
 
     def _restart_due(self) -> bool:
-        """Start the children whose restart is due, and notify the rest; return whether any was."""
+        """Restart the dead children whose restart delay is over. Return whether there were any."""
         now = time.monotonic()
         due = [
             worker
@@ -586,7 +586,7 @@ class Supervisor:
     # -- stopping ------------------------------------------------------------------------------
 
     def _stop_all(self) -> int:
-        """Stop front-ends, peer, storage and admin in turn. Killing a slow one loses no data."""
+        """Stop front-ends, peer, storage and admin, in that order. Return the exit status."""
         began = time.monotonic()
         self.systemd.tell("STOPPING=1")
         self.log.info("server.stopping")
@@ -596,7 +596,7 @@ class Supervisor:
         return 0
 
     def _give_to_owner(self) -> None:
-        """Give the files that root has created in the data directories to the server's own user."""
+        """If running as root, give root's files in each data directory to the directory's owner."""
         for folder in {self.config.data_dir, self.config.data_log_dir}:
             give_to_owner(folder)
 
@@ -634,8 +634,8 @@ def _catch(
     more: Iterable[signal.Signals] = (),
     handler: Callable[[int, FrameType | None], object] = _nothing,
 ) -> None:
-    """Install `handler` for the signals that zkd does not use and for `more`; ignore SIGTTIN and
-    SIGTTOU. A handler that does nothing is better than SIG_IGN, which programs would inherit."""
+    """Install `handler` for UNUSED_SIGNALS and `more`; ignore SIGTTIN and SIGTTOU. The default
+    handler does nothing. Unlike SIG_IGN, it is not inherited by programs that zkd executes."""
     for number in (*UNUSED_SIGNALS, *more):
         signal.signal(number, handler)
     for number in _TERMINAL_SIGNALS:

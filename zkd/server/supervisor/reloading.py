@@ -1,9 +1,9 @@
 """Reloads of the configuration.
 
-The supervisor imports no plugin, so it offers the `plugin.*` keys to the children that run plugins,
-and awaits their answers without blocking. If none reports an error, zkd's own keys take effect,
-with the keys of each plugin that all children have reloaded. After an error no key does. Either
-way, all children then receive the `plugin.*` keys in force, which undoes a partial reload.
+The supervisor imports no plugin, so it sends the new `plugin.*` keys to the children that run
+plugins, and awaits their answers without blocking. If a child reports an error, nothing changes.
+Otherwise zkd's own keys take effect, as do the keys of each plugin that every child has reloaded.
+Finally all children receive the resulting `plugin.*` keys, which undoes a partial reload.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from zkd.telemetry import logs
 from zkd.telemetry.logs.format import conceal
 
 ANSWERS_WITHIN_S: Final = 25.0
-"""The seconds that children have to reload their plugins; less than `zkd reload` waits."""
+"""The seconds that children have to reload their plugins. Keep it below `zkd reload`'s timeout."""
 KEYS_BYTES_MAX: Final = 60_000
-"""The maximum bytes of the old and new `plugin.*` keys as JSON, to fit in one packet to a child."""
+"""The maximum JSON size of the old plus new `plugin.*` keys, which must fit in one packet."""
 
 
 class ReloadRound:
@@ -73,7 +73,7 @@ class ReloadRound:
 
     @property
     def in_force(self) -> dict[str, str]:
-        """The `plugin.*` keys after the reload; new only for plugins that every child reloaded."""
+        """The resulting `plugin.*` keys. A plugin keeps its old ones unless all children agreed."""
         keys = self._before
         for plugin, outcomes in self._outcomes.items():
             if outcomes == {RELOADED} and self.refusal is None:
@@ -133,7 +133,7 @@ class Reloader:
             self._end()
 
     def _begin(self) -> None:
-        """Read the configuration and the logging file again, and offer the plugins their keys."""
+        """Reread the configuration, reopen the log, and send children the new `plugin.*` keys."""
         self.wanted = False
         self._count += 1
         try:

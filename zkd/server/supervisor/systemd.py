@@ -18,7 +18,7 @@ from zkd.base.system.files import replace_bytes
 from zkd.server.supervisor.workers import Worker
 
 QUICK_DEATHS_MAX: Final = 10
-"""The number of consecutive exits of a child at startup at which systemd's watchdog is not fed."""
+"""The number of failed starts in a row of one child at which systemd's watchdog is left to fire."""
 STATUS_EVERY_S: Final = 5.0
 EXTENSION_S: Final = 60
 """The seconds by which systemd's start timeout is extended while the children make progress."""
@@ -98,7 +98,7 @@ class Systemd:
                 replace_bytes(self._reload_answer, json.dumps(result).encode(), sync="nothing")
 
     def starting(self, workers: Iterable[Worker]) -> None:
-        """Extend systemd's start timeout on a child's sign of life, unless a child keeps dying."""
+        """Ask systemd for more time to start the server, unless a child has failed to start."""
         now = time.monotonic()
         if now >= self._extend_at and not any(worker.quick_deaths for worker in workers):
             self._extend_at = now + EXTENSION_S / 4
@@ -119,7 +119,7 @@ class Systemd:
 
 
 def alive(worker: Worker, now: float, patience_s: Mapping[str, float]) -> bool:
-    """Return whether a child runs, has been heard in time, and does not keep dying."""
+    """Return whether a child runs, is not silent beyond `patience_s`, and does not keep dying."""
     return (
         worker.pid != 0
         and worker.quick_deaths < QUICK_DEATHS_MAX

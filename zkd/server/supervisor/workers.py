@@ -52,7 +52,7 @@ class Worker:
     about: str = ""
     """The child's text for systemd's status line."""
     refusal: dict[str, str] | None = None
-    """The fields of the OperatorError with which this launch has refused to run."""
+    """The fields of the OperatorError that the child gave as its reason to exit, or None."""
 
     @property
     def listeners(self) -> list[socket.socket]:
@@ -66,8 +66,8 @@ class Worker:
                 self.control.send(json.dumps(message).encode())
 
     def note_end(self) -> None:
-        """After the child's exit, decide which plugins its next launch skips: those that hung while
-        loading. Any other exit clears the list, so that a repaired plugin is tried again."""
+        """Update `hung_plugins` after the child's exit. If the child was killed while loading
+        plugins, add those. Otherwise clear the list, so that a repaired plugin is tried again."""
         has_hung = self.loading and self.killed > self.started
         self.hung_plugins = (*self.hung_plugins, *self.loading) if has_hung else ()
 
@@ -131,7 +131,7 @@ def main_of(kind: str) -> Callable[[Child], None]:
 
 
 def preload() -> None:
-    """Import the children's common modules before the fork; none leaves a thread or open file."""
+    """Import the children's common modules before the fork. They must start no thread on import."""
     import asyncio
 
     import zkd.base.bus.sockets
@@ -149,7 +149,7 @@ def preload() -> None:
 
 
 def title(process: str, name: str) -> None:
-    """Set the title that ps shows for this process."""
+    """Set the title that ps shows: "zkd: PROCESS [NAME]", where `name` is the server's name."""
     import setproctitle
 
     setproctitle.setproctitle(f"zkd: {process} [{name}]")

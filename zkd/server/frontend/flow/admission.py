@@ -1,4 +1,4 @@
-"""Admission of connections and sessions: descriptors, limits per address, throttle and memory."""
+"""Refuses connections and sessions beyond a limit, or when file descriptors or memory run out."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from zkd.telemetry.metrics.descriptors import Reserve
 UNLIMITED_EVERY_S: Final = 5.0
 """The interval at which a cgroup without a memory limit is checked for having received one."""
 EMPTY_EVERY_S: Final = 10.0
-"""The minimum time between two clearings of the cache for lack of memory."""
+"""The minimum time between two clearings of the replica's cache when memory is short."""
 SECURE: Final = "tls "
 """The prefix that marks secure-port addresses in the connection counts that front-ends exchange."""
 
@@ -114,7 +114,7 @@ class MemoryGuard:
         admission: Admission,
         read: Callable[[], Memory | None],
     ) -> None:
-        """Create a guard that calls `read` for the cgroup's memory limit and use, if limited."""
+        """`read` returns the cgroup's memory limit and usage, or None if there is no limit."""
         self._config = config
         self._log = log
         self._replica = replica

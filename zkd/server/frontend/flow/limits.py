@@ -42,10 +42,10 @@ class Weights:
 
 
 class ConnectionThrottle:
-    """Limits new sessions by a token bucket, with random drops before it (BlueThrottle.java).
+    """Limits new sessions by a token bucket and, under load, random drops (BlueThrottle.java).
 
-    A bucket of 0 tokens is off. A freeze time of -1 switches the random drops off. `random` gives a
-    number in [0, 1). Invariant: tokens <= max_tokens; 0 <= drop_chance <= 1.
+    A bucket size of 0 disables the throttle. connection_throttle_freeze_time=-1 disables the drops.
+    `random` returns a number in [0, 1). Invariant: tokens <= max_tokens; 0 <= drop_chance <= 1.
     """
 
     def __init__(
@@ -60,8 +60,8 @@ class ConnectionThrottle:
         self.configure(settings, share=share)
 
     def configure(self, settings: LimitSettings, *, share: int = 1) -> None:
-        """Apply the settings, and keep the deficit of tokens. `share` is the number of front-ends
-        that divide the bucket and its fill rate."""
+        """Apply the settings; spent tokens stay spent. `share` is the number of front-ends, each of
+        which gets an equal part of the bucket's size and fill rate."""
         self.weighted = settings.connection_throttle_weight_enabled
         self.weights = Weights.of(settings)
         unit = self.weights.global_ if self.weighted else 1
@@ -119,7 +119,7 @@ class ConnectionThrottle:
 
 
 class ThrottleVerdict(IntEnum):
-    """The throttle's decision on a request. After STALL, ask again at a reply or after a pause."""
+    """The throttle's decision on a request. STALL means that the caller must ask again later."""
 
     PASS = 0
     STALL = 1
@@ -200,7 +200,7 @@ class LargeRequestBudget:
         self.max_bytes = settings.large_request_max_bytes
 
     def could_admit(self, length: int, others: int = 0) -> bool:
-        """Return whether a request of `length` bytes would fit the budget. Nothing is charged."""
+        """Return whether `admit` would accept a request of `length` bytes, without charging it."""
         if self.threshold == -1 or length <= self.threshold:
             return True
         if self.in_flight + others + length <= self.max_bytes:
@@ -219,7 +219,7 @@ class LargeRequestBudget:
         return length
 
     def finish(self, taken: int) -> None:
-        """Return the bytes that `admit` charged for a request that is now answered or dropped."""
+        """Release the bytes that `admit` charged, once the request is answered or dropped."""
         self.in_flight -= taken
 
 
@@ -244,7 +244,7 @@ class ConnectionCounter:
         self.max_total = settings.max_cnxns
 
     def set_others(self, counts: Mapping[str, int], total: int | None = None) -> None:
-        """Set the other front-ends' connections per address, and their `total` if it differs."""
+        """Store the other front-ends' connection counts by address. `total` overrides their sum."""
         self._others = counts
         self._other_total = sum(counts.values()) if total is None else total
 

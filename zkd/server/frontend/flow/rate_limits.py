@@ -1,11 +1,11 @@
-"""Limits on the rates of connections and requests per address.
+"""Limits on the rates of connections and requests per client address (for IPv6, per /64).
 
-Each address, or IPv6 /64, has a token bucket that fills for up to `address.rate.burst`, unless it
-is in `address.rate.exempt`. A connection beyond the rate is refused. A request beyond the rate
-waits for a token, with the later requests of its connection; no other client waits.
+An address may send bursts worth `address.rate.burst` of its rate. Addresses in
+`address.rate.exempt` have no limit. A connection beyond the rate is refused. A request beyond the
+rate is delayed, with the later requests of its connection; no other client waits.
 
-Only a limited connection has a `LimitedProtocol`, so others pay nothing. Front-ends divide an
-address's request rate in proportion to its connections, and its connection rate equally.
+Front-ends divide an address's request rate in proportion to the connections that each has from the
+address, and divide its connection rate equally.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ from zkd.server.frontend.flow.tenant_meter import TokenBucket
 
 PAUSE_MIN_S: Final = 0.02
 PAUSE_MAX_S: Final = 0.5
-"""The longest pause between retries of rate-limited requests. A retry keeps the session alive."""
+"""The longest pause between checks of delayed requests. Each check keeps the session alive."""
 INCOMPLETE: Final = -1
-"""Returned by `_frame_ends` if even the length of the last frame is incomplete."""
+"""Returned by `_frame_ends` if the data end inside the length prefix of a frame."""
 HELD_BYTES_MAX: Final = 1 << 20
 """The bytes of rate-limited requests above which a connection's socket is no longer read."""
 SWEEP_EVERY_S: Final = 10.0
@@ -61,7 +61,7 @@ class Buckets:
         self._burst = max(rate * burst_s, 1.0)
 
     def take(self, key: str, wanted: int, now_s: float, share: float = 1.0) -> int:
-        """Take up to `wanted` tokens and return their number. `share` scales the bucket's rate."""
+        """Take up to `wanted` tokens; return how many. The bucket fills at `share` of `rate`."""
         if not self.rate:  # it was taken away while the server ran
             return wanted
         if now_s >= self._sweep_at:
@@ -103,7 +103,7 @@ class RateLimits:
         self.configure(config)
 
     def configure(self, config: Config) -> None:
-        """Apply the settings. An existing connection stays limited or unlimited."""
+        """Apply the rates. A connection that began without a request limit does not get one."""
         burst_s = config.address_rate_burst / 1000
         self.connections.configure(config.address_connections_rate / config.frontends, burst_s)
         self.requests.configure(config.address_requests_rate, burst_s)
@@ -156,7 +156,7 @@ class LimitedProtocol(asyncio.Protocol):
             self._client.pause_reading(ADDRESS_RATE)
 
     def _pass_allowed(self) -> None:
-        """Pass on the requests for which there are tokens, and set a timer for the others."""
+        """Give the wrapped protocol the requests within the rate limit; retry the others later."""
         client, data = self._client, self._held
         self._timer = None
         ends, rest = _frame_ends(data, self._missing)

@@ -14,11 +14,9 @@ Report = tuple[float, bool, int]
 
 
 def share(limit: int, others: list[Report]) -> float:
-    """Return this front-end's share of a tenant's `limit` of requests per second.
-
-    The front-ends whose clients wait divide equally the rate that the `others` leave unused. No
-    front-end gets less than an equal share among all that have requests.
-    """
+    """Return this front-end's share of a tenant's `limit` of requests per second. `others` is the
+    tenant's usage at the other front-ends. Front-ends that had to delay requests divide equally
+    what the remaining ones leave unused. No active front-end gets less than an equal share."""
     left = float(limit)
     busy = waiting = 1
     for per_second, waited, _ in others:
@@ -39,7 +37,7 @@ class TokenBucket:
         self._filled_at = now
 
     def tokens_at(self, now: float, rate: float) -> float:
-        """Return the tokens that the bucket would have at `now` without a capacity."""
+        """Return the tokens at time `now` if the bucket fills at `rate`, ignoring its capacity."""
         return self.tokens + (now - self._filled_at) * rate
 
     def fill(self, now: float, rate: float, capacity: float) -> None:
@@ -91,7 +89,7 @@ class TenantMeter:
         return max(1.0 - self.bucket.tokens, 0.0) / self.rate if self.rate else 0.0
 
     def report(self, now: float) -> Report:
-        """Return the tenant's use since the last call: request rate, any delay, and watches."""
+        """Return the tenant's usage of this front-end since the last call."""
         since, before = self._reported
         self._reported = (now, self.requests)
         if now - self._second[0] >= 1.0:

@@ -1,9 +1,9 @@
 """Tenants in a front-end: attributing requests and watches, and queueing rate-limited clients.
 
-A request or watch counts for the tenant of its client's proved identity, else of its path, else of
-an unproved identity. A client beyond a rate joins that tenant's queue, which a timer serves in
-rotation as tokens accrue; meanwhile its requests collect in its `Backlog`. The front-ends
-periodically exchange each tenant's usage, and divide rates and watches accordingly.
+A request or watch is charged to the first tenant that matches: by the client's verified identity,
+by the path, or by an unverified identity. A client that exceeds the tenant's rate waits in the
+tenant's queue, and its requests collect in its `Backlog`. The front-ends periodically exchange each
+tenant's usage, so that the limits hold for the whole server.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ SERVE_S: Final = 0.0005
 REQUESTS_A_ROUND: Final = 8
 """The maximum number of requests of one rate-limited client before the next client's turn."""
 REPORT_VALID_S: Final = 5.0
-"""The age at which another front-end's tenant usage is ignored, because it has ended or hangs."""
+"""The age at which a front-end's report of tenant usage is ignored; its sender is dead or hung."""
 LOG_EVERY_S: Final = 60.0
 """The minimum time between two `tenant.waiting` events of one tenant."""
 SLASH: Final = 47
@@ -63,7 +63,7 @@ class TenantQueue:
 
 
 class Tenants:
-    """Enforces the tenants' limits on requests and watches. Callers skip it unless `on` is set."""
+    """Enforces the tenants' limits on requests and watches. Use it only while `on` is true."""
 
     def __init__(
         self,
@@ -138,9 +138,8 @@ class Tenants:
     # -- whose it is ---------------------------------------------------------------------------
 
     def identify(self, client: ClientConnection) -> bool:
-        """Move a client and its watches to the tenant of its present identities. Return False if
-        the watches exceed even the tenant's allowance for reconnects: the caller must then close
-        it."""
+        """Reassign a client and its watches to a tenant after its identities have changed. Return
+        False if the tenant then has too many watches; the caller must close the connection."""
         proved, claimed = self._queues_of(client)
         if proved is self._by_client.get(client) and claimed is self._by_claim.get(client):
             return True
@@ -159,7 +158,7 @@ class Tenants:
         return True
 
     def _queues_of(self, client: ClientConnection) -> tuple[TenantQueue | None, TenantQueue | None]:
-        """Return the client's tenant as (authenticated, only claimed); at least one is None."""
+        """Return (tenant by verified identity, tenant by unverified one); at most one is set."""
         tenant = self._identities.tenant_of(client.identities)
         if tenant is not None:
             return self.queues[tenant.name], None
@@ -243,10 +242,10 @@ class Tenants:
     def _has_room(
         self, client: ClientConnection, queue: TenantQueue, in_order: bool = True
     ) -> bool:
-        """Return whether the tenant has a token for this client. If not, add the client to `queue`.
+        """Return whether the tenant's rate allows a request now. If not, add the client to `queue`.
 
-        With `in_order`, waiting clients come first. Without it, the tenant may be overdrawn by one
-        second, because a multi in several busy tenants would never be first in all queues.
+        With `in_order` false, the client may skip the queue and borrow one second's tokens. A multi
+        that spans several busy tenants needs this, as it would never be first in all queues.
         """
         meter = queue.meter
         if not meter.rate:
@@ -334,9 +333,8 @@ class Tenants:
             self._count_watch(client, path, change)
 
     def _ceiling(self, limit: int) -> int:
-        """Return the watches that reconnecting clients may bring to one server: `limit` per server.
-        A standalone server counts twice, because it may not have noticed an old connection's
-        end."""
+        """Return a tenant's watch limit for reconnects: `limit` times the number of servers. The
+        factor is at least 2, because a session's old connection may still hold its watches."""
         return limit * max(len(self._config.servers), 2)
 
     def check_watch(self, client: ClientConnection, path: str, kind: int) -> None:
@@ -352,11 +350,9 @@ class Tenants:
             raise ClientRefusal(Err.QUOTA_EXCEEDED)
 
     def may_restore(self, client: ClientConnection, path: str, kind: int) -> bool:
-        """Return whether the tenant's watch limit lets setWatches restore this watch.
-
-        A reconnecting session may exceed the limit, because the watches of every server may move
-        here. A new session has had no watches, so it gets only the unused part of the limit.
-        """
+        """Return whether the tenant's watch limit lets setWatches restore this watch. Reconnecting
+        sessions may together exceed the limit, because the clients of every server may move to this
+        one. A new session may not."""
         queue = self._queue_of_watch(client, path)
         if queue is None or not queue.meter.tenant.watches:
             return True
@@ -375,7 +371,7 @@ class Tenants:
     # -- the other front-ends, and metrics -----------------------------------------------------
 
     def tick(self, now: float) -> dict[str, Report]:
-        """Keep rate-limited sessions alive. Return each active tenant's use of this front-end."""
+        """Keep rate-limited sessions alive. Return each tenant's usage, for other front-ends."""
         self._divide_limits(now)
         reports: dict[str, Report] = {}
         for name, queue in self.queues.items():

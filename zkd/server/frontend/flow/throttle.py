@@ -1,9 +1,9 @@
 """The request throttle: requests that wait at a front-end while too many are in flight.
 
-Requests wait in one queue in the order of their arrival. Other messages to the peer, such as a
-changed identity or the end of a connection, wait behind them, so nothing is overtaken. A stale
-request closes its connection, because later requests must not be executed without it. The queue
-counts toward globalOutstandingLimit. The keys are `request_throttle_*` (RequestThrottler.java).
+Requests wait in one queue in the order of their arrival. Notices to the peer, such as of a changed
+identity, wait in the same queue to keep the order. If a request is dropped because its client has
+given up, the connection is closed, so that no later request runs without it. The queue counts
+toward globalOutstandingLimit. The settings are `request_throttle_*` (RequestThrottler.java).
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Throttle:
         self._rule.max_requests = self.limit
 
     def pause_s(self) -> float:
-        """Return the seconds after which `take_next` must be called even if nothing is answered."""
+        """Return the maximum seconds between calls of `take_next` while requests are queued."""
         return float(self._rule.stall_time or STALL_MS) / 1000
 
     def holds(
@@ -70,7 +70,7 @@ class Throttle:
         return True
 
     def take_next(self, in_flight: int) -> Throttled | None:
-        """Remove and return the next request that may pass, or None. Stale requests are dropped."""
+        """Dequeue the next entry for the peer; None if there is no entry or it must still wait."""
         while self.queue:
             first: Throttled = self.queue[0]
             client, op = first.client, first.op
@@ -105,5 +105,5 @@ class Throttle:
 
 
 def is_request(op: int) -> bool:
-    """Return whether a code is a request, as opposed to a message about a connection."""
+    """Return whether `op` is a client's request, and not a notice about its connection."""
     return op >= 0 or op in NEGATIVE_REQUESTS

@@ -1,7 +1,7 @@
 """The replies and events that a front-end's clients have not read, and the limits on them.
 
-The requests of a client that does not read wait, but its events do not. A closed connection also
-keeps its socket and its bytes until the client has read them.
+If a client stops reading, the server stops handling its requests, but watch events still pile up. A
+closed connection also holds memory and a socket until the client has read the last reply.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from typing import Any, Final, Protocol
 from zkd.server.frontend.connections import states
 
 OUT_LIMIT_BYTES: Final = 64 << 20
-"""The maximum unread bytes of a connection, and the total above which stalled ones are closed."""
+"""The limit on one connection's unread bytes. Stalled clients are closed if the sum exceeds it."""
 STALLED_S: Final = 5.0
 """The time without reading after which a client with unread replies counts as stalled."""
 TOTAL_BYTES: Final = 128 << 20
-"""The unread bytes of all connections above which each is limited to BEHIND_BYTES."""
+"""The sum of all connections' unread bytes above which BEHIND_BYTES applies to each connection."""
 BEHIND_BYTES: Final = 1 << 20
-"""The maximum bytes queued behind a connection's current write, once all together exceed
-TOTAL_BYTES. The write has no limit: many healthy clients may read a large znode at once."""
+"""The maximum bytes that may wait for room in one transport, once TOTAL_BYTES is exceeded. Bytes
+already in the transport do not count: many healthy clients may read a large znode at once."""
 LINGER_S: Final = 30.0
 """The maximum time that a closed connection keeps its replies while the client reads nothing."""
 
@@ -36,15 +36,15 @@ class Receiver(Protocol):
 
 
 class _Output:
-    """The unread bytes of one connection."""
+    """The replies and events that one client has not read yet."""
 
     def __init__(self) -> None:
         self.writing = 0
         """The bytes in the transport's buffer, when they were last measured."""
         self.behind = bytearray()
-        """The bytes not yet given to the transport, which would add 700 bytes to each write."""
+        """The bytes that wait for room in the transport, where each write would cost 700 more."""
         self.in_kernel = 0
-        """The socket's unacknowledged bytes when last checked: an early sign of progress."""
+        """The bytes in the socket's send queue at the last check. They fall if the client reads."""
         self.idle_s = 0.0
 
     @property
@@ -63,18 +63,18 @@ def _in_kernel(client: Receiver) -> int:
 
 
 class Unread:
-    """Tracks the connections whose transports are full, or are closed and not yet empty."""
+    """Buffers and limits the output of slow clients, and of closed connections with unsent data."""
 
     def __init__(self) -> None:
         self.total = 0
         self._outputs: dict[Receiver, _Output] = {}
 
     def add(self, client: Receiver) -> None:
-        """Start tracking a client, and count the unsent bytes in its transport."""
+        """Count the unsent bytes in a client's transport toward the limits on unread output."""
         self._measure(client)
 
     def append(self, client: Receiver, data: bytes) -> None:
-        """Store bytes for a client whose transport is full, or close the connection at a limit."""
+        """Buffer output for a client whose transport is full; disconnect it if it has too much."""
         output = self._measure(client)
         if output.size > OUT_LIMIT_BYTES:
             self._abort(client, OUT_LIMIT_BYTES)
@@ -85,20 +85,20 @@ class Unread:
             self.total += len(data)
 
     def write_stored(self, client: Receiver) -> None:
-        """Write the client's stored bytes to its transport, and stop tracking the client."""
+        """Move the output that `append` has buffered to the client's transport, which has room."""
         output = self._outputs.get(client)
         self.remove(client)
         if output is not None and output.behind:
             client.transport.write(bytes(output.behind))
 
     def remove(self, client: Receiver) -> None:
-        """Stop tracking the client, and discard its stored bytes."""
+        """Discard a client's buffered output, and stop counting it toward the limits."""
         if (output := self._outputs.pop(client, None)) is not None:
             self.total -= output.size
 
     def tick(self, tick_s: float) -> None:
-        """Abort the connections whose clients have read nothing for too long, the largest first.
-        Idle time grows by `tick_s` per call, so a stall of the server does not count against
+        """Abort connections whose clients have stopped reading, starting with the most unread
+        bytes. `tick_s` is the nominal time between calls, so a server stall is not blamed on
         clients."""
         for client, output in self._outputs.items():
             before, output.in_kernel = output.in_kernel, _in_kernel(client)

@@ -47,7 +47,7 @@ from zkd.telemetry.logs import Log
 from zkd.tree.acl import UNDECIDED, undecided_schemes
 
 DIGEST = "digest"
-"""The scheme whose credential must not be null."""
+"""The digest scheme. Unlike other schemes, it refuses a null credential."""
 ENSEMBLE = "ensemble"
 """The scheme by which a client names the ensemble that it expects. It gives no identity."""
 RESTORE_WATCHES = (Op.SET_WATCHES, Op.SET_WATCHES2)
@@ -72,7 +72,7 @@ class Authenticator:
         audit: Audit | None,
         resume: Callable[[ClientConnection], None],
     ) -> None:
-        """Create the handler. It calls `resume` to continue a client's requests after a login."""
+        """`resume` continues a client's requests, which are suspended during a login."""
         self._config = config
         self._loop = loop
         self._log = log
@@ -151,8 +151,8 @@ class Authenticator:
             timer.cancel()
 
     def _answer_pings(self, client: ClientConnection) -> None:
-        """Answer the pings buffered during a login, so that the client does not give up. Only real
-        pings get a reply: any other would be fatal to kazoo while it resends its credentials."""
+        """Answer the pings that have arrived during a login, so that the client does not give up.
+        An unrequested ping reply would be fatal to kazoo while it resends its credentials."""
         if client.state != states.HELD or client.backlog is not None:
             return
         rest, pings = without_pings(b"".join(client.buffer))
@@ -287,7 +287,7 @@ class Authenticator:
 
     def identify(self, client: ClientConnection, origin: Origin) -> bool:
         """Give a new connection its identities from the auth plugins' `on_connect`. Return False to
-        refuse it: a plugin has timed out whose scheme might subject it to a tenant's limits."""
+        refuse the connection, if a plugin has timed out and a tenant is defined by its scheme."""
         client.identities = self._auth.on_connect(origin)
         schemes = undecided_schemes(client.identities)
         if not schemes:
@@ -300,9 +300,8 @@ class Authenticator:
         return True
 
     def retry_undecided(self, now: float) -> None:
-        """Retry the auth plugins' `on_connect` for connections where it timed out. After another
-        timeout the connection waits OFF_S, so that it cannot keep the plugin disabled for
-        others."""
+        """Retry the auth plugins' `on_connect` for connections where it timed out. A timeout
+        suspends the plugin for all clients, so a connection that causes another waits OFF_S."""
         if not self.undecided or not self._auth.asks_on_connect():
             return
         due = [
@@ -326,8 +325,8 @@ class Authenticator:
 
 
 def required_schemes(config: Config, auth: AuthRegistry) -> frozenset[str]:
-    """Return the schemes of which a client needs one; empty if no login is required. Raise
-    OperatorError for a scheme that this server does not have."""
+    """Return the auth schemes in one of which each client must log in; empty if login is optional.
+    Raise OperatorError if this server does not provide a required scheme."""
     wanted: tuple[str, ...]
     if config.session_require_client_sasl_auth:
         key, wanted = "sessionRequireClientSASLAuth", (SASL,)

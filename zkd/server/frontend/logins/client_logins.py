@@ -35,7 +35,7 @@ BACKGROUND_THREADS: Final = {"recheck": 8, "retry": 1}
 """The threads per auth scheme for rechecking logins and for retrying expired credentials. They are
 separate because anyone can cause retries, which must not delay a recheck."""
 TIMER_MAX_S: Final = 86_400.0
-"""The maximum delay of a login's expiry timer. For a later expiry, the timer is set again."""
+"""The maximum delay of a login's expiry timer. A longer wait is made in several steps."""
 TIMER_MIN_S: Final = 0.001
 Owner = ClientConnection | LoginEntry | Retry
 
@@ -54,9 +54,9 @@ class ClientLogins:
         metrics: FrontEndMetrics,
         required: frozenset[str],
     ) -> None:
-        """Start without logins. Each client will need an identity of a scheme in `required`."""
+        """Unless `required` is empty, each client needs an identity of one of these schemes."""
         self.expired: dict[ClientConnection, bool] = {}
-        """The connections that sent expired credentials; True once a setWatches was refused."""
+        """The clients that sent expired credentials, each with whether it was denied setWatches."""
         self._config = config
         self._loop = loop
         self._log = log
@@ -69,7 +69,7 @@ class ClientLogins:
         self._queues: dict[tuple[str, str], CallQueue] = {}
         self._retries: dict[ClientConnection, list[Retry]] = {}
         self._next: dict[Owner, Callable[[], None]] = {}
-        """By connection, login or retry, the function that cancels its pending call or timer."""
+        """The function that cancels the pending provider call or timer of each `Owner`."""
         self._end_timers: dict[ClientConnection, asyncio.TimerHandle] = {}
 
     def remove(self, client: ClientConnection) -> None:
@@ -166,14 +166,14 @@ class ClientLogins:
         return client.identities if book is None else book.lasting
 
     def set_lasting(self, client: ClientConnection, identities: tuple[Identity, ...]) -> None:
-        """Replace the identities that last as long as the connection. May close the connection."""
+        """Replace a client's identities that never expire. Disconnect it if it has too many."""
         if book := self._books.get(client):
             book.lasting = identities
             identities = book.identities()
         self._identify(client, identities)
 
     def grant(self, client: ClientConnection, scheme: str, login: Login, asked: float) -> None:
-        """Add a login, requested at the time `asked`, to a connection. A limit may close it."""
+        """Give a client a login that was requested at `asked`. Disconnect it if it has too many."""
         if login.state is calls.PLAIN:
             lasting = dict.fromkeys((*self.lasting(client), *login.identities))
             self.set_lasting(client, tuple(lasting))

@@ -9,11 +9,11 @@ from typing import Final
 from zkd.plugins.api import Identity, Login
 
 LOGINS_MAX: Final = 32
-"""The maximum number of logins per connection. Results that are only identities do not count."""
+"""The maximum number of `LoginEntry` objects per connection."""
 RETRIES_MAX: Final = 8
 """The maximum number of expired credentials per connection that are retried in the background."""
 IDENTITIES_BYTES_MAX: Final = 64 << 10
-"""The maximum total length of a connection's identities; each change sends all to the peer."""
+"""The maximum total length of a connection's identities. The peer is sent all after each change."""
 SPREAD: Final = 0.25
 """The maximum fraction of its interval by which a login's recheck is randomly made early."""
 
@@ -31,11 +31,11 @@ class LoginEntry:
 
     @property
     def key(self) -> object:
-        """The scheme with the user or groups. A new login replaces an entry with an equal key."""
+        """What identifies a login for renewal: its scheme, and its user or else its groups."""
         return self.scheme, self.user or frozenset(self.login.identities)
 
     def update(self, login: Login, ends: float) -> None:
-        """Renew the login. An unchanged expiry stays, even if the wall clock has been stepped."""
+        """Renew the login. Ignore `ends` if `expires_at` is the same: the clock may have jumped."""
         if login.expires_at != self.login.expires_at:
             self.ends = ends
         self.login = login
@@ -43,21 +43,21 @@ class LoginEntry:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Retry:
-    """Credentials that have given a connection no identity, but may do so later."""
+    """Credentials that were rejected as expired, and are checked again in the background."""
 
     scheme: str
     data: bytes = field(repr=False)
 
 
 class LoginBook:
-    """The logins of one connection. `lasting` are its identities from all other sources."""
+    """A connection's logins, which may expire, and its `lasting` identities, which do not."""
 
     def __init__(self, lasting: tuple[Identity, ...]) -> None:
         self.lasting = lasting
         self.entries: list[LoginEntry] = []
 
     def add(self, new: LoginEntry) -> LoginEntry | None:
-        """Add or renew a login. Return its entry, or None if the user has one that ends later."""
+        """Add or renew a login and return its entry; None if renewal would shorten the login."""
         key = new.key
         for entry in self.entries:
             if entry.key == key:
@@ -85,7 +85,7 @@ def monotonic_end(login: Login, wall_now: float, now: float) -> float:
 
 
 def recheck_at(since: float, recheck_s: float, chance: float) -> float:
-    """Return the next recheck's time: `recheck_s` after `since`, less `chance` (0-1) of SPREAD."""
+    """Return a login's recheck time: `recheck_s` after `since`, less jitter by `chance` (0-1)."""
     return since + recheck_s * (1 - SPREAD * chance)
 
 

@@ -29,11 +29,11 @@ class ProviderCall:
 
 
 class CallQueue:
-    """Runs up to `width` calls to an auth provider at a time. A timeout gives Unavailable.
+    """Runs up to `width` calls to an auth provider at a time. A call that times out gets the result
+    Unavailable; if it was already running, `late` is called too.
 
-    If `clients_wait`, the time limit includes the wait for a thread, and the newest call runs
-    first, because under overload the oldest call's client is about to give up. Otherwise calls run
-    in order. `late` is called for each running call that times out.
+    `clients_wait` means that clients are blocked on the calls. The time limit then includes time in
+    the queue, and the newest call runs first, because the oldest call's client is about to give up.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class CallQueue:
         self._clients_wait = clients_wait
 
     def add(self, call: ProviderCall) -> None:
-        """Queue a call. `done` is never called from within this method."""
+        """Queue a call. `call.done` never runs before this method returns."""
         self.waiting[call] = None
         if self._clients_wait:
             self._limit(call)

@@ -4,10 +4,10 @@ Events are made on the event loop, in zxid order, and are queued; nothing waits 
 Apache ZooKeeper, zkd can also audit denied reads and failed logins (`audit.denied`), and all reads
 (`audit.reads`). Without `audit.enable`, no `Audit` exists.
 
-Each write is audited once, by the front-end that sent it, even if its client has disconnected. If a
-client closes its session, its front-end audits the deleted ephemerals. If the server ends the
-session, or that front-end is gone, the first front-end does. Writes that were in flight when the
-peer died, and are read from the log afterwards, are not audited. (`AuditHelper.java`,
+Each write is audited once, by the front-end that forwarded it, even if its client has disconnected.
+Deleted ephemerals are audited by the front-end that forwarded the closeSession, or by front-end 1
+if the server ended the session or the forwarding front-end is gone. Writes that were in flight when
+the peer died, and are read from the log afterwards, are not audited. (`AuditHelper.java`,
 `DataTree.deleteNodes`, `ZKAuditProvider.addZKStartStopAuditLog`)
 """
 
@@ -45,7 +45,7 @@ from zkd.telemetry.metrics.registry import Metrics
 STOP_LIMIT_S: Final = 0.5
 """The maximum time that a stopping front-end waits for the audit sinks to take queued events."""
 NAME_WAIT_S: Final = 1.0
-"""The maximum wait at startup for the name of the server's Unix user; events else show its UID."""
+"""The maximum wait at startup to look up the server's Unix user name. The fallback is the UID."""
 DEPARTED_BYTES_MAX: Final = 16 << 20
 """The maximum bytes of closed connections' unanswered writes that are kept for auditing."""
 REQUEST_COST: Final = 200
@@ -93,7 +93,7 @@ class Audit:
         self._own_name.get(NAME_WAIT_S)
         self._describe = lru_cache(USERS_MAX)(partial(Described.of, auth))
         self._departed: dict[int, Departed] = {}
-        """The closed connections with unanswered writes, by their numbers, the oldest first."""
+        """The closed connections with unanswered writes, by connection number, the oldest first."""
         self._departed_bytes = 0
 
     def _server_user(self) -> str:
@@ -176,7 +176,7 @@ class Audit:
     # -- sessions and the server ---------------------------------------------------------------
 
     def session_ended(self, session: int, txn: tuple[Any, ...]) -> None:
-        """Audit the ephemerals deleted with a session, if this front-end is the one to do so."""
+        """Audit the deletion of a session's ephemerals, unless another front-end audits it."""
         child = self._child
         reporter = txn[LAUNCH]
         if reporter not in child.launches.values():

@@ -1,9 +1,9 @@
 """Reports to the admin process who sends writes, for the history (zkd/ops/archive/callers.py).
 
-A report names a connection's user for a range of zxids. It begins at the first applied write, and
-ends when the connection closes or changes identities, or when its session writes elsewhere, because
-the connection may be half-open for long. A login waits for the writes before it, so a write is
-applied under the identities with which it was sent.
+A report names a connection's user for a range of zxids. The range begins at the connection's first
+applied write. It ends when the connection closes or changes identities, or when the session writes
+through another connection. A login waits for earlier writes, so each write is reported under the
+identities with which it was sent.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from zkd.tree.effects import ACL
 OPEN: Final = (1 << 63) - 1
 """The upper bound of a writer's zxid range while its connection is still open."""
 ENDED_KEPT: Final = 1024
-"""The number of writers' finished zxid ranges that are kept to resend to a new admin process."""
+"""The number of finished `Report` tuples that are kept to be resent if admin restarts."""
 RECENT_KEPT: Final = 1024
-"""The number of recent writer records kept for commands, as admin may not have stored them yet."""
+"""The number of recent `Report` tuples that commands can query before admin has stored them."""
 LEFT_MAX: Final = 10_000
 """The maximum number of remembered connections that have closed with unanswered writes."""
 NAMES_MAX: Final = 1000
@@ -64,8 +64,8 @@ class CallerReports:
         self.writers: dict[bytes, ClientConnection] = {}
         """The connections with an unfinished zxid range, by session ID encoded as 8 bytes."""
         self._left: dict[int, Report] = {}
-        """Who wrote in which zxids, for each closed connection with writes in flight. A first zxid
-        of 0 means that no write has been applied."""
+        """The `Report` of each connection that closed with writes in flight, by connection number.
+        Its first zxid is 0 until one of the writes is applied."""
         self._ended: deque[Report] = deque(maxlen=ENDED_KEPT)
         self.recent: deque[Report] = deque(maxlen=RECENT_KEPT)
         """The latest records of who wrote in which range of zxids, the oldest first."""
@@ -79,7 +79,7 @@ class CallerReports:
             self._queue(report)
 
     def configure(self, clients: Iterable[ClientConnection]) -> None:
-        """Report these clients at their next write: the history may have been switched on."""
+        """Report each client again at its next write, in case a reload has enabled the history."""
         for client in clients:
             client.reported = False
 
@@ -96,14 +96,14 @@ class CallerReports:
             self._send(report)
 
     def wrote_elsewhere(self, txn: tuple[Any, ...]) -> None:
-        """End a connection's zxid range, because its session wrote `txn` by another connection."""
+        """End the report of a session's old connection, because `txn` came through a new one."""
         if _changes_znodes(txn):
             client = self.writers[txn[BODY][: LONG.size]]
             self._end(client.number, txn[ZXID] - 1)
             client.reported = False
 
     def disconnected(self, client: ClientConnection, applied: int) -> None:
-        """Report that a closed connection wrote up to `applied`; await its writes in flight."""
+        """End a closed connection's report at zxid `applied`; `wrote_later` may extend it."""
         report = self._end(client.number, applied)
         if not client.forwarded() or not client.session or not self._config.history_retain:
             return
@@ -114,7 +114,7 @@ class CallerReports:
         self._left[client.number] = report
 
     def wrote_later(self, txn: tuple[Any, ...]) -> None:
-        """Extend a closed connection's zxid range to its write `txn`, which was applied late."""
+        """Extend a connection's report to `txn`, a write applied after the connection closed."""
         known = self._left.get(txn[CONN])
         if known is not None and _changes_znodes(txn):
             report = (known[0], known[1] or txn[ZXID], txn[ZXID], *known[3:])

@@ -25,7 +25,7 @@ from zkd.tree.errors import ClientRefusal
 CLOSE_XID: Final = 0x7FFF_FFFF
 """The xid of a closeSession that the console sends in the name of a client."""
 PAGE_WITHIN_S: Final = 0.005
-"""The maximum time for which listing a page of sessions may delay the clients."""
+"""The time limit for listing one page of sessions, during which no client is served."""
 NAME_CHARS_MAX: Final = 1000
 """The maximum length of a user's name in a reply. Clients choose digest names of any length."""
 
@@ -119,8 +119,8 @@ class ConsoleQueries:
         }
 
     def _session_page(self, after: int, limit: int) -> tuple[list[dict[str, Any]], int]:
-        """Return the sessions after the connection number `after`, and the number to continue from,
-        or 0. A page ends early after PAGE_WITHIN_S, because plugins name the users."""
+        """Return a page of sessions with connection numbers above `after`, and the next page's
+        `after` (0 at the end). PAGE_WITHIN_S may cut a page short, as plugins may be slow."""
         connections = self._clients.connections
         rows: list[dict[str, Any]] = []
         user, deadline = cache(self._user), time.monotonic() + PAGE_WITHIN_S

@@ -8,7 +8,7 @@ from typing import Final
 from zkd.telemetry.metrics.registry import Metrics
 
 BATCHES_A_TICK: Final = 20
-"""The maximum number of commit batches measured per metrics interval (at most 250 ms)."""
+"""The maximum number of transaction batches that `CommitMetrics` measures between two ticks."""
 
 
 class Counters:
@@ -31,9 +31,9 @@ class Counters:
         self.reply_sizes: list[int] = []
         """The size of each reply in bytes. A cached reply counts only when it is first built."""
         self.waits: list[tuple[int, int, float]] = []
-        """For each run of reads that waited for a write: first opcode, number, and wait in ms."""
+        """(first opcode, number of reads, ms waited) for each series of reads behind a write."""
         self.sample_at = 0
-        """The value of `packets_received` at which the next buffer of requests is sampled."""
+        """The value of `packets_received` at which `RequestMetrics.sample` is next called."""
         self.traces = 0
         """The number of requests that may still be chosen for a trace (traces.py)."""
         self.tracing = False
@@ -49,7 +49,7 @@ class CommitMetrics:
     def __init__(self, registry: Metrics, *, sampling: bool) -> None:
         self._budget = BATCHES_A_TICK if sampling else 0
         self.batches = self._budget
-        """The number of commit batches that may still be measured before `tick` is next called."""
+        """The number of transaction batches that may still be measured until the next `tick`."""
         summary = registry.summary
         self._waited = summary("commit_commit_proc_req_queued")
         self._own = summary("write_commit_proc_issued")
@@ -66,8 +66,8 @@ class CommitMetrics:
         self._sessions = summary("pending_session_queue_size")
 
     def applied(self, began: float, count: int, own: int, drained: int) -> None:
-        """Measure a batch of `count` transactions that began at `began`. `own` of them are writes
-        of this front-end's clients, and `drained` connections got replies or events."""
+        """Record metrics for `count` transactions, applied since the time `began`. `own` of them
+        came from this front-end's clients. `drained` connections were sent replies or events."""
         self.batches -= 1
         took_ms = (monotonic() - began) * 1000
         count = max(count, own, 1)
@@ -81,7 +81,7 @@ class CommitMetrics:
         self._others.add_many(int(took_ms), count - own)
 
     def tick(self, in_flight: int, queue_lengths: list[int]) -> None:
-        """Sample the queue lengths for the metrics, and renew the allowance of measured batches."""
+        """Record the writes in flight and the sessions' pending requests; reset `batches`."""
         self.batches = self._budget
         self._writes.add(in_flight)
         self._sessions.add(len(queue_lengths))

@@ -71,7 +71,7 @@ class FrontEndMetrics:
         self._log = log
 
     def throttled(self, waited_ms: int, *, stale: bool) -> None:
-        """Count a request that has waited in the throttle's queue."""
+        """Record a request's wait in the throttle's queue. `stale`: its client has given up."""
         self._throttle_queue.add(waited_ms)
         if stale:
             self._stale.value += 1
@@ -92,17 +92,17 @@ class FrontEndMetrics:
         self._delivery.add_many(time.monotonic() - since, events)
 
     def interrupted(self) -> None:
-        """Note that the member has lost its role, so that watch events are delayed from now on."""
+        """Record the time at which this member lost its role, for `missed_events`."""
         self._interrupted_at = time.monotonic()
 
     def missed_events(self, events: int) -> None:
-        """Record the time since the member lost its role as the delay of events that setWatches
-        delivers. Skip this if that loss is too long ago for any session to have survived it."""
+        """Record the delay of watch events that a client missed and setWatches now delivers. The
+        delay counts from the member's last loss of its role, if within maxSessionTimeout."""
         waited_s = time.monotonic() - self._interrupted_at
         if events and waited_s * 1000 < self._config.max_session_timeout:
             self._interruption.add_many(waited_s, events)
 
     def tick(self, late_s: float, lag: int) -> None:
-        """Record the event loop's lateness, and the transactions by which this front-end lags."""
+        """Record the event loop's delay, and how many transactions another front-end is ahead."""
         self.lag = lag
         self._stalls.late(late_s)

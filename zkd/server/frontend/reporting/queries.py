@@ -188,7 +188,7 @@ class QueryHandler:
         }
 
     def _sample(self) -> dict[str, Any]:
-        """Return the numbers for the console's charts, at a cost independent of the connections."""
+        """Return the numbers for the console's charts, without iterating over the connections."""
         self._request_metrics.count()
         seconds = self._metrics.registry.histogram_set("zkd_request_seconds").values
         return {
@@ -210,7 +210,6 @@ class QueryHandler:
     # -- metrics --------------------------------------------------------------------------------
 
     def _register_gauges(self) -> None:
-        """Register the metrics whose values are looked up when they are read."""
         registry, name = self._metrics.registry, self._child.name
         clients, replica, to_peer = self._clients, self._replica, self._to_peer
         throttle, from_peer = self._admission.throttle, self._from_peer

@@ -1,7 +1,7 @@
 """The parts of a front-end that only observe its requests: metrics, audit, history and traces.
 
-None of them changes how a request is answered. For each request only the numbers and lists of
-`Counters` change; they become metrics four times a second. Everything else is sampled.
+None of them changes how a request is answered. To keep requests cheap, metrics come from samples
+and from `Counters`, which are read four times a second.
 """
 
 from __future__ import annotations
@@ -75,15 +75,15 @@ class Reporters:
         self.request_metrics.disconnected(client)
 
     def applied_after_close(self, txn: Txn) -> None:
-        """Audit and record a write that was applied after its connection here had closed."""
+        """Report to audit and history a write that was applied after its client disconnected."""
         self.metrics.stale_replies.value += 1
         self.callers.wrote_later(txn)
         if self.audit is not None:
             self.audit.completed_later(txn)
 
     def tick(self, now: float, late_s: float, lag: int) -> None:
-        """Turn the counters into metrics. This periodic call is `late_s` seconds late, and another
-        front-end has applied `lag` more transactions."""
+        """Update the metrics and the trace budget. This periodic call is `late_s` overdue, and the
+        most advanced front-end is `lag` transactions ahead of this one."""
         self.request_metrics.tick(late_s)
         self.traces.tick(now)
         self.metrics.tick(late_s, lag)

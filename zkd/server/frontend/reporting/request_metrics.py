@@ -1,9 +1,8 @@
 """A front-end's request metrics: counts and latencies by operation, client and path.
 
-Each request changes only the `Counters`, so totals are exact. The rest is sampled: a few requests
-from some of the buffers that sockets deliver, and the time to answer each such buffer, stand for
-all reads since the last sample. The lists of the busiest paths, sessions and users extrapolate only
-a key that is frequent in the sample (zkd/telemetry/metrics/shares.py).
+Totals are exact, because every request updates `Counters`. Read latencies and the busiest paths,
+sessions and users are estimated from samples (zkd/telemetry/metrics/shares.py). The unit of
+sampling is a *buffer*: the requests that one read from a client's socket delivers.
 """
 
 from __future__ import annotations
@@ -43,7 +42,7 @@ NEVER: Final = 1 << 60
 LAST_MAX: Final = 200
 """The number of sampled requests kept for `zkd requests`, or messageTracker.BufferSize if more."""
 PATH_MAX: Final = 1024
-"""The maximum number of bytes of a sampled request that are kept and searched for its path."""
+"""The number of leading bytes of a sampled request that are kept, to extract its path."""
 LEFT_MAX: Final = 10_000
 """The maximum number of sessions whose addresses are kept after their connections have closed."""
 LATENCIES_MAX: Final = 500
@@ -54,9 +53,9 @@ MANY_WATCHES: Final = 1000
 WATCHED_KEPT_S: Final = 10.0
 """The time for which the list of most watched paths is reused, with over MANY_WATCHES watches."""
 RANKS: Final = {"ip": 0, "digest": 1}
-"""The rank of each auth scheme as a source of a client's user name. Others rank highest, at 2."""
+"""The preference among auth schemes for naming a client; the highest wins. Other schemes have 2."""
 CLAIMING: Final = frozenset("=,@/")
-"""The characters by which a digest user's name could pass for a certificate's or Kerberos name."""
+"""The characters that make a digest user name look like a certificate subject or Kerberos name."""
 CHILDREN: Final = frozenset({Op.GET_CHILDREN, Op.GET_CHILDREN2})
 PREPARED: Final = frozenset({Op.GET_DATA, Op.EXISTS, *CHILDREN})
 """The operations whose replies can come from the cache."""
@@ -88,7 +87,7 @@ ANSWERED_HERE: Final[dict[int, int]] = {
         Op.GET_ALL_CHILDREN_NUMBER, Op.WHO_AM_I,
     )
 } | {Op.GET_CHILDREN_PAGE & 127: Op.GET_CHILDREN}  # fmt: skip
-"""The opcodes that the front-end answers itself, by their indexes in `Counters.slow_reads`."""
+"""The opcodes answered without the peer, keyed by opcode & 127 like `Counters.slow_reads`."""
 ANSWERED_HERE_OPS: Final = frozenset(ANSWERED_HERE.values())
 
 
@@ -117,12 +116,12 @@ class RequestMetrics:
         self._begin_tick()
         tracked = config.message_tracker_buffer_size
         self.last: deque[tuple[Any, ...]] = deque(maxlen=max(LAST_MAX, tracked))
-        """The sampled requests: time, address, session, opcode, beginning of the request, its size,
-        the requests in its buffer, the ms until they were answered, and the xid."""
+        """The latest sampled requests: time, address, session, opcode, leading bytes, size, number
+        of requests that arrived with it, ms taken to handle them all, and xid."""
         self.left: OrderedDict[int, tuple[str, int]] = OrderedDict()
-        """The last addresses of disconnected sessions, newest last. A dict would evict slowly."""
+        """The client address of each disconnected session. OrderedDict evicts the oldest fast."""
         self._took_s: list[float] = []
-        """The seconds taken to answer each buffer of requests sampled since the last `count`."""
+        """The sampled read latencies in seconds, since the last call of `count`."""
         self._counted = list(counters.slow_reads)
         self._fast: dict[int, int] = {}
         """By opcode, the number of requests answered from the cache since the last `count`."""
@@ -132,7 +131,7 @@ class RequestMetrics:
         self._sampled = ("", 0)
         """The path and the result's size of the last sampled read."""
         self._seen = 0
-        """The number of received packets that have been attributed to a session."""
+        """The value of `packets_received` up to which requests are counted by session and user."""
         self._depth = config.path_stats_max_depth
         self.paths, self.sessions, self.users = TopKeys(config), TopKeys(config), TopKeys(config)
         self._path_shares = Shares(self.paths)
@@ -177,7 +176,7 @@ class RequestMetrics:
     # -- counted each tick ---------------------------------------------------------------------
 
     def count(self, late_s: float = 0.0) -> None:
-        """Turn the counters into metrics, adding the loop's lateness `late_s` to read latency."""
+        """Turn `Counters` into metrics. Add the event loop's delay `late_s` to read latencies."""
         reads = self._new_reads()
         for op, times in reads.items():
             self._count_op(op, times)
@@ -205,7 +204,7 @@ class RequestMetrics:
             counters.reply_sizes = []
 
     def tick(self, late_s: float) -> None:
-        """Update the metrics and begin a new sampling interval. The loop is `late_s` late."""
+        """Update the metrics and begin a new sampling interval. This call is `late_s` overdue."""
         self.count(late_s)
         self._begin_tick()
         self._busiest.look(time.monotonic())
@@ -225,7 +224,7 @@ class RequestMetrics:
         return count, total, min(part.min for part in fed), max(part.max for part in fed)
 
     def _most_watched(self, most: int) -> dict[str, int]:
-        """Return the `most` most watched paths. With many watches, the result is cached."""
+        """Return up to `most` paths with the most watches, and their counts. May be cached."""
         now, watches = time.monotonic(), self._replica.watches
         is_many = watches.count > MANY_WATCHES
         if not is_many or now >= self._watched[0]:
@@ -233,7 +232,7 @@ class RequestMetrics:
         return self._watched[1]
 
     def word_received(self) -> None:
-        """Exclude the packet of a four-letter word from the requests attributed to sessions."""
+        """Note that a received packet was a four-letter word, so no session is charged for it."""
         self._seen += 1
 
     def reset(self) -> None:
@@ -244,7 +243,7 @@ class RequestMetrics:
         self._begin_tick()
 
     def _new_reads(self) -> dict[int, int]:
-        """Return, by opcode, the number of requests that were answered here since the last call."""
+        """Return, by opcode, how many requests were answered without the peer since last called."""
         fresh: dict[int, int] = {}
         slow_reads = list(self._counters.slow_reads)
         if slow_reads != self._counted:
@@ -277,7 +276,8 @@ class RequestMetrics:
             self._misses.value += times
 
     def _count_waits(self, fresh: dict[int, int]) -> None:
-        """Record the latency of reads that waited for writes; subtract them from `fresh`."""
+        """Record the latency of reads that waited for writes. Deduct them from `fresh`, the number
+        of reads by opcode whose latency is not yet recorded."""
         waits, self._counters.waits = self._counters.waits, []
         for op in {op for op, _, _ in waits} & NAMES.keys():
             times = [count for waiter, count, _ in waits if waiter == op]
@@ -291,7 +291,7 @@ class RequestMetrics:
             fresh[op] = max(0, fresh.get(op, 0) - count)
 
     def _count_reads(self, fresh: dict[int, int], late_s: float) -> None:
-        """Record the latency of the new reads, counted by opcode in `fresh`, from the samples."""
+        """Record estimated latencies for `fresh`, the number of new reads by opcode."""
         took_s, self._took_s = sorted(self._took_s) or [0.0], []
         for op, times in fresh.items():
             if times:
@@ -314,14 +314,14 @@ class RequestMetrics:
         (self._read if op == Op.SYNC else self._update).add_sum(*known, *map(int, some))
 
     def _reads_but_pings(self) -> int:
-        """Return the number of requests other than pings that were answered here."""
+        """Return the number of requests answered without the peer, not counting pings."""
         slow = self._counters.slow_reads
         return self._counters.fast_reads + sum(slow) - slow[Op.PING]
 
     # -- sampled -------------------------------------------------------------------------------
 
     def sample(self, client: ClientConnection, data: bytes, count: int) -> None:
-        """Sample a buffer of `count` requests that has just been handled."""
+        """Take a sample of the `count` requests in `data`, which have just been handled."""
         picks = self._pace.picks(count)
         if not self._samples_all:
             received = self._counters.packets_received
@@ -362,8 +362,8 @@ class RequestMetrics:
 
     def last_requests(self) -> list[tuple[Any, ...]]:
         """Return the sampled requests, the oldest first: Unix time, address, port, session,
-        operation, path, bytes, the requests in its buffer, the ms until they were answered or
-        forwarded, the xid, and for a multi the operation and path of each part."""
+        operation, path, size, number of requests that arrived with it, ms taken to answer or
+        forward them all, xid, and for a multi the name and path of each operation."""
         return [
             (
                 at, *address, session, OP_LABELS.get(op, "NA"), path_of(op, head), size, count, ms,
@@ -373,7 +373,7 @@ class RequestMetrics:
         ]  # fmt: skip
 
     def disconnected(self, client: ClientConnection) -> None:
-        """Remember the address of a closed connection's session, for `clients`."""
+        """Remember a disconnected session's address, so that `clients` can still return it."""
         if client.session:
             self.left.pop(client.session, None)
             self.left[client.session] = client.address[:2]
@@ -423,7 +423,7 @@ class RequestMetrics:
         return size
 
     def _attribute(self, now: float) -> None:
-        """Divide the new requests among the sessions, users and paths that were sampled last."""
+        """Charge the requests since the last call to the last sampled sessions, users and paths."""
         requests = self._counters.packets_received - self._seen
         if requests:
             self._seen = self._counters.packets_received
@@ -442,9 +442,9 @@ class RequestMetrics:
 def user_of(
     identities: Sequence[Identity], user_name: Callable[[str, str], str | None]
 ) -> str | None:
-    """Return a client's user name: from a verified identity, else a digest user, else the address.
-    Among equals the last wins. Clients choose digest names, so a digest name that resembles a
-    certificate's or a Kerberos principal's gets the prefix `digest:`."""
+    """Return a client's name for metrics: a verified user, else a digest user, else its address. Of
+    several such identities the last wins. A digest name that imitates a certificate subject or a
+    Kerberos principal gets the prefix `digest:`, because clients choose digest names freely."""
     names = [(scheme, user_name(scheme, own_id)) for scheme, own_id in identities]
     known = [(scheme, name) for scheme, name in names if name and name.strip()]
     if not known:
@@ -463,7 +463,7 @@ def path_of(op: int, head: bytes) -> str:
 
 
 def parts_of(op: int, head: bytes) -> list[tuple[str, str]]:
-    """Return the operation and the path of each part of a multi that is whole in `head`."""
+    """Return the name and path of each operation of a multi, as far as the bytes `head` reach."""
     parts: list[tuple[str, str]] = []
     if op not in (Op.MULTI, Op.MULTI_READ):
         return parts

@@ -1,13 +1,13 @@
 """Logging of slow writes, with the time spent in each stage.
 
-Each process keeps the moments at which it handled its last batches (`Marks`), by the machine's one
-monotonic clock. Only after a slow write does a front-end ask for them, and put them in order:
+Each process records when it handled its latest batches of transactions (`Marks`), on the machine's
+monotonic clock. After a slow write, a front-end queries these times and computes the stages:
 
     arrival -queue-> peer begins -prep-> sent to storage -log-> commit begins -fsync-> durable
             -quorum-> committed -apply-> answered
 
-On a learner, `prep` includes the leader's part: from forwarding the request to its proposal. If a
-moment is no longer known, its stage is added to the next stage.
+On a learner, `prep` includes the leader's part: from forwarding the request to its proposal. A
+stage whose end is no longer recorded is counted as part of the next stage.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from zkd.telemetry.metrics.moments import hops
 from zkd.telemetry.status.answers import Gathered
 
 ASK_AFTER_S: Final = 0.1
-"""The time for which slow writes are collected before one query fetches their stages' timing."""
+"""The delay before other processes are asked for a slow write's timing, to batch such queries."""
 ASKED_MAX: Final = 50
 """The maximum number of slow writes per timing query. Further writes are logged without stages."""
 KEPT_MAX: Final = 100
@@ -38,7 +38,7 @@ Gather = Callable[[Statistics, Callable[[Gathered], None]], None]
 
 
 def parts(came: float, answered: float, moments: Mapping[str, float]) -> dict[str, int]:
-    """Return the milliseconds that a write has spent in each stage, as fields of the log."""
+    """Return a write's ms per stage, as log fields. `moments` has each stage's end time."""
     return {
         f"{name}_ms": round((end - start) * 1000)
         for name, start, end in hops(came, answered, moments)

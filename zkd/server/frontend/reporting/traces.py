@@ -1,7 +1,7 @@
-"""Chooses the requests that are traced, and sends their samples to the admin process.
+"""Chooses the requests that are traced, and sends their timings to the admin process.
 
-Of the requests that a client sends together, only the first can be chosen. A read is usually
-answered by then. A write or a long read is noted, and is sampled when it is answered.
+Of the requests that arrive together from a client, only the first can be chosen. Its timing, called
+a sample, is taken when the request is answered.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.traces import TracedRequest
 
 SEND_AFTER_S: Final = 0.05
-"""The time for which trace samples are batched. It is short, because the other processes forget a
-write's timing after a few hundred later commits."""
+"""The time for which traced requests are collected before they are sent to admin. It is short,
+because admin needs a write's timing from the other processes, which soon forget it."""
 SLOW_MAX: Final = 50
-"""The number of unsent trace samples at which slow requests are no longer traced."""
+"""The number of traces waiting to be sent to admin at which further slow requests are skipped."""
 OPERATIONS: Final = {op: name for op, name in NAMES.items() if op not in (Op.PING, Op.SYNC)} | {
     Op.GET_CHILDREN_PAGE: "get_children"
 }
@@ -76,11 +76,11 @@ class Traces:
         self._chosen: dict[ClientConnection, Chosen] = {}
         self._samples: list[tuple[Any, ...]] = []
         self._fraction = 0.0
-        """The fraction of one more trace that the rate has allowed so far."""
+        """The fractional part of the number of requests that trace.rate allows to be traced now."""
         self._ticked = time.monotonic()
 
     def tick(self, now: float) -> None:
-        """Add to the allowance of traces at trace.rate, up to one second's worth."""
+        """Raise the number of requests that may be traced, by trace.rate per second."""
         counters = self._counters
         rate = self._config.trace_rate / self._config.frontends
         allowed = counters.traces + self._fraction + rate * (now - self._ticked)
@@ -93,7 +93,7 @@ class Traces:
         }
 
     def choose(self, client: ClientConnection, data: bytes) -> None:
-        """Trace the first request in `data`, which was just handled, if its opcode is traced."""
+        """Start to trace the first request in `data`, which the pipeline has just handled."""
         size, xid, op = REQUEST.unpack_from(data)
         if op not in OPERATIONS or client in self._chosen:
             return
@@ -110,7 +110,7 @@ class Traces:
     def wrote(
         self, client: ClientConnection, op: int, txn: tuple[Any, ...], arrived: float, size: int
     ) -> None:
-        """Trace a write whose reply has `size` bytes, if `choose` selected it or it was slow."""
+        """Trace an answered write if it was chosen or slow. `size` is the length of its reply."""
         if client in self._chosen or self._is_slow(time.monotonic() - arrived):
             changed = txn[EFFECTS][0][1] if txn[EFFECTS] else ""
             path = changed if isinstance(changed, str) else ""
@@ -170,8 +170,8 @@ def _is_in_progress(client: ClientConnection, xid: int) -> bool:
 
 
 def find_reply(queued: Sequence[bytes], xid: int) -> tuple[int, int, int] | None:
-    """Return the zxid, error code and size of the queued reply with this xid, or None. A frame may
-    span several pieces of the queue, but its header is within one piece."""
+    """Find the reply with this xid in a client's unsent output; return its zxid, error code and
+    size, or None. A reply may span several items of `queued`, but its header must not."""
     at = 0
     for piece in queued:
         while at + REPLY.size <= len(piece):
