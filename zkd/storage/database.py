@@ -141,8 +141,8 @@ def _keep_plans(db: apsw.Connection) -> None:
 
 
 def _is_in_use(path: Path, known: dict[Path, bool]) -> bool:
-    """Whether another process has the database open. The first answer is cached in `known`, because
-    a later test would drop this process's locks."""
+    """Whether another process has the database open, cached in `known`. The test drops this
+    process's locks on the database, so it must not be repeated once the database is open here."""
     path = path.absolute()
     if path not in known:
         known[path] = has_connections(path)
@@ -181,7 +181,6 @@ def _at_rest(path: Path) -> bool:
 
 
 def wal_path(path: Path) -> Path:
-    """Return the path of a database's WAL file."""
     return path.with_name(path.name + "-wal")
 
 
@@ -295,8 +294,8 @@ def is_full(error: BaseException) -> bool:
 
 
 def revalidate_wal(path: Path) -> None:
-    """Make SQLite rebuild the index of a WAL that other processes have kept open. Call this before
-    a new writer opens the database in this process.
+    """Make SQLite rebuild a WAL's index (`-shm`) although other processes have the database open.
+    Call this before a new writer opens the database in this process.
 
     The `-shm` counts the frames in the WAL and the frames that are in the main file. After a failed
     sync, both counts may include pages that never reach the disk, because Linux marks them as
@@ -318,8 +317,8 @@ def revalidate_wal(path: Path) -> None:
 
 
 def _write_again(path: Path, size: int) -> None:
-    """Rewrite the first `size` bytes of the WAL, so that the next sync writes them. Readers may be
-    using those frames."""
+    """Overwrite the first `size` bytes of the WAL with the same content, so that the next sync
+    writes them to disk. Concurrent readers see no change."""
     with open_descriptor(wal_path(path), os.O_RDWR | os.O_CLOEXEC) as fd:
         at = 0
         while piece := os.pread(fd, min(REWRITE_BYTES, size - at), at):

@@ -70,7 +70,7 @@ class Engine:
         self.learners_need_above = MAX_ZXID
         """The zxid above which the purge keeps the log, because learners still need that part."""
         self.owns_next_tree = False
-        """Whether the peer has handed over a new tree file, which must be installed or removed."""
+        """Whether the peer has written the next tree-N.db, for the engine to install or remove."""
         self._migrating = migrating
         began = time.monotonic()
         log_path = find_log(self.log_dir)
@@ -135,9 +135,9 @@ class Engine:
         self.accepting = False
         """Whether an incarnation is open, so that `append` may be called."""
         self.full = False
-        """Whether the disk is full, so that the file of reserved space is missing."""
+        """Whether the disk is full. The file that reserves disk space is then absent."""
         self.dead = ""
-        """The error that has ended this engine; "" while it works."""
+        """The text of the I/O error after which the engine refuses all writes; "" before any."""
         self.halted = False
         """Whether work has stopped because data files were removed, so `close` must not flush."""
         self.replayed = 0
@@ -174,8 +174,8 @@ class Engine:
         self._claim()
 
     def _configure(self, tree: TreeWriter) -> None:
-        """Write the server's settings, and a member's /zookeeper/config, into a tree of any origin.
-        The changes are synced, because the log could not repeat them."""
+        """Write the server's settings, and a member's /zookeeper/config, into the tree file. Sync
+        them, because they are not transactions and a replay of the log would not restore them."""
         settings = self.settings
         stored_settings.store(tree.db, self.data_dir, self.log_dir, settings)
         if settings.configuration:
@@ -253,8 +253,8 @@ class Engine:
         return number
 
     def _remove_next_tree(self) -> None:
-        """Remove the tree file of a snapshot that was not installed. A failed log commit that names
-        the file could become valid after a crash, so another commit first overwrites that one."""
+        """Remove the next tree-N.db, whose installation has failed. A failed log commit that refers
+        to the file could take effect after a crash, so a new commit first overwrites it."""
         self._guarded(self.log.open_incarnation)
         remove_tree(tree_path(self.data_dir, self.generation + 1))
         self.owns_next_tree = False
@@ -446,19 +446,19 @@ class Engine:
             raise failure from e
 
     def fold_recent(self) -> None:
-        """Merge a few commits into the tree's unwritten changes while they are in the CPU cache."""
+        """Pass a few committed transactions to the tree writer while they are in the CPU cache."""
         if not self._queue.has_pending_rows:
             self._fold(0.0)
 
     def _purgeable(self) -> int:
-        """Return the last zxid that may be purged. If the log is large or the disk is full, the
-        purge waits for neither the history nor the learners."""
+        """Return the last zxid that may be purged from the log. Rows that the history archive or a
+        learner still needs are kept, unless the log exceeds `hold_bytes` or the disk is full."""
         if self.full or self.keeper.used_bytes > self.keeper.hold_bytes:
             return self.tree.synced
         return min(self.tree.synced, self.needed_above, self.learners_need_above)
 
     def _fold(self, deadline: float) -> bool:
-        """Merge commits into the tree's unwritten changes until `deadline`; True if some remain."""
+        """Pass committed transactions to the tree writer until `deadline`; True if some remain."""
         return self._queue.fold(self.committed, deadline)
 
     # -- closing -------------------------------------------------------------------------------

@@ -23,8 +23,8 @@ MEND_READ = (
 
 
 class LogFull(Exception):
-    """The disk is full. Nothing of the batch is in the log; nothing more is accepted until
-    `Engine.open_incarnation` has succeeded."""
+    """A write to the log failed on a full disk, and was rolled back. The engine accepts no further
+    writes until `Engine.open_incarnation` has succeeded."""
 
 
 class LogFailed(Exception):
@@ -69,7 +69,7 @@ class DiskFull(OperatorError):
 
 
 class TreeDamaged(OperatorError):
-    """tree-N.db is unreadable, has gone back in time, or needs rows that were purged."""
+    """tree-N.db is unreadable, is older than its last sync, or needs log rows that were purged."""
 
 
 class RowDamaged(TreeDamaged, ClientRefusal):

@@ -135,7 +135,7 @@ class DirectoryLock:
         self._fd = fd
 
     def release(self) -> None:
-        """Release the lock. The file stays, or two servers could lock two different files."""
+        """Release the lock. Removing the lock file could let two servers lock different files."""
         for fd in (self._fd, self._folder_fd):
             if fd >= 0:
                 os.close(fd)
@@ -187,8 +187,8 @@ class DiskReserve:
             return self.size == 0
 
     def make(self, *, beside: int = 0) -> bool:
-        """Allocate the reserve unless it is held. Returns False if there is no room for the reserve
-        and `beside` more bytes."""
+        """Create the file that reserves disk space, unless it exists in full. Returns False if the
+        disk has no room for that file plus `beside` bytes."""
         if beside and self._free() < beside + (0 if self.held else self.size):
             return False
         if self.held:

@@ -18,7 +18,7 @@ class Format:
     """One storage format: the SQL schema of a log or of a tree file."""
 
     since: str
-    """The first git commit that writes this format; files record it for an older zkd's errors."""
+    """The first git commit that writes this format. An older zkd names it when refusing a file."""
     tables: str
 
 

@@ -1,5 +1,5 @@
-"""Writes a file's dirty pages in pieces with pauses, so that its sync does not delay others. The
-log's sync of a few KB, for which clients wait, is as slow as a sync of 40 MB ahead of it."""
+"""Writes a file's dirty pages in pieces with pauses, so that syncing it does not delay the log.
+Otherwise a small sync of the log, for which clients wait, could queue behind a sync of 40 MB."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from typing import Final
 
 PIECE_BYTES: Final = 256 << 10
 WRITTEN_S: Final = 0.0001
-"""The write time below which a piece of a file is taken to have been clean and needs no pause."""
+"""If writing a piece of a file takes less than this, it had no dirty pages, so no pause follows."""
 WRITE_AND_WAIT: Final = 7
 """The flags that make sync_file_range(2) write a range and wait for its completion."""
 PAUSE_MAX_S: Final = 0.1
-"""The longest pause between two written pieces; a suspended process could compute hours."""
+"""The longest pause between two writes. Pauses grow with write time, which a SIGSTOP inflates."""
 UNSUPPORTED: Final = (errno.ENOSYS, errno.EPERM, errno.EINVAL, errno.ESPIPE)
 _libc = ctypes.CDLL(None, use_errno=True)
 
 Patience = Callable[[], float]
-"""A function that returns the pause before the next piece is written, as a share of the last
-piece's write time. Zero or less means that a caller is waiting: sync the rest at once."""
+"""A function that returns how long a paced sync pauses after writing each piece of a file, as a
+fraction of that piece's write time. Zero or less means to sync all remaining pieces at once."""
 
 
 def write_back(fd: int, begin: int, end: int, patience: Patience) -> None:

@@ -28,11 +28,11 @@ class StorageSettings:
     force_sync: bool = True
     """Whether `append` syncs the log (forceSync). If not, a power failure can lose writes."""
     accept_log_end: bool = False
-    """Whether the operator accepts the loss of the log's end (`zkd check --accept-log-end`)."""
+    """Whether to start although the log has lost transactions (`zkd check --accept-log-end`)."""
     before_giving_up: Callable[[int, int], None] | None = field(
         default=None, compare=False, repr=False
     )
-    """A callback before a damaged log is cut; takes the new last zxid and the last durable one."""
+    """Called before a damaged log is truncated, with (new last zxid, last durable zxid)."""
     configuration: str = ""
     """The ensemble's configuration, for /zookeeper/config. "" leaves that znode unchanged."""
     configuration_version: int = 0

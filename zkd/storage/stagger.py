@@ -20,8 +20,8 @@ OPEN_SHARE: Final = 0.5
 
 
 def wait_for_slot(rank: int, members: int, slot_s: float, now: float) -> float:
-    """Return the seconds from Unix time `now` until member `rank` (from 0) has its turn for heavy
-    work. Turns last `slot_s`; the result is 0.0 in the first half of one, or without turns."""
+    """Return the seconds from Unix time `now` until member `rank` (from 0) may start heavy work.
+    Members take turns of `slot_s` seconds; the result is 0.0 in the first half of its own turn."""
     since = since_slot(rank, members, slot_s, now)
     return 0.0 if since <= slot_s * OPEN_SHARE else members * slot_s - since
 

@@ -112,8 +112,8 @@ def _restore(
 
 
 def seal_before_fork(config: Config) -> None:
-    """If a standalone server starts on an ensemble member's data, copy the rest of the log to the
-    history archive before a new timeline begins. The databases must not be open in this process."""
+    """If a standalone server starts on an ensemble member's data, complete the member's history
+    archive from the log, before a new timeline begins. This process must have no database open."""
     with suppress(OperatorError):  # `settle_identity` reports it
         if _is_of_member(config.data_dir, identity.read(config.data_dir)):
             from zkd.ops.archive.recording import seal_history
@@ -128,8 +128,8 @@ def _is_of_member(data_dir: Path, ensemble: EnsembleIdentity) -> bool:
 
 def settle_identity(data_dir: Path, epoch: int, log: Log) -> None:
     """Give a standalone server's data an ensemble ID. Data from an ensemble member gets a new ID,
-    because the other members reuse the same zxids under the old one. `epoch` is the accepted epoch.
-    A failed write is retried at the next start; a damaged ID file raises OperatorError."""
+    because that ensemble will use the same zxids for other transactions. `epoch` is the accepted
+    epoch. A failed write is retried at the next start; a damaged ID file raises OperatorError."""
     before = identity.read(data_dir)
     try:
         if _is_of_member(data_dir, before):

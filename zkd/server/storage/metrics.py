@@ -32,15 +32,15 @@ if TYPE_CHECKING:
 BATCHES_MAX: Final = 64
 """The maximum number of log commits whose timings are buffered before they enter the metrics."""
 TICK_S: Final = 0.25
-"""The length of one sampling period for the most written paths."""
+"""The length of one period in which writes are sampled for the metric `zkd_top_path_writes`."""
 TREND_S: Final = 3600.0
 TREND_STEP_S: Final = 60.0
 """The interval between samples of the free disk space, from which a full disk is predicted."""
 
 
 class StorageMetrics(Metrics):
-    """The metrics of the storage process. Apache ZooKeeper's SyncRequestProcessor metrics are
-    derived from batches: each transaction takes as long as its batch's commit to the log."""
+    """The metrics of the storage process. For Apache ZooKeeper's SyncRequestProcessor metrics, a
+    transaction's processing time is the time taken to commit its whole batch to the log."""
 
     def __init__(self, config: Config, log: Log, engine: Engine, exposed: ExposedFiles) -> None:
         super().__init__("storage")
@@ -52,7 +52,7 @@ class StorageMetrics(Metrics):
         transactions, the age of the first one in ms, the last zxid, and the monotonic end time."""
         self._marks = {"append": Marks(), "durable": Marks()}
         self._took_ms = 0
-        """The duration of the previous log commit, which bounds the next batch's time in queue."""
+        """The duration of the previous log commit, the longest that the next batch has queued."""
         self.stalls = Stalls(self, config, log)
         self._flushes = 0
         self._free: dict[Path, deque[tuple[float, int]]] = {path: deque() for path in self._folders}
@@ -71,9 +71,9 @@ class StorageMetrics(Metrics):
         self._samples = config.metrics_sampling
         self._shares, self._pace = Shares(self._paths), Pace()
         self._unsampled = self._gap = 0
-        """The number of transactions since their paths were last sampled, and until the next."""
+        """The transactions since the last sample of written paths, and how many to let pass."""
         self._in_tick = 0
-        """The number of transactions in this sampling period, up to its last sample."""
+        """The transactions that samples of written paths have covered in this TICK_S period."""
         self._tick_began = -math.inf
         self.gauge_set("zkd_top_path_writes", lambda: self._paths.top(time.monotonic()))
         self.gauge_set("zkd_top_path_writes_rate", lambda: self._paths.rates(time.monotonic()))
@@ -116,7 +116,7 @@ class StorageMetrics(Metrics):
         self._top_log.look(now)
 
     def _sample(self, batch: list[tuple[Any, ...]], now: float) -> None:
-        """Sample a few written paths of a batch, to stand for all writes since the last sample."""
+        """Sample a batch's paths for `zkd_top_path_writes`, weighted by the unsampled writes."""
         picks, offset = self._pace.picks(len(batch)), random()
         places = [min(int((n + offset) * len(batch) / picks), len(batch) - 1) for n in range(picks)]
         self._shares.picked([self._pick(batch[place]) for place in places])

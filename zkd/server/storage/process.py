@@ -68,8 +68,8 @@ REST_S: Final = 0.005
 SLICE_S: Final = 0.0003
 """The maximum duration of a slice of background work, which a write may have to wait for."""
 PAUSE_S: Final = 0.001
-"""The wait for a message between two slices of background work; epoll's minimum. A process that
-never sleeps keeps its CPU core for milliseconds, while the peer or a front-end may need it."""
+"""The wait for a message between two slices of background work; 1 ms is epoll's minimum. Without
+it, storage would hold a CPU core for milliseconds that the peer or a front-end may need."""
 FILES_EVERY_S: Final = 0.25
 """The interval between checks for data files that were removed or moved."""
 REPORT_EVERY_S: Final = 1.0
@@ -118,10 +118,10 @@ class StorageProcess:
         self.accepting = False
         """Whether transactions of the current incarnation are appended to the log."""
         self.committed = 0
-        """The last zxid that the peer has committed and the engine has yet to learn, or 0."""
+        """The zxid of the peer's latest COMMITTED until it is passed to the engine; then 0."""
         self.slow_commits = 0
         self.delay_s = self.poll_s = 0.0
-        """The longest wait to fill a batch (flushDelay), and for one more message."""
+        """flushDelay and maxWriteQueuePollTime: the waits to fill a batch and for each message."""
         self.slow_commit_s = 0.0
         self.batch_max = 1
         self._configure()
@@ -130,7 +130,7 @@ class StorageProcess:
         folders = {config.data_dir, config.data_log_dir}
         self.warnings = EarlyWarnings(self.log, folders, self.exposed)
         self.files_at = self.times_at = 0.0
-        """When the data files are next checked, and next get new timestamps (monotonic)."""
+        """The monotonic times of the next check for lost files and of the next mtime update."""
         child.on_launches = self.subscribers.forget_ended
         child.on_reload = self._configure
 
@@ -253,8 +253,8 @@ class StorageProcess:
     # -- appending a batch ---------------------------------------------------------------------
 
     def _receive(self, frame: bytes | memoryview) -> bool:
-        """Handle `frame`, unless empty, and all waiting messages, appending their transactions as
-        one batch. Returns True if it stopped at maxBatchSize to give the main loop a turn."""
+        """Handle the encoded message `frame`, if any, and all waiting messages. Their transactions
+        are appended as one batch. Returns True if it stopped early at maxBatchSize."""
         batch: list[tuple[Any, ...]] = []
         incarnation = self.engine.incarnation
         deadline = 0.0

@@ -108,7 +108,7 @@ class Subscribers:
             self._send_peer(time.monotonic())
 
     def notify_peer(self, now: float) -> None:
-        """Send the durable zxid to the peer, if the peer is behind and PEER_EVERY_S has passed."""
+        """Send the peer a postponed DURABLE message, if any, at most every PEER_EVERY_S."""
         if self._peer_is_behind and now >= self._peer_at:
             self._send_peer(now)
 

@@ -30,7 +30,7 @@ ENOUGH = 1.2
 LAG_BYTES = 128 << 20
 """The bytes of log not yet copied to the history archive above which a warning is logged."""
 CAUGHT_UP = 4
-"""The history archive counts as caught up at the warning threshold divided by this number."""
+"""The archive's lag warning is rearmed when the backlog falls to 1/CAUGHT_UP of its threshold."""
 
 EXPOSED_EVERY_S: Final = 10.0
 

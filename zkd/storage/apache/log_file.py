@@ -170,8 +170,8 @@ def refuse_folders(data_dir: Path, log_dir: Path) -> None:
 
 
 def rows_above(snapshot: Path, zxid: int) -> Iterator[tuple[int, bytes]]:
-    """Yield (zxid, body) above `zxid` from the log files beside a snapshot; nothing if it is
-    outside a `version-2` directory. Raises OperatorError if the log is elsewhere or has a gap."""
+    """Yield (zxid, body) above `zxid` from the log files in the snapshot's directory, if that is
+    named `version-2`. Raises OperatorError if it has no log files, or if they have a gap."""
     if snapshot.parent.name != FOLDER:
         return
     if not log_files(snapshot.parent, zxid):

@@ -212,7 +212,7 @@ def read_nodes(
 
 @dataclass(frozen=True)
 class ZxidDigest:
-    """A tree's digest at a zxid, as a snapshot carries it (version 2; unsigned)."""
+    """The tree digest (unsigned, digest version 2) that a snapshot records, with its zxid."""
 
     zxid: int
     digest: int
@@ -225,7 +225,7 @@ class SnapshotReader:
     def __init__(
         self, file: BinaryIO, name: str = "snapshot", *, unknown_acl: bytes | None = None
     ) -> None:
-        """Read the header, the sessions and the ACLs. `unknown_acl` replaces any unlisted ACL."""
+        """Read the snapshot up to its znodes. Znodes whose ACL is missing get `unknown_acl`."""
         self._unknown_acl = unknown_acl
         self._source = source = SummingReader(file, name)
         magic, _, _ = _HEADER.unpack(source.take(_HEADER.size))
@@ -237,7 +237,7 @@ class SnapshotReader:
         self.digest: ZxidDigest | None = None
         """The tree's digest; None if the file has none or `nodes` has not ended."""
         self.last_zxid: int | None = None
-        """The zxid at which the snapshot ended; None if absent or until `nodes` is exhausted."""
+        """The snapshot's lastProcessedZxid, if recorded. None until `nodes` is exhausted."""
 
     def nodes(self) -> Iterator[NodeRow]:
         """Yield the znodes, parents first, then verify the checksums. Call this only once."""

@@ -57,8 +57,8 @@ def tree_fault(meta: LogMeta, tree_zxid: int, generation: int, claims: MarkClaim
 def was_copied_before_tree(
     meta: LogMeta, end: int, tree_zxid: int, claims: MarkClaims | None
 ) -> bool:
-    """Whether the tree file is ahead of a log that has everything recorded as durable (`claims`).
-    That indicates a copy of a running server's files, not a log that has lost its end."""
+    """Whether the log was copied from a running server earlier than the tree file. The tree is then
+    beyond `end`, the log's last zxid, yet the log has all that `claims` records as durable."""
     agree = claims is not None and claims.cut == meta.cut and not missing(meta, end, 0, claims)[0]
     return agree and tree_zxid > end
 

@@ -27,7 +27,7 @@ replaced, and foreign files that were found under the names of open ones."""
 RESCUED: Final = "rescued"
 """The name prefix of a subdirectory with a copy of a tree that a leader's snapshot replaced."""
 ABOUT: Final = "about.json"
-"""A file, beside files moved aside, with the last zxid that they share with their replacements."""
+"""The file, in a directory of replaced files, with the last zxid common to old and new data."""
 _NAME: Final = re.compile(rf"({REPLACED}|{UNDONE}|{FOUND}|{RESCUED})-(\d{{8}}-\d{{6}})(?:-(\d+))?")
 
 
@@ -70,7 +70,7 @@ class Folders:
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """One rename of a file. `aside` means that the target is in a new subdirectory."""
+    """One rename of a file. `aside` is True if it moves the file into a new backup subdirectory."""
 
     source: Path
     target: Path
@@ -78,8 +78,8 @@ class Move:
 
 
 def moves_aside(files: Iterable[Path], name: str) -> list[Move]:
-    """Return the moves of files into the subdirectory `name` beside each. A file is moved once even
-    if it has two paths, as when dataLogDir is a link to dataDir."""
+    """Return the renames that move each file into the subdirectory `name` of its own directory. A
+    file with two paths, as when dataLogDir is a link to dataDir, is moved only once."""
     first: dict[Path, Path] = {}
     once = dict.fromkeys(first.setdefault(p.parent.resolve(), p.parent) / p.name for p in files)
     return [Move(path, path.parent / name / path.name, aside=True) for path in once]
@@ -99,8 +99,8 @@ def folders_of(moves: Iterable[Move]) -> tuple[Path, ...]:
 
 
 def move(folders: Folders, moves: Sequence[Move], common_zxid: int | None = None) -> None:
-    """Perform all renames durably or none, the moves aside first; after a crash, call `roll_back`.
-    `common_zxid`, the last zxid that the old and the new files share, is saved with the old."""
+    """Perform all renames durably, or none; after a crash, call `roll_back`. `common_zxid`, the
+    last zxid common to the old and the new data, is saved in about.json beside the old files."""
     journal = folders.data / JOURNAL
     try:
         text = json.dumps([_written(folders, step) for step in moves])
@@ -168,8 +168,8 @@ def _sync(moves: Iterable[Move]) -> None:
 
 
 def _written(folders: Folders, step: Move) -> list[Any]:
-    """Return a move as a journal entry. Its paths are relative, because the directories may be
-    elsewhere when the journal is read."""
+    """Return a rename as an entry of the JOURNAL file. Its paths are relative, because dataDir and
+    dataLogDir may have moved by the time of a rollback."""
     return [*_relative(folders, step.source), *_relative(folders, step.target), step.aside]
 
 

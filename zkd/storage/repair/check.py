@@ -135,8 +135,8 @@ def _has_tables(path: Path, vfs: str) -> bool:
 
 
 def _unreadable(path: Path, error: Exception, mend: str = "") -> FileFinding:
-    """Return the finding for a file that cannot be read. Raises OperatorError if its content is not
-    the cause, because a repair would then discard intact data."""
+    """Return the finding for an unreadable file, with the default remedy `mend`. Raises
+    OperatorError if the disk or permissions are the cause: a repair would discard intact data."""
     if isinstance(error, OperatorError):
         return FileFinding(str(path), error.what, error.mend or mend)
     if path.exists() and (refusal := inaccessible(path, error)):
@@ -158,8 +158,8 @@ def _tree_zxid(path: Path, meta: LogMeta) -> int | None:
 def _check_agreement(
     log: LogReader, meta: LogMeta, path: Path, tree_zxid: int, claims: MarkClaims | None
 ) -> list[FileFinding]:
-    """Return the mismatch between the log, the tree file and `claims` (the record of what was
-    durable) that would prevent a start, if any. Read them in the order that agreement.py gives."""
+    """Return any mismatch between the log, the tree file and `claims` (the record of what was
+    durable) that prevents a start. The caller must read the arguments in agreement.py's order."""
     fault = tree_fault(meta, tree_zxid, meta.generation, claims)
     if fault:
         return [
@@ -262,8 +262,8 @@ def check_tree_file(
 
 
 def wrong_types(db: apsw.Connection, *, values: bool = True) -> list[str]:
-    """Return a message for each table of a tree that has a value of the wrong type, which SQLite
-    allows. `values` includes the data, stats and ACLs of znodes. Raises apsw errors."""
+    """Return a message for each table of a tree file that has a value of the wrong type. A znode's
+    data, stat and ACL are checked only if `values` is true. Raises apsw errors."""
     rules = _TYPES | {"node": f"{_TYPES['node']} AND {_NODE_VALUES}"} if values else _TYPES
     return [
         f"types: the table {table} has an invalid row"
@@ -291,7 +291,7 @@ def tree_digest(reader: TreeReader) -> int:
 
 
 def _is_node(data: object, raw: object, acl: object) -> bool:
-    """Whether a row's values have the types and sizes of a node."""
+    """Whether a znode's data, raw stat and ACL have valid types, and the stat a valid length."""
     return (
         isinstance(data, bytes | None)
         and isinstance(raw, bytes)

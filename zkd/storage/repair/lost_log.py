@@ -2,7 +2,7 @@
 
 The lost log may have held acknowledged transactions, so the new log is flagged as incomplete, and
 the member does not vote until it has a leader's snapshot. The tree file stays, and the new log gets
-its ID: if the old log returns before that snapshot, nothing is lost.
+the tree's ID, so an operator can still put the old log back until that snapshot arrives.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from zkd.storage.txnlog.log import LogReader, LogWriter
 
 
 def is_replaceable(settings: StorageSettings) -> bool:
-    """Whether a server with these settings may get the content of a lost log from other members."""
+    """Whether this server may start without its lost log and get the data from other members."""
     has_others = settings.rank is not None and settings.rank()[1] > 1
     return has_others and settings.autocreate and not settings.commit_on_append
 

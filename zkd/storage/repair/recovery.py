@@ -75,13 +75,13 @@ class GivenUp:
     end: int
     """The zxid at which the log now ends."""
     promised: int
-    """The last zxid that was logged or reported as durable; nothing is lost unless above `end`."""
+    """The zxid that the log should have reached. Transactions were lost if it is above `end`."""
     rows: tuple[tuple[int, bytes], ...]
-    """The first discarded transactions that are still readable, as (zxid, body)."""
+    """The (zxid, body) of discarded transactions that were readable, at most GIVEN_UP_ROWS."""
     forgotten: int = 0
-    """The zxid up to which the log was purged to drop a damaged row that the tree has, or 0."""
+    """The zxid of the last damaged log row purged because the tree file has its changes, or 0."""
     snapshots: tuple[Path, ...] = ()
-    """The new locations of the snapshots that contain transactions above `end`."""
+    """The paths to which snapshots were moved because they contain discarded transactions."""
     renewed: bool = False
     """Whether the data got a new ensemble ID and a higher epoch, and its sessions were ended."""
 
@@ -228,8 +228,8 @@ def refuse_without_log(data_dir: Path, log_dir: Path, settings: StorageSettings)
 
 
 def _refuse_lost_log(log: LogWriter, mark: Mark, data_dir: Path, vfs: str) -> None:
-    """For a log that names no tree file, raise LogBehind if any transaction was ever durable: the
-    log has then lost its WAL. Otherwise a first start was merely interrupted."""
+    """Raise LogBehind if a log that looks newly created has in fact lost its WAL. The evidence is a
+    nonzero zxid in the mark file (the record of what was durable) or in a tree file."""
     durable = last_durable(data_dir, mark.claims, vfs)
     if durable:
         raise LogBehind(
@@ -238,7 +238,7 @@ def _refuse_lost_log(log: LogWriter, mark: Mark, data_dir: Path, vfs: str) -> No
 
 
 def _fresh_tree(log: LogWriter, data_dir: Path, generation: int, settings: StorageSettings) -> None:
-    """Create the file of a tree at zxid 0, durably."""
+    """Durably create tree-`generation`.db with only the root and the /zookeeper znodes."""
     path = tree_path(data_dir, generation)
     for name in (path.name, path.name + "-wal", path.name + "-shm"):
         (data_dir / name).unlink(missing_ok=True)
@@ -320,9 +320,9 @@ def _require_sound(
 
 
 def _check_log(opened: Opened, settings: StorageSettings, progress: Progress | None) -> None:
-    """Check that the log has every durable transaction, and that its rows above the tree are
-    intact. If not, a member must synchronize, and a standalone server raises LogBehind, unless the
-    loss is accepted or the files are a copy."""
+    """Check the log for lost transactions, and for damage above the tree file's zxid. After either,
+    a member must synchronize with a leader. A standalone server raises LogBehind, unless the
+    operator accepts the loss or the files were copied from a running server."""
     log, tree, claims = opened.log, opened.tree, opened.mark.claims
     if claims is None:
         opened.notes.append(
@@ -350,8 +350,8 @@ def _check_log(opened: Opened, settings: StorageSettings, progress: Progress | N
 
 
 def _is_copy(opened: Opened, settings: StorageSettings) -> bool:
-    """Whether a tree that is ahead of its log can only come from a copy of a running server. Other
-    causes are a separate dataLogDir on an older volume, and a power failure with forceSync=no."""
+    """Whether the tree file is ahead of the log because both were copied from a running server.
+    False if another cause is possible: a separate dataLogDir, or forceSync=no."""
     log, tree = opened.log, opened.tree
     return (
         settings.force_sync
@@ -361,7 +361,7 @@ def _is_copy(opened: Opened, settings: StorageSettings) -> bool:
 
 
 def _verify(opened: Opened) -> tuple[str, int]:
-    """Verify the log above the tree file's zxid. Returns (error, log's last zxid), or ("", 0)."""
+    """Return (error, the log's last zxid) if a row that needs replay is damaged, else ("", 0)."""
     try:
         for _ in opened.log.verify(opened.tree.zxid):
             pass
@@ -371,7 +371,8 @@ def _verify(opened: Opened) -> tuple[str, int]:
 
 
 def _accept(opened: Opened, settings: StorageSettings, reason: str, promised: int) -> None:
-    """Cut the log at its last intact row or the tree file's zxid; record the loss in `opened`."""
+    """Accept the data loss that `reason` describes, if any: drop the log's damaged rows, and set
+    `opened.given_up`. `promised` is the zxid that the log should have reached."""
     log, tree, claims = opened.log, opened.tree, opened.mark.claims
     if not reason:
         forgotten = _forget_damaged(log, tree.zxid)
@@ -392,7 +393,7 @@ def _accept(opened: Opened, settings: StorageSettings, reason: str, promised: in
 
 
 def _forget_damaged(log: LogWriter, tree_zxid: int) -> int:
-    """Purge the log up to its last damaged row at or below `tree_zxid`; return that zxid, or 0."""
+    """Purge the log through the last damaged row that needs no replay; return its zxid, or 0."""
     forgotten = 0
     while True:
         try:

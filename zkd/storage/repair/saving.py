@@ -64,15 +64,15 @@ class OpenFiles:
         return {path: self._presence.moved_to(path) for path in self._presence.lost()}
 
     def remember_small_files(self) -> None:
-        """Keep the contents of myid and the other small files, to rewrite them if removed."""
+        """Cache the contents of SMALL_FILES, such as myid, so that `save` can recreate them."""
         for path in (self._folders.data / name for name in SMALL_FILES):
             if path not in self._small or path.suffix == ".json":  # the JSON files change
                 with suppress(OSError):  # not created yet, or not readable by this user
                     self._small[path] = path.read_bytes()
 
     def check(self, claims: MarkClaims) -> list[Path]:
-        """Recreate a removed lock file or mark file (with `claims`, the record of what is durable),
-        and return their paths. Raises FilesLost if a database file was removed or moved."""
+        """Recreate removed lock and mark files, and return their paths. `claims` is the mark file's
+        record of what is durable. Raises FilesLost if a database was removed or moved."""
         lost = self._presence.lost()
         if not lost:
             self.remember_small_files()
@@ -88,8 +88,8 @@ class OpenFiles:
         return lost
 
     def save(self, claims: MarkClaims, alive: Callable[[], None]) -> list[Path]:
-        """Rewrite the removed or moved files durably, while no thread uses the databases. Returns
-        the directories to which files in the way were moved. May be retried after OperatorError."""
+        """Recreate lost files durably, while no thread uses the databases. Other files found at
+        their paths are moved to new directories, which are returned. A failure may be retried."""
         lost = set(self._presence.lost()) - self._saved
         moved: list[Path] = []
         for folder, device in self._volumes.items():

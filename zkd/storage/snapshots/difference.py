@@ -8,8 +8,8 @@ writes (*parts*, zkd/tree/rewrite.py) create parents first, and delete children 
   again with versions and counters above the live ones.
 - Data and ACL are written in an order that exposes no data to new readers (acl_change.py).
 - /zookeeper/config and the usage of quotas are left alone.
-- A znode whose wanted value the history archive omits stays as it is, unless it still has that
-  value. If it is missing, its descendants stay missing too.
+- If the history archive omits a znode's wanted data, the znode is restored only if the live tree
+  still has that data. If the live tree lacks the znode, its descendants are not created either.
 """
 
 from __future__ import annotations
@@ -72,13 +72,13 @@ def _path(row: Row) -> str:
 
 
 def is_same_write(stat: bytes, other: bytes) -> bool:
-    """Whether two raw stats show that one transaction has written the values of both nodes."""
+    """Whether two raw stats show the same znode with data written by the same transaction."""
     return all(stat[at : at + 8] == other[at : at + 8] for at in (CZXID, MZXID, MTIME))
 
 
 def _with_acl(parts: list[bytes], live_row: Row, wanted_row: Row, aversion: int) -> list[bytes]:
-    """Add a setACL to `parts`, the writes of a znode's new data, in an order that shows neither the
-    old nor the new data to readers whom its own ACL excludes."""
+    """Return `parts`, the writes that set a znode's data, combined with the change of its ACL. The
+    order shows the old data only to the old ACL's readers, and the new only to the new ACL's."""
     path = _path(live_row)
     set_acl = rewrite.set_acl(path, wanted_row[_ACL], aversion)
     old, new = acls.parse(live_row[_ACL]), acls.parse(wanted_row[_ACL])
@@ -115,9 +115,9 @@ class Difference:
         delete_ephemerals: bool = False,
         keeps_types: bool = False,
     ) -> None:
-        """Compare the subtree `below`, using `scratch` as a temporary file. `delete_ephemerals`
-        deletes live ephemerals that block a deletion. With `keeps_types`, a non-ephemeral znode of
-        another type (container, TTL) is changed instead of replaced."""
+        """Compare the subtree at the path `below`, skipping znodes for which `leaves` is true.
+        `scratch` is a temporary file. `delete_ephemerals` deletes live ephemerals that block a
+        deletion. `keeps_types` updates a non-ephemeral znode of the wrong type in place."""
         self._keeps_types = keeps_types
         self._delete_ephemerals = delete_ephemerals
         self._live = live
@@ -140,11 +140,11 @@ class Difference:
         """The ancestors of the live ephemerals that stay, which cannot be deleted."""
         self._parent = "?"
         self._parents_counter: int | None = None
-        """The target tree's raw cversion of `_parent`; None if it is missing or ephemeral there."""
+        """The raw cversion of `_parent` in the wanted tree; None if missing or ephemeral there."""
         self._filled = "?"
-        """The parent of the znode that was created last."""
+        """The parent path of the last generated create; "?" before the first."""
         self._next_counters: Iterator[int] = iter(())
-        """The raw cversions to give the parent `_filled` as its next children are created."""
+        """The raw cversion that each further create below the path `_filled` gives that parent."""
 
     def parts(self) -> Iterator[bytes]:
         """Yield the encoded writes in the order in which they must be applied."""
@@ -208,8 +208,8 @@ class Difference:
             yield from parts
 
     def _without_value(self, live_row: Row | None, wanted_row: Row) -> list[bytes]:
-        """Return the writes for a znode whose target data the history archive omits. The live znode
-        is left unchanged, including its ACL, unless it still has that data."""
+        """Return the writes for a znode whose wanted data is missing from the history archive.
+        Unless the live znode still has that data, return none and add the path to `omitted`."""
         if live_row is not None and is_same_write(live_row[_STAT], wanted_row[_STAT]):
             return self._in_both(live_row, (*wanted_row[:2], live_row[_DATA], *wanted_row[3:]))
         self.omitted.append(path := _path(wanted_row))
@@ -263,7 +263,7 @@ class Difference:
                 self._drop(path)
 
     def _note_ephemerals(self, path: str) -> None:
-        """Record the live ephemerals at or below `path`, which block its replacement."""
+        """Record each live ephemeral at or below `path` as an obstacle to recreating `path`."""
         for row in subtree(self._live, path):
             if self._is_ephemeral(row):
                 self._note_obstacle(row)
@@ -286,8 +286,8 @@ class Difference:
                 )
 
     def _replaced(self, live_row: Row, wanted_row: Row) -> list[bytes]:
-        """Return the writes that recreate a deleted znode, with versions above any that a client
-        has read. If a new child has prevented the deletion, they update the live znode instead."""
+        """Return the writes that recreate a znode with another type, and with versions above the
+        old ones. If a new child has prevented its deletion, the writes update the old znode."""
         version, counter, aversion, _, _ = _numbers(live_row[_STAT])
         wanted_version, wanted_counter, wanted_aversion, _, _ = _numbers(wanted_row[_STAT])
         if self._kind(wanted_row)[0] != CONTAINER or _numbers(wanted_row[_STAT]).children:
@@ -312,6 +312,7 @@ class Difference:
         parent, name, data, stat, acl = row
         if parent != self._filled:
             self._filled, self._next_counters = parent, self._counters_for(parent)
+        # A container gets its cversion with its first child; before that, it would expire as empty.
         return rewrite.create(
             join(parent, name),
             data,
@@ -323,15 +324,14 @@ class Difference:
         )
 
     def _is_filled_container(self, stat: bytes) -> bool:
-        """Whether a stat belongs to a container with children. Such a container gets its cversion
-        only with its first child, because an empty container with a nonzero cversion is removed."""
+        """Whether a raw stat belongs to a container znode with children."""
         *_, owner, children = _numbers(stat)
         return bool(children) and kind(owner, self._settings) == CONTAINER
 
     def _counters_for(self, parent: str) -> Iterator[int]:
-        """Return the raw cversion that `parent` gets with each create below it. A new parent gets
-        the target tree's value. A live parent's must grow with each create, which a leader of
-        release 1.0.0 does not ensure."""
+        """Return the raw cversions that successive creates give `parent`. A newly created parent
+        gets the wanted tree's value. An existing parent gets increasing values, because a leader of
+        release 1.0.0 does not increase them itself."""
         live, wanted = self._live.node(parent or ROOT), self._wanted.node(parent or ROOT)
         counter = self._counter_of(parent) or 0
         if live is not None:
@@ -362,8 +362,8 @@ class Difference:
         return self._parents_counter
 
     def _is_skipped(self, parent: str) -> bool:
-        """Whether the children of `parent` are not compared, because it or an ancestor is replaced,
-        is a live ephemeral, or stays absent."""
+        """Whether the comparison skips the children of `parent`. It skips all znodes below a znode
+        that is recreated, is a live ephemeral, or cannot be created for lack of archived data."""
         while (self.replaced or self.ephemerals or self._absent) and parent:
             if parent in self.replaced or parent in self.ephemerals or parent in self._absent:
                 return True

@@ -90,7 +90,7 @@ def recognize_file(path: Path) -> SnapshotKind:
 
 
 def refuse_cut_off(head: bytes, size: int, where: str) -> None:
-    """Raise NoSnapshot if `size` is less than the header of a WAL-less SQLite file says."""
+    """Raise NoSnapshot if an SQLite file of `size` bytes is truncated, by its header in `head`."""
     if len(head) < 100:
         raise _cut_off(size, None, where)
     page_bytes, changes, pages, valid_for = _PAGES(head)

@@ -3,7 +3,7 @@
 The data gets a *renewed* identity: a new ensemble ID, and a minimum epoch above every known zxid.
 Its sessions are marked as ended, and the first server that orders transactions closes them. That
 changes neither znodes nor the digest, so members restored from one source have equal trees.
-Sessions that only the log has are marked after the replay, as the file END_SESSIONS_NAME orders.
+The file END_SESSIONS_NAME requests the marking after a replay, for sessions created in the log.
 """
 
 from __future__ import annotations
@@ -46,9 +46,9 @@ _DAMAGE: Final = (apsw.Error, OperatorError, OSError, UnicodeDecodeError)
 class Renewal:
     """The inputs, besides the server's own files, for the new ensemble identity of restored data.
 
-    `source` is the restored data's identity, if not in the snapshot. `highest_zxid` is the highest
-    that an archive or the operator knows. `given_up` are the archive's identities of later data;
-    `archived` are its others, which count as discarded only if related to `source`.
+    `source` overrides the identity in the snapshot. `highest_zxid` is the highest zxid known to an
+    archive or the operator. `given_up` are the identities of archived data that the restore
+    discards. `archived` are the archive's other identities, discarded only if related to `source`.
     """
 
     source: EnsembleIdentity = field(default_factory=EnsembleIdentity)
@@ -62,8 +62,8 @@ class Renewal:
         return in_snapshot if self.source == EnsembleIdentity() else self.source
 
     def of_restore(self, source: EnsembleIdentity, folders: Folders, zxid: int) -> EnsembleIdentity:
-        """Return the new ensemble identity for restored data that ends at `zxid` and replaces the
-        data in `folders`. A detached copy of an ensemble stays detached. Raises OperatorError."""
+        """Return the new ensemble identity for data of `source`, restored to `zxid` in `folders`. A
+        server that was forked from `source` remains a separate ensemble. Raises OperatorError."""
         source = self.source_of(source)
         highest = max(zxid, self.highest_zxid, highest_zxid(folders))
         lineage = lineage_of(source)
@@ -84,8 +84,8 @@ class Renewal:
     def of_import(
         self, folders: Folders, zxid: int, *, standalone: bool
     ) -> EnsembleIdentity | None:
-        """Return a new ensemble identity for data imported from Apache ZooKeeper, if a standalone
-        server was ahead of `zxid`. Otherwise None, so that a member can join its ensemble."""
+        """Return a new ensemble identity if an import from Apache ZooKeeper takes a standalone
+        server back to an earlier `zxid`. Otherwise None, so a member can join its ensemble."""
         if standalone and max(self.highest_zxid, highest_zxid(folders)) > zxid:
             return self.of_restore(EnsembleIdentity(), folders, zxid)
         return None
@@ -129,8 +129,8 @@ def _zxids_in(folder: Path) -> Iterator[int]:
 
 
 def identity_moves(data_dir: Path, new: EnsembleIdentity | None) -> tuple[list[Path], list[Move]]:
-    """Write `new` to a draft of identity.json. Returns the old file to move aside, if any, and the
-    rename that installs the draft. If `new` is None, the data is left without an identity."""
+    """Prepare to replace identity.json by `new`, or to remove it if `new` is None. Returns the old
+    file to move aside, if any, and the rename of a temporary file that contains `new`."""
     present, fresh = data_dir / IDENTITY_NAME, data_dir / NEW_IDENTITY
     aside = [present] if present.exists() else []
     if new is None:
@@ -148,7 +148,7 @@ def order_end_of_sessions(path: Path) -> None:
 
 
 def end_sessions_as_ordered(tree: TreeWriter) -> None:
-    """Flush an open tree, mark its sessions as ended, and remove the file that requested this."""
+    """Flush the tree, mark its sessions as ended, and remove the request file END_SESSIONS_NAME."""
     tree.flush()
     end_sessions_of(tree)
     (tree.path.parent / END_SESSIONS_NAME).unlink()

@@ -83,7 +83,7 @@ from zkd.tree.state import TreeState
 
 NEW_LOG = f"restore-{LOG_NAME}"
 DIGEST_ROWS = 1000
-"""The maximum number of transactions searched for a digest that ties a snapshot to a log."""
+"""The maximum number of log rows searched for a tree digest to compare with a snapshot's."""
 FINDINGS_SHOWN = 5
 ROWS_A_COMMIT = 1000
 
@@ -98,8 +98,6 @@ class ExistingData(Enum):
 
 @dataclass(frozen=True)
 class Restored:
-    """The result of a restore."""
-
     snapshot_zxid: int
     zxid: int
     """The zxid from which the server continues."""
@@ -192,7 +190,7 @@ def restore(
 
 
 def require_restorable(job: RestoreJob, name: str, existing: ExistingData) -> None:
-    """Raise OperatorError if a restore of the snapshot `name` would be refused. Writes nothing."""
+    """Raise OperatorError if `job` would fail its checks. `name` names the snapshot in errors."""
     _refuse(job.data_dir, job.log_dir, existing)
     _check(job.reader.path, None, job.settings, job.progress, f"{name} is damaged")
     if existing is ExistingData.KEEP_LOG:
@@ -233,9 +231,9 @@ def scratch_folder(data_dir: Path) -> Iterator[Path]:
 def recover_once(
     data_dir: Path, log_dir: Path, settings: StorageSettings, effects_of: EffectsOf
 ) -> tuple[int, int | None, OperatorError | None]:
-    """Open and close the files as a server would, replaying the log, and fix their owner. Returns
-    (zxid, number of znodes, None), or (0, None, error) if a server would refuse to start. The
-    number is None if the tree is still behind the log, on a full disk or on a member."""
+    """Open and close the data files as a server would, and give them to their directory's owner.
+    Returns (last zxid, number of znodes, None), or (0, None, error) if a server would not start.
+    The number of znodes is None if the log could not be fully replayed into the tree file."""
     try:
         engine = Engine(data_dir, log_dir, settings, effects_of=effects_of)
         zxid = engine.durable
@@ -249,8 +247,8 @@ def recover_once(
 
 
 def _rows_above(snapshot: Path, reader: TreeReader, log_dir: Path) -> Iterator[tuple[int, bytes]]:
-    """If the snapshot is a tree-N.db, yield its log's later (zxid, body), up to any damage. The log
-    may be beside the tree file, in `log_dir`, or where a restore has moved it."""
+    """If `snapshot` is a server's tree-N.db, find that server's log, and yield the (zxid, body)
+    above the tree's zxid. Stops silently at a damaged row."""
     if not TREE_FILE.match(snapshot.name):
         return
     for folder in dict.fromkeys((snapshot.parent, log_dir, log_dir / snapshot.parent.name)):
@@ -301,7 +299,7 @@ def writing(data_dir: Path) -> Iterator[None]:
 
 
 def _refuse(data_dir: Path, log_dir: Path, existing: ExistingData) -> None:
-    """Raise OperatorError if the directories hold Apache ZooKeeper data, or unwanted zkd data."""
+    """Raise OperatorError if Apache ZooKeeper data exists, or zkd data that `existing` refuses."""
     for folder in (data_dir, log_dir):
         old = folder / "version-2"
         if old.is_dir() and any(old.iterdir()):
@@ -416,16 +414,15 @@ class RestoreJob:
         return count
 
     def _given_up(self) -> list[Path]:
-        """Return the snapshots to move aside: later ones, or all if the ensemble changes."""
+        """Return the server's snapshots later than the restored one; all if it is unrelated."""
         if self.unrelated is None:
             return later_snapshots(self.data_dir, self.reader.zxid)
         return [p for p in later_snapshots(self.data_dir, -1) if not p.samefile(self.unrelated)]
 
     def _readable(self, rows: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, bytes]]:
-        """Yield the (zxid, body) of another server's log; raise OperatorError at a malformed one.
-        Each batch is tried on the snapshot alone, so that memory does not grow with the log."""
+        """Yield the (zxid, body) in `rows`, but raise OperatorError at a malformed transaction."""
         for number, (zxid, body) in enumerate(rows):
-            if number % ROWS_A_COMMIT == 0:
+            if number % ROWS_A_COMMIT == 0:  # start again from the snapshot, to bound memory
                 apply = self.effects_of(self.reader)
             try:
                 apply(body)
@@ -471,7 +468,7 @@ class RestoreJob:
     # -- the server's own log ------------------------------------------------------------------
 
     def with_own_log(self) -> int:
-        """Rebuild the tree from the snapshot and this server's log; return the number replayed."""
+        """Rebuild the tree from the snapshot and the server's log; count the replayed rows."""
         with explained(path := self._log_to_keep(), MEND_LOG):
             log = LogWriter(path, cache_bytes=self.settings.log_cache_bytes)
         with closing(log):
@@ -497,8 +494,8 @@ class RestoreJob:
         return upto
 
     def _committed(self, log: LogReader) -> int:
-        """Return the zxid up to which the log is replayed. An ensemble member stops at its old tree
-        file's zxid, because its leader decides whether later transactions are committed."""
+        """Return the last zxid in the log that is known to be committed. For an ensemble member,
+        that is the zxid of its old tree file or of the snapshot, whichever is higher."""
         flushed, member = 0, is_member(self.reader.db)
         old = tree_path(self.data_dir, log.meta().generation)
         with (
@@ -517,8 +514,8 @@ class RestoreJob:
         return max(flushed, self.reader.zxid)
 
     def _compare(self, log: LogReader) -> bool:
-        """Raise OperatorError if the log does not continue the snapshot or has another digest
-        there. Returns True if they match, and False if only a replay can tell."""
+        """Return True if the log is known to continue the snapshot, and False if only a trial
+        replay can tell. Raises OperatorError if their zxids or tree digests do not fit together."""
         zxid, where = self.reader.zxid, str(log.path)
         if not log.meta().purged_to <= zxid <= log.last():
             raise OperatorError(
@@ -538,8 +535,8 @@ class RestoreJob:
         raise _unidentified(log)
 
     def _trial_replay(self, log: LogReader) -> None:
-        """Replay the next logged transactions onto the snapshot, in memory only. Raises
-        OperatorError if they have digests and none matches the tree."""
+        """Test whether the log continues the snapshot, by replaying some transactions in memory.
+        Raises OperatorError if they carry tree digests and none matches the replayed tree."""
         state = TreeState(self.reader, cache_bytes=REPLAY_CACHE_BYTES, settings=self.settings.tree)
         with suppress(LogCorrupt, apsw.CorruptError):
             for _, body in islice(log.read(self.reader.zxid), DIGEST_ROWS):
@@ -603,7 +600,7 @@ def _digest_in(log: LogReader, zxid: int) -> int | None:
 
 
 def _digest_at(log: LogReader, zxid: int) -> int | None:
-    """Return the last digest in the log up to `zxid`, or None if none is found."""
+    """Return the tree digest of the last transaction up to `zxid` that carries one, or None."""
     rows: list[Any] = log.db.execute(
         "SELECT body FROM txn WHERE zxid <= ? ORDER BY zxid DESC LIMIT ?", (zxid, DIGEST_ROWS)
     ).fetchall()

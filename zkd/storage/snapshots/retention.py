@@ -1,7 +1,7 @@
 """Snapshot retention: a pure function that selects the snapshots to keep.
 
-It keeps the newest snapshots, the last of each recent hour, day and week, and for some time the
-manual ones. Over the space limit, those closest to others, relative to their age, go first.
+It keeps the newest snapshots, the last of each recent hour, day and week, and recent manual ones.
+To meet the space limit, it first drops the snapshot whose neighbors are closest, relative to age.
 Snapshots are ordered by zxid, and only differences between their times are used, so a clock that
 jumps expires none of them.
 """
@@ -20,7 +20,7 @@ WEEK_S: Final = 7 * DAY_S
 MONDAY_S: Final = 3 * DAY_S
 """The time from the preceding Monday to the Unix epoch, a Thursday."""
 GAP_MAX_S: Final = 2 * DAY_S
-"""The cap on each gap between snapshots when a manual one's age is summed; clocks can jump."""
+"""The most that the time between two snapshots adds to a manual snapshot's age; clocks can jump."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,8 +36,8 @@ class KeptSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class RetentionRule:
-    """How many newest, hourly, daily and weekly snapshots are kept. `by_hand_s` is how long manual
-    snapshots are kept, and `room` is the limit in bytes for all."""
+    """The numbers of newest, hourly, daily and weekly snapshots to keep. Manual snapshots are kept
+    for `by_hand_s` seconds. `room` limits the total bytes of the kept snapshots."""
 
     newest: int
     hourly: int
@@ -78,8 +78,8 @@ def superfluous(existing: Sequence[KeptSnapshot], rule: RetentionRule) -> list[K
 
 
 def _times(snapshots: Sequence[KeptSnapshot], gap_max_s: float) -> list[float]:
-    """Return the adjusted time of each snapshot, given newest first: never later than the newer
-    one, and at most `gap_max_s` before it."""
+    """Return the times of `snapshots`, given newest first, corrected for jumps of the clock: the
+    gap between two consecutive snapshots is clamped to between 0 and `gap_max_s`."""
     times = [snapshots[0].taken_s]
     for newer, older in pairwise(snapshots):
         times.append(times[-1] - min(max(0.0, newer.taken_s - older.taken_s), gap_max_s))
@@ -103,12 +103,13 @@ def _thinned(
     sizes: Sequence[int],
     room: float,
 ) -> set[int]:
-    """Drop the least useful indexes of `removable` from `staying` until the rest fits in `room`."""
+    """Return the snapshots `staying`, minus enough of `removable` to fit in `room` bytes. The sets
+    hold indexes into `times` and `sizes`. Snapshots close to their neighbors are removed first."""
     left = sorted(staying)
     used = sum(sizes[number] for number in left)
 
     def distance(at: int) -> float:
-        """Return the gap in time that removing a snapshot would leave, relative to its age."""
+        """Return the time between the neighbors of snapshot `left[at]`, divided by its age."""
         if at + 1 == len(left):
             return float("inf")
         return (times[left[at - 1]] - times[left[at + 1]]) / (times[0] - times[left[at]] + 1)

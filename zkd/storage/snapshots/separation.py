@@ -1,4 +1,4 @@
-"""Detaches a stopped server's data from its ensemble, as an independent copy or a successor."""
+"""Turns a stopped server's data into a new ensemble, which runs beside or replaces the old one."""
 
 from __future__ import annotations
 

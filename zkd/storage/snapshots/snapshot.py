@@ -93,7 +93,7 @@ def opened(path: Path, scratch: Path, settings: TreeSettings | None = None) -> I
 
 
 def ensemble_of(path: Path, reader: TreeReader) -> EnsembleIdentity:
-    """Return the ensemble identity of a snapshot; for a tree-N.db, from identity.json beside it."""
+    """Return a snapshot's ensemble identity. For a tree-N.db, read the adjacent identity.json."""
     if TREE_FILE.match(path.name):
         return identity.read_or_empty(path.parent)
     return identity.of_snapshot(read_meta(reader.db), str(path))
@@ -102,8 +102,8 @@ def ensemble_of(path: Path, reader: TreeReader) -> EnsembleIdentity:
 def require_related(
     ensemble: EnsembleIdentity, where: str, data_dir: Path, log_dir: Path, option: str
 ) -> None:
-    """Raise OperatorError if a snapshot with the identity `ensemble` would replace the znodes of
-    another ensemble. The error suggests the override `option`."""
+    """Raise OperatorError if the snapshot `where`, with the identity `ensemble`, would replace the
+    znodes of another ensemble. The error names `option`, the flag that permits this."""
     present = identity.read_or_empty(data_dir)
     if related(present, ensemble) is False and not _is_empty(data_dir, log_dir):
         raise OperatorError(
@@ -131,7 +131,7 @@ def _is_empty(data_dir: Path, log_dir: Path) -> bool:
 
 
 def _tree_of(plain: Path, path: Path) -> TreeReader:
-    """Open the SQLite file `plain`, which is the content of the snapshot `path`."""
+    """Open the uncompressed snapshot `plain`, or raise NoSnapshot naming the original `path`."""
     with closing(database.open_reader(plain, 1 << 20)) as db:
         meta = read_meta(db)
         is_log = db.table_exists(None, "txn")

@@ -60,7 +60,7 @@ class Undone:
     refusal: OperatorError | None
     """Why the server would refuse to start with these files; None if it starts."""
     ensemble: EnsembleIdentity | None = None
-    """The new ensemble identity; None if the files have kept their own."""
+    """The ensemble identity given to the recovered files; None if they keep their old identity."""
 
 
 def undo(
@@ -100,7 +100,7 @@ def undo(
 
 
 def _may_have_served(folders: Folders, name: str) -> bool:
-    """Whether a client may have seen other data since the files were moved to directory `name`."""
+    """Whether the server may have served clients since its old files moved to directory `name`."""
     if identity.read_or_empty(folders.data).id or name != folders.sets(REPLACED, UNDONE)[0]:
         return True
     if not find_log(folders.log).exists():
@@ -113,8 +113,8 @@ def _may_have_served(folders: Folders, name: str) -> bool:
 
 
 def _wanted(folders: Folders, folder: Path | None) -> str:
-    """Return the name of the directory whose files come back: `folder`, or the last restore's. A
-    restore that kept the log is skipped, because it discarded nothing."""
+    """Return the name of the directory to recover files from: `folder` if given, or else the
+    directory of files replaced by the last restore. A restore that kept the log does not count."""
     replaced, undone = (
         [name for name in folders.sets(kind) if find_log(folders.log / name).exists()]
         for kind in (REPLACED, UNDONE)
@@ -153,7 +153,8 @@ def _exchange(
     *,
     ends_sessions: bool,
 ) -> tuple[Path, ...]:
-    """Swap the current files for those in the subdirectories `name`; return where they went."""
+    """Move the current files aside, and move the files in the subdirectories `name` back, with the
+    identity `renewed` if given. Returns the directories of the files moved aside."""
     sources = [folder / name for folder in folders.all if (folder / name).is_dir()]
     _keep_promise(folders.log, find_log(folders.log / name), settings)
     back = [
@@ -185,8 +186,8 @@ def _exchange(
 
 
 def _keep_promise(log_dir: Path, path: Path, settings: StorageSettings) -> None:
-    """Copy the member's current accepted epoch into the log at `path`, which comes back. Otherwise
-    the member could follow an older leader."""
+    """Raise the accepted epoch in the old log at `path` to the member's present accepted epoch.
+    Otherwise the member could follow an older leader after the undo."""
     claims, _ = read_mark(log_dir / MARK_NAME)
     if claims is None or not claims.accepted_epoch:
         return

@@ -52,7 +52,8 @@ class Changes:
     def __init__(self) -> None:
         self.nodes: dict[str, Effect] = {}
         self.owners: dict[tuple[int, str], bool] = {}
-        """For ephemeral, container and TTL znodes: whether each (raw owner, path) now exists."""
+        """Maps (ephemeralOwner, path) of ephemeral, container and TTL znodes to True if the znode
+        was created, and to False if it was deleted."""
         self.sessions: dict[int, int | None] = {}
         """The timeout in ms of each changed session, or None if the session was closed."""
         self.zxid = 0

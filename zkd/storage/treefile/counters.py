@@ -16,9 +16,9 @@ from zkd.storage.treefile.schema import join
 
 KEEP = 16
 ROOM = 64
-"""The number of tracked sequence counters above which all but the KEEP highest are dropped."""
+"""The most sequence counters that `TopCounters` holds. Beyond that, only the KEEP highest stay."""
 LOWEST = b"\0\0\0\1"
-"""The sequence counter (1, big-endian) up to which a znode is never tracked."""
+"""The value 1, big-endian. `TopCounters` ignores sequence counters (raw cversions) up to it."""
 SCAN_ROWS = 100
 SCAN = (
     "SELECT parent, name, substr(stat, 37, 4) FROM node WHERE (parent, name) > (?, ?)"
@@ -34,7 +34,7 @@ class TopCounters:
     def __init__(self, stored: object) -> None:
         """Load the counters from `stored`, the text that `store` returned, or else start a scan."""
         self.floor = LOWEST
-        """The sequence counter (4 bytes, big-endian) that a znode must exceed to be tracked."""
+        """The threshold (4 bytes, big-endian) that a sequence counter must exceed to be noted."""
         self._top: dict[str, bytes] = {}
         self._place: tuple[str, str] | None = ("", "")
         if isinstance(stored, str):
@@ -50,14 +50,14 @@ class TopCounters:
             self._top = {}
 
     def store(self) -> str | None:
-        """Return the tracked counters as text for the `meta` table; None during a scan."""
+        """Return the highest counters as JSON for the `meta` table; None while still scanning."""
         if self._place is not None:
             return None
         top = [(path, int.from_bytes(count, "big")) for path, count in self._top.items()]
         return json.dumps((int.from_bytes(self.floor, "big"), top))
 
     def note(self, path: str, counter: bytes) -> None:
-        """Track a znode's sequence counter, which must be above the threshold `floor`."""
+        """Remember a znode's sequence counter (raw cversion). It must exceed `self.floor`."""
         top = self._top
         top[path] = counter
         if len(top) > ROOM:
@@ -66,7 +66,7 @@ class TopCounters:
             self.floor = best[KEEP][1]
 
     def drop(self, path: str) -> None:
-        """Forget a deleted znode, and start a scan if no tracked counter is left."""
+        """Forget a deleted znode's counter. Rescan the tree if the highest is then unknown."""
         if self._top.pop(path, None) is not None and not self._top and self.floor != LOWEST:
             self.floor = LOWEST
             self._place = ("", "")
@@ -81,7 +81,7 @@ class TopCounters:
 
     @property
     def scanning(self) -> bool:
-        """Whether a scan of the tree is unfinished."""
+        """Whether the tree file is still being searched for its highest sequence counters."""
         return self._place is not None
 
     def scan(self, db: apsw.Connection) -> None:

@@ -148,7 +148,7 @@ class GenerationWriter:
         self.nodes(missing)
 
     def _count_children(self) -> None:
-        """Set numChildren in the stat of every parent. Raises OperatorError if one is missing."""
+        """Set numChildren in every parent's stat. Raises OperatorError if a parent is missing."""
         count = "SELECT parent, count(*) FROM node WHERE parent {} ? AND name <> ''"
         count += " GROUP BY parent LIMIT ?"
         find = "SELECT stat FROM node WHERE parent = ? AND name = ?"

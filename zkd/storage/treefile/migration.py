@@ -140,7 +140,7 @@ class _Copy:
         self.done = 0
 
     def run(self) -> None:
-        """Write, sync and verify the copy. Raises OperatorError, OSError and apsw errors."""
+        """Write, sync and verify the new tree file. Raises OperatorError, OSError, apsw errors."""
         self.path.touch(0o600)
         self.path.chmod(self.tree.path.stat().st_mode & 0o777)
         flags = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_URI
@@ -184,7 +184,7 @@ class _Copy:
         return {k: v for k, v in schema.read_meta(self.tree.db).items() if k not in own}
 
     def _compare(self) -> None:
-        """Raise OperatorError if the new file, as it is on the disk, differs from the old one."""
+        """Read the new tree file from disk; raise OperatorError if it differs from the old one."""
         drop_cached(self.path)
         with closing(database.open_reader(self.path, CACHE_BYTES, self.vfs)) as new:
             for table, columns in TABLES.items():

@@ -22,10 +22,10 @@ OLD: Final = (
     " SELECT total(count), total(size - ifnull(length(data), 0))"
     " FROM k CROSS JOIN node ON parent = p AND name = n"
 )
-"""The query for how overwriting rows changes the tree's totals. Takes (parent, name, count, size)
-tuples; over existing rows, sums `count`, and `size` minus the length of the stored data."""
+"""The query for how overwriting rows changes the znode count and total size. Over the tuples
+(parent, name, count, size) that have a row, it sums `count`, and `size` minus the old data size."""
 ROWS_AT_ONCE: Final = 32
-"""The maximum number of znodes in one INSERT, which takes a quarter less time than single ones."""
+"""The maximum number of znodes in one INSERT. Batching saves a quarter of the time."""
 MORE_VALUES: Final = "," + PUT_NODE[PUT_NODE.rindex("(") :]
 PUT: Final = PUT_NODE.replace("INSERT", "INSERT OR REPLACE")
 CHILDREN: Final = "FROM node WHERE parent = ? AND name IN "
@@ -52,7 +52,7 @@ class NodeRows:
         self.size = 0
 
     def write(self, chunk: list[Effect], since: int) -> None:
-        """Write the latest effects of a few distinct znodes. `since` is the tree file's zxid."""
+        """Write effects, at most one for each znode. `since` is the tree file's previous zxid."""
         if len(chunk) > 1 and _values_bytes(chunk) > VALUES_BYTES:
             self.write(chunk[: len(chunk) // 2], since)
             self.write(chunk[len(chunk) // 2 :], since)
@@ -142,7 +142,7 @@ class NodeRows:
         return left
 
     def _replace(self, entries: list[Effect]) -> None:
-        """Write effects that overwrite data, adjusting the totals by the size of the old data."""
+        """Write effects that may overwrite a row, and update the znode count and total size."""
         puts: Values = []
         data_sets: Values = []
         if_there: list[str | int] = []

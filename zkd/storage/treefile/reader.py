@@ -1,7 +1,7 @@
 """Reads tree-N.db at one zxid, while its writer continues.
 
-A `TreeReader` always holds a read transaction, which keeps the WAL from being reused. Its owner
-must therefore `refresh` at every version that storage announces, even at the same zxid. A row that
+A `TreeReader` always holds a read transaction, which keeps the WAL from being reused. So call
+`refresh` whenever storage announces a new `Engine.tree_version`, even at the same zxid. A row that
 does not match its checksum is never returned: the reader raises RowDamaged.
 """
 
@@ -28,7 +28,7 @@ Row = tuple[str, str, bytes | None, bytes, bytes | None]
 
 _READ_ONLY = apsw.SQLITE_OPEN_READONLY | apsw.SQLITE_OPEN_URI
 NO_OWNER = -(1 << 63)
-"""A value below all session IDs, standing for the highest owner if no ephemeral exists."""
+"""A value below all session IDs, used as the highest owner in a tree without ephemerals."""
 QUOTA_ROOT = "/zookeeper/quota"
 LIMITS_NAME = "zookeeper_limits"
 
@@ -270,8 +270,8 @@ class TreeReader:
         return [path for (path,) in rows]
 
     def ephemerals_for_client(self, owner: int) -> list[str]:
-        """Return the sorted paths of a session's ephemerals. Damage raises RowDamaged, which
-        refuses one request, so do not use this to close a session, which must not be refused."""
+        """Like `ephemerals`, but a damaged page raises RowDamaged, which fails only the client's
+        request. Do not use this for closing a session, which must not fail."""
         try:
             return self.ephemerals(owner)
         except (apsw.CorruptError, UnicodeDecodeError) as e:

@@ -107,7 +107,7 @@ class TreeMeta:
     node_count: int
     data_bytes: int
     fuzzy_upto: int
-    """The zxid up to which a tree from a fuzzy snapshot may already contain later changes."""
+    """For a tree from a fuzzy snapshot, the last zxid whose changes it may partly have; else 0."""
 
     @classmethod
     def read(cls, db: apsw.Connection, path: Path, *, may_lack_values: bool = False) -> TreeMeta:

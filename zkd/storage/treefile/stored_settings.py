@@ -3,7 +3,7 @@
     log_dir       dataLogDir, if that is another directory
     data_dir      with log_dir: the dataDir to which that log belongs, so that a copy is detected
     member        1 for a server of an ensemble: the end of its log may not be committed yet
-    emulate_353   1 if the tables of owners were written with emulate353TTLNodes
+    emulate_353   1 if emulate353TTLNodes was set when ephemeral and TTL znodes were indexed
 
 Earlier versions ignore these rows, and their files lack them.
 """
@@ -73,15 +73,15 @@ def log_dir_of(data_dir: Path) -> Path:
 
 
 def has_foreign_log(db: apsw.Connection, data_dir: Path, log_dir: Path) -> bool:
-    """Whether the tree is a copy, and `log_dir` has the log of its original."""
+    """Whether `data_dir` was copied from another server, whose log is the one in `log_dir`."""
     meta = read_meta(db)
     is_named = meta.get("log_dir") == str(log_dir.resolve())
     return is_named and _is_copy(data_dir, meta.get("data_dir"), log_dir)
 
 
 def _is_copy(data_dir: Path, original: object, log_dir: Path) -> bool:
-    """Whether `data_dir` is a copy: the log in `log_dir` belongs to `original`, which still has a
-    tree. If `original` was not recorded, only a running server's locks can show that."""
+    """Whether `data_dir` is a copy of `original`, the dataDir recorded in the tree file. If none
+    was recorded, it counts as a copy if a server has locked `log_dir` but not `data_dir`."""
     if original and isinstance(original, str):
         return any(Path(original).glob(TREES)) and not data_dir.samefile(original)
     try:

@@ -25,7 +25,6 @@ def sum_of(value: bytes | None) -> int | None:
 
 
 def stat_sum(path: str, stat: bytes) -> int:
-    """Return the checksum of the stat in the row of `path`."""
     return adler32(stat, adler32(path.encode()))
 
 

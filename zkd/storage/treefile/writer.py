@@ -55,9 +55,9 @@ CHUNK = 32
 TRASH = 1000
 """The number of written changes that are freed from memory between two checks of the deadline."""
 RUN = 512
-"""The number of changed paths that are sorted at once before they are written in order."""
+"""The number of changed paths that a flush sorts in one step, to write znodes in key order."""
 SAMPLED = 32
-"""One in this many changed paths is sampled to choose where sorted lists are split."""
+"""`in_order` takes one in this many paths as a sample, to divide the paths into even pieces."""
 READERS_S = 0.2
 """The delay before a checkpoint, in which the tree file's readers can move to its newest state."""
 RETRY_S = 1.0
@@ -108,7 +108,7 @@ class TreeWriter:
         self._fuzzy_upto = meta.fuzzy_upto
         values = read_meta(self.db)
         self.based: Any = values.get("based", 0)
-        """The lowest zxid of a main file to which the WAL may be applied."""
+        """The zxid of the last complete checkpoint. An older main file does not fit the WAL."""
         self.synced = self.zxid
         """The last zxid that is durable in the tree file. The log may be purged up to it."""
         self.version = 0
@@ -124,10 +124,10 @@ class TreeWriter:
         self._new = Changes()
         self._since = 0.0
         self._since_unix = 0.0
-        """The Unix time of the oldest unwritten change, read once so that no jump delays it."""
+        """The Unix time at which the oldest unwritten change was buffered."""
         self._planned_by: StorageSettings | None = None
         self._after_s = 0.0
-        """The age at which buffered changes are written, as computed from `_planned_by`."""
+        """The result of `_flush_after_s`, cached for the settings in `_planned_by`."""
         self._flushing: Changes | None = None
         self._began = 0.0
         self.counters = TopCounters(values.get("counters"))
@@ -156,7 +156,7 @@ class TreeWriter:
         new = self._new
         if not new.txns:
             self._since = time.monotonic()
-            self._since_unix = time.time()
+            self._since_unix = time.time()  # read once: a clock jump must not delay the flush
             self._planned_by = None
         new.fold(txns)
         if new.txns:
@@ -204,8 +204,8 @@ class TreeWriter:
 
     @property
     def fuzzy(self) -> bool:
-        """Whether the tree is from a fuzzy snapshot and still belongs to no single zxid. No flush
-        is due until enough transactions have been replayed."""
+        """Whether the tree came from a fuzzy snapshot, and has yet to receive all transactions that
+        the snapshot may partly contain. No flush is due until then."""
         return self.taken < self._fuzzy_upto
 
     @property
@@ -237,7 +237,7 @@ class TreeWriter:
         return interval_s - since_slot(rank, members, slot_s, self._since_unix + interval_s)
 
     def _may_checkpoint(self, now: float) -> bool:
-        """Whether a checkpoint may begin: in this member's turn, if overdue, or on a full disk."""
+        """Whether a due checkpoint may begin. A member awaits its turn unless that is urgent."""
         ranked = self.settings.rank
         if ranked is None or self.full or now >= self._checkpoint_at + 2 * CYCLE_S:
             return True
@@ -249,8 +249,8 @@ class TreeWriter:
     # -- work ----------------------------------------------------------------------------------
 
     def work(self, deadline: float) -> bool:
-        """Start a flush or checkpoint that is due, and do housekeeping until `deadline`. Returns
-        True if more is ready. Raises the background thread's errors, except a full disk."""
+        """Start a due flush or checkpoint; free memory and scan counters until `deadline`. Returns
+        True if work remains. Raises the background thread's errors, except a full disk."""
         self._collect()
         while self._trash:
             for _ in range(min(TRASH, len(self._trash))):
@@ -329,7 +329,7 @@ class TreeWriter:
         self._after(result)
 
     def _job_failed(self, error: apsw.Error | OSError) -> None:
-        """Roll back a failed job. Schedule a retry on a full disk; otherwise raise the error."""
+        """Roll back a failed flush or checkpoint. Retry later on a full disk, or raise `error`."""
         if self.db.in_transaction:
             self.db.execute("ROLLBACK")
         if not database.is_full(error):
@@ -427,7 +427,7 @@ class TreeWriter:
         return zxid
 
     def _patience(self) -> float:
-        """Return a sync's pause as a share of its write time; 0 or less once changes pile up."""
+        """Return a background sync's ratio of pause to write time; it falls as changes pile up."""
         return 0.0 if self._hurried else 1.0 - self._new.bytes / (2 * self.settings.flush_bytes)
 
     def _synced(self, zxid: int) -> None:
@@ -460,7 +460,7 @@ class TreeWriter:
             self._checkpoint_at = time.monotonic() + 1.0
 
     def halt(self) -> None:
-        """Stop the background thread and roll back its flush; the log has those transactions."""
+        """Stop the background thread, and roll back a running flush. The log can repeat it."""
         self._hurried = self._halted = True
         self._worker.shutdown()
         self._discard_job()
@@ -479,8 +479,8 @@ class TreeWriter:
 
 
 def in_order(runs: list[list[str]]) -> Iterator[list[str]]:
-    """Merge sorted lists of paths, and yield the result in pieces of about RUN paths. Sorting each
-    piece between sampled borders is ten times as fast as `heapq.merge`."""
+    """Merge sorted lists of paths, and yield the result in sorted lists of about RUN paths. This is
+    ten times as fast as `heapq.merge`."""
     if len(runs) < 2:
         yield from runs
         return

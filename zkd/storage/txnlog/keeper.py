@@ -5,9 +5,9 @@ during the appends, in *steps* that are synced in pieces, so an append's fsync s
 than a piece. When the WAL is full, its short tail is copied between two appends. That delays writes
 by milliseconds, so the WAL of a busy log is extended to restart less often.
 
-Large values can arrive faster than the thread copies them, and the history may always be reading.
-So when the WAL has twice its normal size, appends wait until all of it is copied, and up to
-READERS_MS for its readers. A longer read lets the WAL grow.
+Large values can arrive faster than the thread copies them, and the history archive's reads can
+block a restart. So when the WAL reaches twice `log_wal_bytes`, appends wait until all of it is
+copied. They wait at most READERS_MS for readers; a longer read lets the WAL grow.
 
 The purge keeps `log_retain` rows, and fewer if they exceed `log_retain_bytes`. While the log is
 below `hold_bytes`, it also keeps the rows that the history archive or a learner still needs.
@@ -29,14 +29,14 @@ from zkd.storage.stagger import wait_for_slot
 from zkd.storage.txnlog.log import ALL_ZXIDS, PURGE_BYTES, LogWriter
 
 PURGE_ROWS = 256
-"""The usual number of log rows that one purge removes; the next append's fsync waits for them."""
+"""The usual number of log rows that one purge removes. More would slow the next append's fsync."""
 PURGE_SLACK = 64
-"""An idle server starts purging when the log exceeds its row limit by 1/PURGE_SLACK of it; a busy
-server, at twice the limit."""
+"""An idle server starts purging when the log has (1 + 1/PURGE_SLACK) times the rows to retain. A
+busy server starts at twice the rows to retain."""
 HOLD_BYTES_MAX = 2 << 30
 HOLD_SHARE = 10
-"""The purge waits for the history archive only while the log takes less than 1/HOLD_SHARE of the
-disk space available to it."""
+"""The purge spares rows for the history archive and learners only while the log takes less than
+1/HOLD_SHARE of the disk space that it could use."""
 WEIGH_S = 0.25
 """The interval between measurements of the log's size."""
 STEP_BYTES = 4 << 20
@@ -83,11 +83,11 @@ class LogKeeper:
             STEP_BYTES // log.page_bytes,
             TAIL_BYTES // log.page_bytes,
         )
-        """The WAL frames that start a background checkpoint, and the most for a foreground one."""
+        """STEP_BYTES and TAIL_BYTES, converted to WAL frames."""
         self._full_frames = self._next = settings.log_wal_bytes // self._frame_bytes
-        """The normal length of a full WAL in frames, and the length at which it restarts next."""
+        """`log_wal_bytes` in frames, and the WAL length at which the next restart is attempted."""
         self._grace = max(self._full_frames, self._step_frames)
-        """How many frames the WAL may exceed its normal length by before appends wait for it."""
+        """The frames by which the WAL may exceed `log_wal_bytes` before appends must wait."""
         self._overdue_at = self._full_frames + self._grace
         self._copied = 0
         """How many frames of the WAL are in the main file too."""
@@ -160,8 +160,8 @@ class LogKeeper:
             self._job = self._worker.submit(self._copy_step)
 
     def _catch_up(self, frames: int) -> None:
-        """Checkpoint the rest of an oversized WAL while appends wait. If a reader prevents that,
-        the WAL may grow by its normal size before the next attempt."""
+        """Checkpoint the whole WAL, now `frames` long, while appends wait. If a reader prevents
+        that, postpone the next attempt until the WAL has grown by `_grace` frames."""
         with self.log.syncing("FULL"):
             complete = database.checkpoint_after_readers(self.log.db, READERS_MS)
         if complete:
@@ -178,11 +178,11 @@ class LogKeeper:
         return not wait_for_slot(rank, members, SLOT_S, time.time())
 
     def _slack(self) -> int:
-        """Return the frames that the WAL may grow by while a member waits to checkpoint."""
+        """Return the frames that the WAL may grow by while a due checkpoint awaits its turn."""
         return 0 if self.settings.rank is None else min(self._next, self._full_frames) // 2
 
     def _patience(self) -> float:
-        """Return a sync's pause as a share of its write time, falling to 0 as the WAL fills."""
+        """Return a background sync's ratio of pause to write time; it falls as the WAL fills."""
         return 1.0 - self.log.wal_frames / max(1, self._next + self._slack())
 
     def _copy_step(self) -> int:
@@ -221,10 +221,10 @@ class LogKeeper:
             self.hold_bytes = min(HOLD_BYTES_MAX, available // HOLD_SHARE)
 
     def purge(self, upto: int, *, quiet: bool) -> None:
-        """Remove a few old rows, none above zxid `upto`; `quiet` means that no write is waiting.
+        """Remove a few old log rows, none above zxid `upto`. `quiet` means that no write waits.
 
-        A backlog does not enlarge the amount, because writes would wait for it. But a call may
-        remove twice what was appended since the last call, so that a busy log stays bounded.
+        One call removes little, because writes wait for it. But it may remove twice what was
+        appended since the last call, so that a busy log stays bounded.
         """
         new_rows, new_bytes = self._new_rows, self._new_bytes
         self._new_rows = self._new_bytes = 0

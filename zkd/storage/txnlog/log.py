@@ -1,6 +1,6 @@
 """The transaction log: one row for each transaction, with a CRC chained to the previous row's.
 
-Rows are consecutive: z + 1 follows z, or any row of a later epoch. A batch is one SQLite
+After zxid z comes z + 1, or any zxid of a later epoch. A batch of appended rows is one SQLite
 transaction, and a `meta` value changes together with the rows that it belongs to. In `meta`,
 `purged_to` and `chain_base` are the zxid and CRC before the first row, and `cut` counts the
 truncations and replacements of the log (see mark.py).
@@ -85,8 +85,8 @@ class LogMeta:
     """How often this log has continued after losing durable transactions. After each loss, a zxid
     may denote a different transaction than before."""
     incomplete_at: int = -1
-    """The value of `cut`, the count of truncations, when the log was found to lack acknowledged
-    transactions. The log is incomplete while the two are equal."""
+    """The log's count of truncations (`cut`) when acknowledged transactions were found missing. The
+    log counts as incomplete until the next truncation or replacement changes `cut`."""
 
     @classmethod
     def read(cls, db: apsw.Connection, path: Path) -> LogMeta:
@@ -114,7 +114,7 @@ def follows(zxid: int, before: int) -> bool:
 
 
 def count_between(after: int, last: int) -> int:
-    """Return the number of transactions in (after, last], counting only those of the last epoch."""
+    """Count the zxids in (after, last] that are in the epoch of `last`; others are unknowable."""
     if after >> 32 == last >> 32:
         return max(0, last - after)
     return last & 0xFFFF_FFFF if after < last else 0
@@ -122,7 +122,7 @@ def count_between(after: int, last: int) -> int:
 
 def chained(rows: Sequence[tuple[Any, ...]], body_index: int, end: int, crc: int) -> list[Any]:
     """Return zxid, body and chained CRC of each new log row, in one flat list. Each of `rows` has
-    its zxid first and its body at `body_index`; `end` and `crc` belong to the row before them."""
+    its zxid first and its body at `body_index`. The log now ends at zxid `end`, with CRC `crc`."""
     values: list[Any] = []
     chain: Any = crc
     for row in rows:
@@ -226,7 +226,7 @@ class LogWriter:
     # -- meta ----------------------------------------------------------------------------------
 
     def _update(self, statements: Iterable[tuple[str, Sequence[Any]]], point: str) -> None:
-        """Run statements in one transaction, with the fail point `point` before the commit."""
+        """Run statements in one transaction. `point` names a failpoint before the commit."""
         self._execute("BEGIN IMMEDIATE")
         try:
             for sql, values in statements:
@@ -258,7 +258,7 @@ class LogWriter:
         return int(row[1]) if row else self.meta.chain_base
 
     def has(self, zxid: int) -> bool:
-        """Whether the log can be truncated to `zxid`: it is a row, or the last purged row."""
+        """Whether transaction `zxid` is in the log, or is the last one that was purged."""
         row = self._execute("SELECT 1 FROM txn WHERE zxid = ?", (zxid,)).fetchone()
         return row is not None or zxid == self.meta.purged_to
 
@@ -275,9 +275,9 @@ class LogWriter:
         self._find_end()
 
     def give_up(self, zxid: int, tree_zxid: int, cut: int) -> None:
-        """End the log at `zxid`, or at `tree_zxid` if the tree is ahead, accepting a loss of data.
-        The log's count of truncations is raised above `cut`, the count in the mark file, so that
-        the last durable zxid recorded in that file no longer applies."""
+        """Truncate the log to `zxid`, accepting a loss of durable data. If `tree_zxid` is beyond
+        the log's end, empty the log and continue from `tree_zxid`. `cut` is the mark file's count
+        of truncations; the log's count is raised above it, to void that file's durable zxid."""
         beyond = tree_zxid > self.end
         values = {"cut": max(self.meta.cut, cut) + 1, "losses": self.meta.losses + 1}
         if beyond:
@@ -295,7 +295,7 @@ class LogWriter:
         self.meta.incomplete_at = self.meta.cut
 
     def succeed(self, tree_id: bytes, generation: int, zxid: int, *, losses: int) -> None:
-        """Make this new log replace the lost log of a tree at `zxid`, flagged as incomplete."""
+        """Attach this new log to a tree file at `zxid` whose log was lost; flag it incomplete."""
         with self.db:
             put_meta(self.db, {"id": tree_id, "losses": losses})
         self.replace(generation, zxid, (zxid >> 32, zxid >> 32))
@@ -400,7 +400,7 @@ class LogWriter:
         return _checked(self.db, self.path, after, MAX_ZXID, self.crc_at(after))
 
     def sync_main(self, pages: Iterable[int], patience: Patience) -> None:
-        """Sync the main file's checkpointed `pages`, with pauses to spare appends. Thread-safe."""
+        """Sync `pages` of the main file, with pauses so that appends do not wait. Thread-safe."""
         if self._main < 0:
             self._main = os.open(self.path, os.O_RDONLY | os.O_CLOEXEC)
         pieces = sorted({(page - 1) * self.page_bytes // PIECE_BYTES for page in pages})
@@ -450,7 +450,7 @@ def _checked(
     crc: int,
     slice_bytes: int = READ_SLICE_BYTES,
 ) -> Iterator[tuple[int, bytes]]:
-    """Yield the verified (zxid, body) in (after, upto]. `crc` is the checksum of the row before."""
+    """Yield the verified (zxid, body) in (after, upto]. `crc` is the chained CRC up to `after`."""
     good = after
     while True:
         rows, more = _slice(db, SELECT, (good, upto), slice_bytes)
@@ -474,7 +474,6 @@ class LogReader:
         self.db = database.open_reader(path, cache_bytes, vfs)
 
     def meta(self) -> LogMeta:
-        """Read the current values of the `meta` table."""
         return LogMeta.read(self.db, self.path)
 
     def last(self) -> int:
@@ -556,8 +555,7 @@ class LogReader:
         return row[0], row[1]
 
     def _joined_here(self, after: int, upto: int, size: int) -> tuple[int, bytes, list[int]]:
-        """Concatenate about `size` bytes of transactions in Python, which is faster for large rows.
-        Returns the zxid before the first, the bytes, and the length of each transaction."""
+        """Do the work of `joined` in Python, which is faster than SQLite for large rows."""
         bodies: list[bytes] = []
         with self.db:
             before, crc = self._chain_at(after)
@@ -569,8 +567,8 @@ class LogReader:
         return before, b"".join(bodies), [len(body) for body in bodies]
 
     def _joined(self, after: int, upto: int, rows: int) -> tuple[int, int, bytes, list[int]]:
-        """Join at most `rows` rows, within the caller's read transaction. Returns the zxid before
-        them, their last zxid, their bodies and their lengths."""
+        """Concatenate at most `rows` log rows in (after, upto], in the caller's read transaction.
+        Returns (zxid before the first row, last zxid, bytes, length of each row)."""
         before, crc = self._chain_at(after)
         row: Any = self.db.execute(NEXT, (before, upto)).fetchone()
         if row is None:

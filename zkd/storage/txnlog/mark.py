@@ -25,8 +25,8 @@ _CRC: Final = struct.Struct(">I")
 
 @dataclass
 class MarkClaims:
-    """What the server has recorded as durable, to detect data loss at startup. `zxid` is the log's
-    end, `tree_synced` is the tree file's zxid, and the rest repeats the log's `meta` table."""
+    """A record of what was durable, to detect data loss at startup. `zxid` is durable in the log,
+    and `tree_synced` in the tree file. The other fields are copies from the log's `meta` table."""
 
     log_id: bytes = bytes(16)
     cut: int = 0
@@ -55,7 +55,7 @@ class Mark:
         return fd
 
     def renew(self, claims: MarkClaims) -> None:
-        """Recreate the file after its removal, durably."""
+        """Recreate the removed mark file with `claims`, the record of what is durable, and sync."""
         fd = self._open()
         os.close(self._fd)
         self._fd = fd
@@ -63,7 +63,7 @@ class Mark:
         self.sync()
 
     def write(self, claims: MarkClaims) -> None:
-        """Record what is durable in the older of the file's two copies, without an fsync."""
+        """Write `claims`, the record of what is durable, to the mark file without an fsync."""
         self._seq = seq = self._seq + 1
         body = _MARK.pack(
             MAGIC,
@@ -94,7 +94,7 @@ class Mark:
 
 
 def read_mark(path: Path) -> tuple[MarkClaims | None, int]:
-    """Return the newest valid record of what was durable, and its sequence number, or (None, 0)."""
+    """Return the mark file's record of what was durable and its write counter, or (None, 0)."""
     try:
         content = path.read_bytes()
     except FileNotFoundError:

@@ -27,9 +27,9 @@ REPLAY_CACHE_BYTES = 16 << 20
 """The size of the cache of znodes while the log is replayed."""
 
 FOLD_TXNS: Final = 64
-"""The maximum number of transactions passed to the tree writer between checks of the deadline."""
+"""The maximum number of transactions that are passed to the tree file's writer in one call."""
 FOLD_EFFECTS: Final = 256
-"""The number of effects that ends a group of transactions passed to the tree writer at once."""
+"""The number of effects at which no more transactions join one call to the tree file's writer."""
 Txn = tuple[Any, ...]
 """A transaction as the tuple that processes exchange: zxid, request, body and effects."""
 
@@ -119,7 +119,7 @@ class FoldQueue:
         return more
 
     def _fold_rows(self, upto: int) -> bool:
-        """Pass a group of logged transactions to the tree writer; True if more may follow."""
+        """Read some log rows up to zxid `upto` into the tree writer; True if more may follow."""
         if self._apply is None:
             settings = self._tree.settings
             self._reader = TreeReader(
@@ -153,7 +153,7 @@ def _split(txns: list[Txn], zxid: int) -> tuple[list[Txn], list[Txn]]:
 
 
 def _slice_length(txns: list[Txn]) -> int:
-    """Return how many of the first transactions are passed to the tree writer as one group."""
+    """Return how many of `txns` to pass to the tree writer next, by FOLD_TXNS and FOLD_EFFECTS."""
     total = count = 0
     for txn in txns[:FOLD_TXNS]:
         count += 1

@@ -31,7 +31,7 @@ TORN: Final = "the file ends in the middle of a transaction"
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """Damage or a gap in a log. It is `harmless` if the server has caused it on purpose."""
+    """Damage or a gap in a log. A `harmless` gap has a normal cause, such as a purge."""
 
     where: str
     what: str
@@ -61,7 +61,7 @@ def zxid_of(body: bytes) -> int:
 
 @dataclass(frozen=True, slots=True)
 class _Slice:
-    """Log rows (zxid, body, crc) from one query. `before` and `crc` belong to the preceding row."""
+    """Log rows (zxid, body, CRC) from one query, after the row with zxid `before` and CRC `crc`."""
 
     purged_to: int
     before: int
@@ -82,7 +82,7 @@ class ZkdLog:
     def rows(self, after: int, upto: int, on_fault: OnFault) -> Iterator[Row]:
         position = max(after, self._log.meta().purged_to)
         chain: tuple[int, set[int]] | None = None
-        """The last zxid that was read, and the checksums to which the next row may be chained."""
+        """The previous row's zxid and its possible CRCs: stored and, after damage, computed."""
         while True:
             try:
                 part = self._slice(position, upto)
@@ -111,8 +111,8 @@ class ZkdLog:
     def _check_row(
         self, chain: tuple[int, set[int]], row: tuple[int, Any, int], on_fault: OnFault
     ) -> tuple[bool, tuple[int, set[int]]]:
-        """Return whether a log row is intact, and the `chain` for the next row. `chain` is the
-        previous row's zxid and its possible checksums (none if unknown)."""
+        """Return whether a log row (zxid, body, CRC) is intact, and the `chain` for the next row.
+        `chain` is the previous row's zxid and the CRCs that it may have had (empty if unknown)."""
         (before, values), (zxid, body, stored) = chain, row
         fits = not values or follows(zxid, before)
         if not isinstance(body, bytes) or len(body) < HEADER_BYTES or zxid_of(body) != zxid:
@@ -128,7 +128,7 @@ class ZkdLog:
         return True, (zxid, {stored})
 
     def _slice(self, place: int, upto: int) -> _Slice:
-        """Read the next rows after the zxid `place`, stopping before an unreadable page."""
+        """Read a batch of log rows with zxids in (place, upto], up to any unreadable page."""
         db = self._log.db
         db.execute("BEGIN")
         try:
