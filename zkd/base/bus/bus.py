@@ -43,7 +43,7 @@ class Bus:
         self._context: zmq.Context[Any] = zmq.Context()
         self.inbox = Inbox(self._context, runtime_dir, name, launch, listener)
         self._kept: dict[tuple[str, int], Outbox] = {}
-        """The outboxes of `send`, reused because a socket per message would fragment the heap."""
+        """The outboxes that `send` reuses, by (name, launch); new sockets fragment the heap."""
         self._lock = threading.Lock()
 
     def connect(self, name: str, launch: int) -> Outbox:
@@ -65,7 +65,7 @@ class Bus:
             self._keep_only(self.launches)
 
     def _keep_only(self, launches: dict[str, int], linger_ms: int = LINGER_MS) -> None:
-        """Close the cached outboxes to all but these launches. The caller must hold the lock."""
+        """Close each outbox of `send` whose receiver is not in `launches`. Needs `_lock`."""
         for key in self._kept.keys() - launches.items():
             self._kept.pop(key).close(linger_ms)
 
@@ -83,8 +83,8 @@ class Bus:
         self.send(name, launch, ReplyMessage(message.ident, self.name, answer))
 
     def stay_reachable(self, runtime_dir: Path) -> None:
-        """Recreate the inbox's socket files in `runtime_dir` if they are missing. Close the
-        outboxes to ended processes, or all of them if the directory has changed."""
+        """Recreate this process's socket files in `runtime_dir` if they were deleted. Also close
+        the outboxes that `send` keeps for ended processes, or all if `runtime_dir` is new."""
         with self._lock:
             self._keep_only(self.launches if runtime_dir == self.runtime_dir else {})
             self.runtime_dir = runtime_dir

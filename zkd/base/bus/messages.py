@@ -35,9 +35,10 @@ import marshal
 from typing import Any, Final, NamedTuple
 
 RequestItem = tuple[int, int, int, Any]
-"""A request to the peer: (connection number, xid, opcode or negative internal code, payload)."""
+"""One request to the peer: (connection number, xid, opcode or request code below, payload)."""
 Answer = tuple[Any, ...]
-"""The peer's answer to a request without a transaction: (conn, xid, after_zxid, kind, payload)."""
+"""The peer's answer to a request that creates no transaction: (connection number, xid, the zxid
+that the front-end must apply before it replies, kind of answer, payload)."""
 Txn = tuple[Any, ...]
 """A transaction as a plain tuple, whose indexes are in zkd/base/bus/txns.py."""
 
@@ -57,14 +58,14 @@ GONE: Final = -22
 SYNCED: Final = 1
 """The answer to sync: the front-end may reply once it has applied the answer's zxid."""
 ATTACHED: Final = 2
-"""The answer that a connection has its session; payload = (session, timeout_ms, password). For an
-ensemble's global session, a fourth item is the timeout that the tree records."""
+"""The answer that gives a connection its new or resumed session; payload = (session, timeout_ms,
+password). For a global session in an ensemble, the timeout stored in the tree is a fourth item."""
 REFUSED: Final = 3
 """The answer that a client cannot have its session: unknown, wrong password, or closing."""
 THROTTLED: Final = 5
 """The answer to a request that was dropped after waiting longer than throttled_op_wait_time."""
 UNREADABLE: Final = 6
-"""The answer to a request that used no zxid, because it is undecodable or too large."""
+"""The answer to a request that is undecodable or too large; the client gets MARSHALLINGERROR."""
 MOVED: Final = 4
 """The answer that a connection has lost its session and must be closed; payload = reason."""
 SESSION_CLOSED: Final = 7
@@ -72,27 +73,27 @@ SESSION_CLOSED: Final = 7
 DENIED: Final = 8
 """The answer to a request that is refused without a transaction; payload = error code."""
 CLAIMED: Final = 9
-"""The answer to a `ClaimMessage`, which asks to keep sessions after an election; xid is its tag,
-and conn is 0. payload = each session's timeout: 0 for a local session, -1 for a refused one."""
+"""The answer to CLAIM, with connection number 0 and `ClaimMessage.tag` as xid; payload = the
+timeout of each claimed session, or 0 if the session is local, or -1 if it is refused."""
 
 # The values of `writes` in BEGIN and GRANT.
 REFUSE: Final = 0
 ACCEPT: Final = 1
 HOLD: Final = 2
-"""A grant's rule for writes: read no more writes from clients until the grant ends."""
+"""The write rule under which a front-end reads no further writes from its clients."""
 READ_ONLY: Final = 3
-"""A grant's rule without a quorum: serve only read-only clients; writes get NOTREADONLY."""
+"""The write rule without a quorum: only read-only clients are served; writes get NOTREADONLY."""
 HOLD_MULTIS: Final = 4
-"""A grant's rule for writes: send the peer no more large multis until the grant ends."""
+"""The write rule under which a front-end holds back only large multis, to save memory."""
 
 NO_GRANT: Final = 0.0
-"""The deadline that revokes a grant, at the end of a role; open requests stay unanswered. With the
-write rule REFUSE, all clients are closed; with HOLD, they may wait for the next role. (A deadline
-that has merely passed may have waited in the inbox behind a later one.)"""
+"""The deadline with which a GRANT revokes the grant at the end of a role. The front-end then closes
+all clients if the write rule is REFUSE; under HOLD they may wait for the next role. A deadline that
+has merely passed does not mean this, because a renewal may already be in the inbox."""
 
 IMPOSSIBLE: Final = -1
-"""The zxid by which storage reports that it cannot truncate the log: the log lacks that zxid, or
-the tree file may be beyond it. The server then needs a snapshot."""
+"""The zxid in TRUNCATED if storage cannot truncate: the log lacks the requested zxid, or the tree
+file may hold later transactions. The server then needs a snapshot."""
 
 # The bits of `how` in CLAIM.
 LOCAL: Final = 1
@@ -102,14 +103,14 @@ REVALIDATE: Final = 2
 REVIVE: Final = 4
 """A flag of a session that is kept across an election: create it again if it has expired."""
 UNFENCED: Final = 8
-"""A flag of a local session kept across an election: an old write may still reach the leader."""
+"""A CLAIM flag: a local session's write from before the election may still reach the leader."""
 
 
 # From a front-end to the peer.
 
 
 class JoinMessage(NamedTuple):
-    """Announces a process to the peer or to storage. The peer answers with BEGIN."""
+    """Subscribes a process to the messages of the peer or of storage. The peer answers BEGIN."""
 
     name: str
     launch: int
@@ -142,13 +143,13 @@ class ConnClosedMessage(NamedTuple):
 
 
 class ConfirmMessage(NamedTuple):
-    """Asks for the leader's confirmation that it knows of all session activity reported so far."""
+    """Asks the leader, through the peer, to confirm this front-end's TOUCHes, to renew leases."""
 
     launch: int
     asked_ms: int
     returning: list[tuple[int, bytes, int]]
-    """(session, password, timeout_ms) of each reconnecting client that waits for the leader's
-    confirmation. Their sessions are touched."""
+    """(session, password, timeout_ms) of each client that has reconnected and gets its reply only
+    after this confirmation. These sessions count as active."""
 
 
 class ClaimMessage(NamedTuple):
@@ -156,22 +157,23 @@ class ClaimMessage(NamedTuple):
 
     launch: int
     serial: int
-    """The serial number of the peer's role (`TermMessage.serial`) that this request is for."""
+    """The `TermMessage.serial` of the current role; the peer ignores a claim for another role."""
     tag: int
     claims: list[tuple[int, int, int, Any, int]]
     """For each client: (connection number, session, timeout_ms, identities, flags like LOCAL)."""
 
 
 class SpareMessage(NamedTuple):
-    """Tells the peer that a partition has disconnected a session that has no ephemerals."""
+    """Asks the peer to revive a session without ephemerals if it expires during a partition."""
 
     session: int
     until: float
-    """The monotonic time until which the session, if expired, is recreated for its client."""
+    """The monotonic time by which the client must reconnect for its session to be revived."""
 
 
 class RecallMessage(NamedTuple):
-    """Asks the peer of an observer without a leader if it knows a returning client's session."""
+    """Asks the peer whether a reconnecting client's session is valid. Sent only on an observer that
+    has no leader to ask."""
 
     launch: int
     conn: int
@@ -183,7 +185,7 @@ class RecallMessage(NamedTuple):
 
 
 class TxnsMessage(NamedTuple):
-    """A batch of transactions from the peer. Of large bodies, front-ends get only the headers."""
+    """A batch of transactions. For front-ends, large ones are cut to TxnHeader and effects."""
 
     incarnation: int
     seq: int
@@ -208,7 +210,7 @@ class BeginMessage(NamedTuple):
     incarnation: int
     peer_launch: int
     committed: int
-    """The front-end drops the transactions that it holds above this zxid."""
+    """The last committed zxid."""
     seq: int
     """The sequence number of the peer's next batch of transactions."""
     alone: bool
@@ -216,7 +218,7 @@ class BeginMessage(NamedTuple):
     deadline: float
     writes: int
     forget: bool
-    """Whether to close the connections with open requests, which will never be answered."""
+    """Whether the front-end must close each connection that awaits a reply, as none will come."""
     pending: list[Txn]
     """The transactions above `committed`, which replace those that the front-end holds."""
 
@@ -226,13 +228,13 @@ class AnswersMessage(NamedTuple):
 
     incarnation: int
     seq: int
-    """The sequence number of the peer's next batch of transactions."""
+    """The `seq` of the peer's next TXNS, by which the front-end detects a missed batch."""
     answers: list[Answer]
 
 
 class GrantMessage(NamedTuple):
-    """Lets a front-end serve until `deadline`, in monotonic time; the peer renews it long before.
-    Without a grant, clients are closed: the quorum may be lost, or the peer may hang."""
+    """Lets a front-end serve clients until the monotonic time `deadline`. If the peer does not
+    renew the grant, the front-end closes its clients: the quorum may be lost, or the peer hung."""
 
     incarnation: int
     deadline: float
@@ -261,34 +263,34 @@ class ConfiguredMessage(NamedTuple):
 
 
 class ConfirmedMessage(NamedTuple):
-    """Tells a front-end that the leader knows of the session activity reported up to `asked_ms -
-    late_ms`, and that a quorum has followed the leader since."""
+    """The answer to CONFIRM: the leader knows of the session activity that the front-end reported
+    up to the time `asked_ms - late_ms`, and has had a quorum since that time."""
 
     asked_ms: int
     late_ms: int
 
 
 class TermMessage(NamedTuple):
-    """Tells a front-end the epoch and kind of the peer's next role; not sent for read-only mode."""
+    """Precedes BEGIN with the epoch and kind of the peer's new role, unless that is read-only."""
 
     serial: int
     epoch: int
     relayed: bool
-    """Whether this server reaches the leader through another member."""
+    """Whether this server is connected to another member instead of directly to the leader."""
     observes: bool
     after: int
-    """The zxid that precedes the role's pending transactions, some of which may be committed."""
+    """The zxid before `BeginMessage.pending`, up to which the front-end must first catch up."""
 
 
 class FreshMessage(NamedTuple):
-    """Tells an observer's front-end how current its data is; precedes each BEGIN and GRANT."""
+    """Precedes each BEGIN and GRANT on an observer, to enforce `observer.maxStaleness`."""
 
     at: float
-    """The last monotonic time at which the observer had everything that the leader committed."""
+    """The last monotonic time at which this server had all of the leader's commits."""
 
 
 class RecalledMessage(NamedTuple):
-    """Tells a front-end whether an observer without a leader knows a returning client's session."""
+    """The answer to RECALL: whether the session of the client on connection `conn` is valid."""
 
     conn: int
     known: bool
@@ -321,19 +323,19 @@ class TruncateMessage(NamedTuple):
 
 
 class InstallMessage(NamedTuple):
-    """Orders storage to install a snapshot, which is already stored as the next tree file at
-    `zxid`. The tree, the log and both epochs are replaced in one step."""
+    """Orders storage to install a received snapshot at `zxid`, which is already on disk as the next
+    tree file. The tree, the log, acceptedEpoch and currentEpoch are replaced atomically."""
 
     incarnation: int
     zxid: int
     rows: list[tuple[int, bytes]]
-    """(zxid, body) of each transaction of the new log; they are not committed yet."""
+    """The new log after the snapshot, as (zxid, encoded transaction); not committed yet."""
     fuzzy_upto: int
-    """The new tree may already hold changes of the rows up to this zxid."""
+    """The last zxid whose changes the snapshot may contain; above `zxid` if it is fuzzy."""
     accepted: int
     current: int
     put_aside: str = ""
-    """Why storage must keep a copy of the data that it replaces; "" to discard the data."""
+    """If not empty, storage keeps a copy of the old tree and log, and logs this as the reason."""
 
 
 class LearnersNeedMessage(NamedTuple):
@@ -358,23 +360,23 @@ class OpenedMessage(NamedTuple):
     accepted: int
     current: int
     must_synchronize: str
-    """Why this server may not vote until it has received a snapshot; "" if it may. If set,
-    `durable` may be below `committed`, because the log has lost its end."""
+    """If not empty, the reason why this server must receive a snapshot before it votes. The log may
+    then have lost transactions, so that `durable` is below `committed`."""
     committed: int
-    """The last zxid that storage knows to be committed: at least `tree_zxid`. Not persistent."""
+    """The last zxid known to be committed, at least `tree_zxid`. A restart may lower it."""
 
 
 class DurableMessage(NamedTuple):
-    """Reports that the log is durable up to the zxid `durable`. In an ensemble the peer gets it
-    after each commit of the log, and front-ends only when `tree_version` has changed. TRUNCATED and
-    INSTALLED precede the first DURABLE of the changed log."""
+    """Storage's report that the log is on disk up to the zxid `durable`. In an ensemble, the peer
+    gets one after each write to the log, and front-ends only when the tree file has changed. After
+    a truncation or a snapshot, TRUNCATED or INSTALLED arrives before the next DURABLE."""
 
     incarnation: int
     seq: int
     durable: int
     tree_zxid: int
     tree_version: int
-    """A number that changes with the tree file; readers of the file should then refresh."""
+    """Changes whenever storage writes the tree file, so that readers know when to refresh."""
 
 
 class FailedMessage(NamedTuple):
@@ -431,7 +433,7 @@ class TenantsMessage(NamedTuple):
 
 
 class CallersMessage(NamedTuple):
-    """Tells the admin process which clients have sent transactions, for the server's history."""
+    """Tells the admin process which client caused which zxids, for the history of changes."""
 
     launch: int
     callers: list[tuple[Any, ...]]
@@ -524,11 +526,9 @@ _VERSION: Final = 2
 
 
 def encode(message: Message) -> bytes:
-    """Encode a message for the bus."""
     return _dumps((KINDS[type(message)],) + message, _VERSION)
 
 
 def decode(frame: bytes | memoryview) -> Any:
-    """Decode a message from the bus into its named tuple."""
     items: tuple[Any, ...] = _loads(frame)
     return _new_tuple(_TYPES[items[0]], items[1:])

@@ -13,7 +13,7 @@ ZEROMQ: Final = "zeromq"
 TRANSPORTS: Final = (UNIX, ZEROMQ)
 """The values of `bus.transport`: the kind of socket that carries writes between processes."""
 SOCKETS_NAME = "run"
-"""The directory in dataDir that holds the sockets if no other place can."""
+"""The subdirectory of dataDir for the bus's sockets if no runtime directory is writable."""
 SOCKETS_RECORD = "runtime.dir"
 """The file in dataDir that names the directory of the sockets while the server runs."""
 SOCKET_PATH_MAX = 107
@@ -30,10 +30,10 @@ def short_enough(directory: Path) -> bool:
 
 
 def reach(directory: Path) -> str:
-    """Return a path to the directory that is short enough to append a socket's name.
+    """Return a path to `directory` that leaves room for a socket's name within SOCKET_PATH_MAX.
 
-    A long path becomes /proc/self/fd/N, valid in this process and its forks. N stays the same if
-    the directory is recreated, because ZeroMQ reconnects by it. Raises OSError if it never existed.
+    A long path becomes /proc/self/fd/N, valid in this process and its forks. N survives recreating
+    the directory, as ZeroMQ reconnects to the same path. Raises OSError if it never existed.
     """
     if short_enough(directory):
         return str(directory)
@@ -58,7 +58,7 @@ def place(runtime_dir: Path, name: str, launch: int) -> str:
 
 
 def direct_place(runtime_dir: Path, name: str, launch: int) -> str:
-    """Return the path of the listener for a process's stream connections."""
+    """Return the path of the Unix socket on which a process accepts `StreamOutbox` senders."""
     return place(runtime_dir, name, launch) + "d"
 
 
@@ -73,13 +73,13 @@ def trusted_places(runtime_dir: Path) -> list[Path]:
 
 
 def is_there(path: str) -> bool:
-    """Return whether a path exists. pathlib would intern each name, and so grow Python's table."""
+    """Return whether a path exists. Avoids pathlib, whose interning of names leaks memory."""
     return os.path.exists(path)  # noqa: PTH110
 
 
 def listen(runtime_dir: Path, name: str, launch: int) -> socket.socket:
-    """Bind the listener for a process's stream connections. The supervisor calls this before the
-    fork, so that no sender connects too early. Raises OSError."""
+    """Create the Unix socket on which a process accepts `StreamOutbox` senders. The supervisor
+    calls this before it forks the process, so that no sender connects too early. Raises OSError."""
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     try:
         path = direct_place(runtime_dir, name, launch)

@@ -24,9 +24,9 @@ class Statistics(NamedTuple):
 
     parts: Collection[Part] = ()
     steps: Sequence[int] = ()
-    """The zxids for which to report the times at which the peer and storage handled them."""
+    """The zxids of traced writes; the reply says when the process handled each write."""
     clients: Sequence[int] = ()
-    """The sessions for which to report the address from which they are or were connected."""
+    """Session IDs; the reply has each session's current or last client address."""
     owners: Sequence[int] = ()
     """The connected sessions for which to report the address and the user."""
 
@@ -47,13 +47,13 @@ class SetTraceMask(NamedTuple):
 
 
 class ShedConnections(NamedTuple):
-    """Close a share of the client connections. The reply's `shed` is their number."""
+    """Close `percent` of the client connections. The reply's `shed` is the number closed."""
 
     percent: float
 
 
 class MoveLeader(NamedTuple):
-    """Make server `to` the leader. A refusal is `move_refused` in this or a later reply."""
+    """Make server `to` the leader. If that is refused, the peer's replies have `move_refused`."""
 
     to: int
 
@@ -81,8 +81,8 @@ class Children(NamedTuple):
 
 
 class ListSessions(NamedTuple):
-    """Ask for a page of sessions: those of up to `limit` connections numbered above `after`. The
-    reply has the `after` of the next page, or 0 at the end."""
+    """Ask for the sessions of up to `limit` connections whose numbers are above `after`. The reply
+    includes the value of `after` for the next page, or 0 on the last page."""
 
     after: int
     limit: int
@@ -126,8 +126,8 @@ class CloseSession(NamedTuple):
 
 
 class AskMembers(NamedTuple):
-    """Passes on the encoded question `body` between ensemble members. The admin process replies
-    with this server's answer (`body`), the peer with the other members' answers (`bodies`)."""
+    """Ask ensemble members the encoded question `body`. Sent to the peer, it returns the other
+    members' answers as `bodies`; sent to the admin process, this server's answer as `body`."""
 
     body: bytes
     timeout_s: float
@@ -182,11 +182,11 @@ def unpack(form: Mapping[str, Any]) -> Query:
 
 
 Orders = Mapping[type, Callable[[Any], Reply | None]]
-"""For each type of order that concerns a process, the function that carries it out."""
+"""A process's handlers for orders (queries that change something, like `Reset`), by class."""
 
 
 def reply(query: Query, statistics: Callable[[Statistics], Reply], orders: Orders) -> Reply:
-    """Answer a question for statistics, or carry out an order if it concerns this process."""
+    """Return the reply to a query: statistics, plus the result of its handler in `orders`."""
     if isinstance(query, Statistics):
         return statistics(query)
     result = orders[type(query)](query) if type(query) in orders else None

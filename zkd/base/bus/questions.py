@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from zkd.base.bus.bus import Bus
 
 ANSWER_LIMIT_S: Final = 1.0
-"""The seconds that the processes have to answer a query."""
+"""The seconds for which `Questions` waits for the replies to a query."""
 
 
 class OpenQuestion:

@@ -40,15 +40,15 @@ RECONNECT_MS: Final = 5
 READ_BYTES: Final = 1 << 18
 """The size in bytes of an inbox's read buffer. A longer message gets a buffer of its own."""
 SEND_BUFFER_BYTES: Final = 1 << 20
-"""The bytes of send buffer requested for a Unix socket; more unread data costs extra wakeups."""
+"""The SO_SNDBUF of a `StreamOutbox`. It is large, as a full buffer costs the sender wakeups."""
 APART_BYTES: Final = 1 << 16
-"""The bytes from which a message is sent with sendmsg, to avoid a copy for its length prefix."""
+"""The minimum size of a message that is sent with sendmsg, not copied behind its length prefix."""
 EMPTY: Final = b""
 LENGTH_BYTES: Final = 4
 RING: Final = bytes(LENGTH_BYTES)
 """An empty frame, which only wakes the receiver."""
 UNHEARD: Final = 0xFFFFFFFF
-"""A special length prefix: the receiver may stop polling this socket, as another will wake it."""
+"""Sent in place of a length prefix: from now on, the sender's wakeups come on a second socket."""
 LEAST_ROOM: Final = 1 << 14
 """The minimum free bytes in the inbox's buffer for a read; with fewer, a new one is allocated."""
 
@@ -74,7 +74,7 @@ class _Stream:
 
 
 class Inbox:
-    """Receives the messages for this process, in the order of each outbox."""
+    """Receives all messages for this process. Messages from one outbox keep their order."""
 
     def __init__(
         self,
@@ -98,11 +98,11 @@ class Inbox:
         self._full: dict[int, StreamOutbox] = {}
         """The outboxes that wait until their sockets are writable, by file descriptor."""
         self._unheard: list[_Stream] = []
-        """The connections that are not polled, but read whenever any other message arrives."""
+        """The streams whose senders use `send_unheard`: not polled, but read at each wakeup."""
         self._ready: deque[Any] = deque()
         self._buffer = memoryview(bytearray(READ_BYTES))
         self.unread = False
-        """Whether the last `recv` may have left bytes in a socket."""
+        """Whether a sender's socket may still hold bytes that the last `recv` did not read."""
         self._used = 0
         """The number of bytes at the start of the read buffer that hold undelivered messages."""
         if listener is not None:
@@ -127,8 +127,8 @@ class Inbox:
             before.close()
 
     def recv(self, timeout_s: float = 0.0) -> Any:
-        """Return the next encoded message, which is valid only until the next call; b"" if none
-        arrives in time, or if a sender has only connected."""
+        """Return the next encoded message, or b"" if none arrives within `timeout_s`; other socket
+        events can end the wait early. The next call may overwrite the returned buffer."""
         ready = self._ready
         while not ready:
             self.unread = False
@@ -148,8 +148,8 @@ class Inbox:
         return ready.popleft()
 
     def read(self) -> Any:
-        """Return the next encoded message that is already buffered, or b"", without a system call.
-        The caller must call `recv` again soon."""
+        """Return the next encoded message that `recv` has already buffered, or b"". This method
+        reads no socket, so the caller must still call `recv` regularly."""
         return self._ready.popleft() if self._ready else EMPTY
 
     def _take(self, stream: _Stream) -> bool:
@@ -234,7 +234,7 @@ class Inbox:
             self._accept(self._listener)
 
     def _receive(self) -> None:
-        """Queue all messages that wait in ZeroMQ, whose descriptor signals only later ones."""
+        """Queue all messages from the ZeroMQ socket; epoll would not report any left behind."""
         with contextlib.suppress(zmq.Again):
             while True:
                 self._ready.append(self.socket.recv(zmq.DONTWAIT))
@@ -280,11 +280,9 @@ class Outbox:
         self.send_frame(encode(message))
 
     def send_frame(self, frame: bytes) -> None:
-        """Queue an encoded message."""
         raise NotImplementedError
 
     def send_frames(self, frames: list[bytes]) -> None:
-        """Queue several encoded messages."""
         raise NotImplementedError
 
     def send_unheard(self, frame: bytes) -> None:
@@ -353,7 +351,7 @@ class StreamOutbox(Outbox):
             self._ring()
 
     def _get_bell(self) -> None:
-        """Open a second socket for wakeups, so that the receiver need not poll the first one."""
+        """Open a second socket for wakeups, and tell the receiver to stop polling `sock`."""
         bell = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             bell.connect(self._place)
@@ -365,7 +363,7 @@ class StreamOutbox(Outbox):
         self._write(UNHEARD.to_bytes(LENGTH_BYTES, "little"))
 
     def _ring(self) -> None:
-        """Wake the receiver. A full socket is no error: earlier wakeups are still unread."""
+        """Wake the receiver. If the wakeup socket is full, it will wake up anyway."""
         assert self._bell is not None
         with contextlib.suppress(OSError):
             self._bell.send(RING)

@@ -9,7 +9,7 @@ from zkd.base.bus.messages import Txn, TxnsMessage, encode
 
 ZXID: Final = 0
 LAUNCH: Final = 1
-"""The field with the launch of the front-end that sent the request; 0 if not from this server."""
+"""The field with the launch of the front-end that sent the request; 0 if no local one sent it."""
 CONN: Final = 2
 """The field with the number of the client's connection in the front-end that sent the request."""
 XID: Final = 3
@@ -20,18 +20,18 @@ BODY: Final = 5
 EFFECTS: Final = 6
 """The field with the transaction's effects, in order (zkd/tree/effects.py)."""
 RESULTS: Final = 7
-"""The field with a multi's results; otherwise None. On success: each operation's result type (path
-and stat are in the effects). On failure: each operation's error code, which is never positive."""
+"""The field with one int for each operation of a multi: its result type if the multi succeeded, or
+its error code (never positive) if the multi failed. None for any other transaction."""
 
 LARGE_BYTES: Final = 4096
-"""The average bytes per transaction from which each receiver gets only the parts of a batch that it
-needs. Copying a large value takes longer than trimming its transaction."""
+"""The average transaction size from which a batch is trimmed for each receiver. Znode data is in
+both BODY and EFFECTS, and for large values, sending it twice costs more than removing one copy."""
 APART_BYTES: Final = 512
-"""The size in bytes from which a znode's data may be sent to storage once instead of twice."""
+"""The minimum size of a znode's data that `without_data` replaces with offsets into BODY."""
 RECORD: Final = 32
 """The byte offset of the record in an encoded transaction, which is the size of the TxnHeader."""
 DATA: Final = 3
-"""The index of the data in the effects that have data (zkd/tree/effects.py)."""
+"""The index of the znode's data in the effects CREATED, CHANGED and QUOTA (tree/effects.py)."""
 
 
 def body_bytes(batch: list[Txn]) -> int:
@@ -49,14 +49,14 @@ def are_large(batch: list[Txn]) -> bool:
 
 
 def for_storage(incarnation: int, seq: int, batch: list[Txn]) -> bytes:
-    """Encode a batch's TXNS message for storage; a large batch has its data only in the bodies."""
+    """Encode a TXNS message for storage. Large transactions omit the znode data from EFFECTS."""
     if are_large(batch):
         return encode(TxnsMessage(incarnation, seq, without_data(batch), data_in_bodies=True))
     return encode(TxnsMessage(incarnation, seq, batch))
 
 
 def of_message(message: TxnsMessage) -> list[Txn]:
-    """Return a TXNS message's transactions, with any omitted data restored in their effects."""
+    """Return a TXNS message's transactions, with the znode data that `for_storage` omitted."""
     return with_data(message.txns) if message.data_in_bodies else message.txns
 
 
@@ -66,7 +66,7 @@ def without_bodies(batch: list[Txn]) -> list[Txn]:
 
 
 def without_data(batch: list[Txn]) -> list[Txn]:
-    """Return the transactions with each first effect's data replaced by its offsets in the body."""
+    """Replace large znode data in each transaction's first effect with its offsets in BODY."""
     return [_with_offsets(txn) for txn in batch]
 
 
@@ -83,7 +83,7 @@ def _with_offsets(txn: Txn) -> Txn:
 
 
 def with_data(batch: list[Txn]) -> list[Txn]:
-    """Return the transactions with the offsets in their effects replaced by the body's data."""
+    """Undo `without_data`: copy the znode data from BODY back into each first effect."""
     return [_with_bytes(txn) for txn in batch]
 
 
@@ -101,7 +101,7 @@ def _first_data(txn: Txn) -> Any:
 
 
 def _with_first_data(txn: Txn, data: Any) -> Txn:
-    """Return a copy of the transaction in which the first effect has `data`."""
+    """Return a copy of the transaction with `data` as the znode data of its first effect."""
     effects: list[tuple[Any, ...]] = txn[EFFECTS].copy()
     effects[0] = effects[0][:DATA] + (data,) + effects[0][DATA + 1 :]
     return txn[:EFFECTS] + (effects, txn[RESULTS])

@@ -1,9 +1,8 @@
-"""Admission of TLS certificates from the trusted CA on the ports between servers.
+"""Decides which TLS certificates from the trusted CA may connect to the quorum and election ports.
 
-A certificate has to be valid for TLS servers. It has to name a member, or the address from which
-the connection comes, or a DNS name that resolves to that address: a new server is not a member yet.
-Apache ZooKeeper (ZKTrustManager) compares the address, and then the address's reverse lookup. A
-forward lookup needs no PTR record.
+A certificate must be valid for TLS servers, and must name a member's host. A new server is not a
+member yet, so the connection's source address, or a DNS name that resolves to it, also suffices.
+Apache ZooKeeper (ZKTrustManager) uses a reverse lookup instead, which needs a PTR record.
 """
 
 from __future__ import annotations
@@ -22,17 +21,17 @@ LOOKUPS_MAX: Final = 8
 _CLOSE_WITHIN_S: Final = 1.0
 
 Allows = Callable[[Mapping[str, Any], str], bool]
-"""Takes a certificate and its sender's IP address; returns whether it names a member or that IP."""
+"""Takes a certificate and an IP address; returns whether the former names a member or that IP."""
 
 
 class Gate(asyncio.Protocol):
-    """Keeps an accepted TLS connection from `protocol` until its certificate has been checked."""
+    """Checks an accepted TLS connection's certificate, then hands the connection to `protocol`."""
 
     def __init__(self, protocol: asyncio.Protocol, allows: Allows) -> None:
         self._protocol = protocol
         self._allows = allows
         self._held: Any = None
-        """The connection's transport, if it is paused until the certificate is checked."""
+        """The transport, paused until `decide`; None if the certificate was admitted at once."""
         self._address = ""
         self._names: list[tuple[str, str]] = []
         self._serves = False
@@ -50,8 +49,8 @@ class Gate(asyncio.Protocol):
         self._open(transport)
 
     async def decide(self, timeout_s: float, *, explain: bool) -> None:
-        """Finish checking the certificate: admit the connection, or raise ConnectionRefusedError.
-        With `explain`, a refused peer is sent the reason."""
+        """Finish checking the certificate, with DNS lookups of at most `timeout_s`. Admit the
+        connection, or raise ConnectionRefusedError; with `explain`, first send the reason."""
         transport = self._held
         if transport is None:
             return

@@ -51,8 +51,8 @@ def _id_starts(data: bytes, scheme: bytes) -> Iterator[int]:
 
 
 def _masked_ids(data: bytes) -> Iterator[tuple[int, int]]:
-    """Yield the start and end of each `digest` or `auth` ID in `data`, in order, without overlaps.
-    A value that imitates an ID cannot hide a real ID."""
+    """Yield start and end offsets of the IDs of the ACL schemes `digest` and `auth` in `data`, in
+    order and disjoint. Znode data that imitates an ID cannot hide a real ID from this scan."""
     covered = 0
     for at in heapq.merge(*(_id_starts(data, scheme) for scheme in _MASKED)):
         size = min(int.from_bytes(data[at - 4 : at], "big"), MASKED_ID_MAX)
@@ -72,8 +72,8 @@ class Deflater:
         """The number of bytes that were fed and are not deflated yet."""
 
     def feed(self, data: bytes) -> None:
-        """Queue `data` for compression. `waiting` must be 0, and `data` must not end within an ACL
-        or an authinfo."""
+        """Queue `data` for compression; all earlier data must have been taken. `data` must not end
+        within an ACL or an authinfo, or a secret ID in it would be missed and compressed."""
         assert not self.waiting
         self._frames, self.waiting = self._deflate(data), len(data)
 
@@ -178,7 +178,7 @@ def _damaged(what: str) -> Malformed:
 LONGEST_S: Final = 0.05
 """The maximum seconds for which a small write is delayed to share a TCP segment with others."""
 SHORTEST_S: Final = 0.002
-"""The minimum delay of a write, in seconds: the event loop cannot time a shorter one."""
+"""The shortest delay in seconds that `Linger` applies; the event loop cannot time less."""
 ENOUGH_BYTES: Final = 8 << 10
 """The size from which a write is never delayed, because it fills a TCP segment when compressed."""
 
@@ -197,12 +197,12 @@ class Linger:
         self._awaited_until = 0.0
 
     def received(self, packets: Iterable[Packet], now: float) -> None:
-        """Suspend delays for one round trip if the observer has sent any packet but PING."""
+        """Stop delaying for a round trip if the observer may await a reply (it sent a non-PING)."""
         if any(packet[0] != Kind.PING for packet in packets):
             self._awaited_until = now + self._round_trip_s
 
     def wait_s(self, queued_bytes: int, now: float) -> float:
-        """Return the seconds to delay the queued bytes; at 0, the caller must write them."""
+        """Return the seconds by which to delay a write of `queued_bytes`; 0 means write now."""
         left = self._next_write - now
         if left >= SHORTEST_S and queued_bytes < ENOUGH_BYTES and now >= self._awaited_until:
             return left

@@ -33,8 +33,8 @@ REASON = "another server has the same server ID"
 
 
 STOOD_S: Final = 2.0
-"""Replacing a connection older than this many seconds starts a check for a duplicate server ID.
-Younger connections replace each other when two servers start at the same time."""
+"""The age in seconds above which the replacement of a connection suggests a duplicate server ID.
+Younger connections are also replaced when two servers start and connect to each other at once."""
 OFTEN: Final = 3
 """More reconnections of one server ID within OFTEN_S seconds start a check for a duplicate ID."""
 OFTEN_S: Final = 60.0
@@ -42,7 +42,7 @@ NAME_AGAIN_S: Final = 60.0
 """The minimum seconds between two log entries about the same duplicate server ID."""
 RESOLVE_S: Final = 2.0
 NOT, HOST, EXACT = 0, 1, 2
-"""How well an address matches a member's configured address: not, by host, by host and port."""
+"""The results of `fit`: no match, the same host, or the same host and port."""
 
 _WARNING: Final = Struct(">4s16sH")
 _MARK: Final = b"twin"
@@ -66,7 +66,7 @@ def read_warning(message: bytes) -> Address | None:
 
 
 class Replacements:
-    """Records when new connections with one server ID replaced open ones, to detect duplicates."""
+    """Records when one server ID has reconnected while still connected, to detect duplicates."""
 
     def __init__(self) -> None:
         self._times: list[float] = []
@@ -75,7 +75,7 @@ class Replacements:
         """Whether the election port is checking if two servers use this server ID."""
 
     def due(self, now: float) -> bool:
-        """Return whether this duplicate server ID may be logged again; if so, record the time."""
+        """Return whether to log the duplicate ID now: True at most once every NAME_AGAIN_S."""
         if now - self.named_at < NAME_AGAIN_S:
             return False
         self.named_at = now
@@ -90,7 +90,7 @@ class Replacements:
 
 
 async def fit(address: Address, configured: Iterable[Address]) -> int:
-    """Return how well an address matches the configured addresses: EXACT, HOST or NOT."""
+    """Compare an address with `configured`: EXACT (host and port match), HOST (only) or NOT."""
     best = NOT
     for candidate in configured:
         with suppress(OSError):
@@ -101,7 +101,7 @@ async def fit(address: Address, configured: Iterable[Address]) -> int:
 
 
 class DuplicatesPort(Protocol):
-    """The interface of the election port that the detection of duplicate server IDs needs."""
+    """The part of `ElectionNet` that `Duplicates` uses."""
 
     @property
     def connections(self) -> Collection[ElectionConnection]:
@@ -118,7 +118,7 @@ class DuplicatesPort(Protocol):
         """Connect to one of the addresses and complete the handshake. Raises OSError."""
 
     def welcome(self, peer: ElectionPeer, connection: ElectionConnection, initial: Initial) -> None:
-        """Let an accepted connection replace the peer's previous connection."""
+        """Accept `connection` as coming from `peer`, and end that server's old connection."""
 
 
 class Duplicates:
@@ -135,8 +135,8 @@ class Duplicates:
         """The recent reconnections of each member, by server ID."""
 
     def examines(self, peer: ElectionPeer, new: ElectionConnection, initial: Initial) -> bool:
-        """Check in the background for a duplicate server ID if it is suspicious that `new` replaces
-        the peer's connection. Return False if the caller must still admit `new`."""
+        """Start a check for a duplicate server ID if `new` would replace a connection suspiciously.
+        Return True if this class now admits or aborts `new`, False if the caller must admit it."""
         old, now = peer.connection, self._loop.time()
         if old is None or old.same_server(new) or not self._port.addresses(peer.sid):
             return False
@@ -201,8 +201,8 @@ class Duplicates:
             new.say(to_new)
 
     async def _warn_there(self, sid: int, address: Address, warning: bytes) -> None:
-        """Connect to a server to send it the warning of a duplicate ID. A server with a lower ID
-        does not read the connection that it has opened."""
+        """Send the duplicate ID `warning` to `address` over a new connection. This is for a server
+        with a lower ID than ours, which closes the connections that it opens without reading."""
         try:
             connection = await self._port.open(ElectionPeer(sid), [address])
         except OSError:
@@ -217,8 +217,8 @@ class Duplicates:
         return other is not None
 
     def of_this_server(self, connection: ElectionConnection) -> None:
-        """Log an accepted connection that claims this server's ID. Either another member's address
-        leads to this server, or another server has the ID."""
+        """Log the cause of an accepted connection that claims this server's own ID: either this
+        server has reached itself at another member's address, or another server has the ID."""
         for own in self._port.connections:
             if own.peer is not None and own.local == connection.remote:
                 sid, address = own.peer.sid, show(own.address)
@@ -231,8 +231,8 @@ class Duplicates:
         log.error("election.duplicate_id", per=sid, sid=sid, other=show(other), seen_by=seen_by)
 
     async def check_own_address(self) -> None:
-        """Log if this server's configured address belongs to another machine. That is correct
-        behind a NAT, and wrong if `myid` was copied."""
+        """Log if none of this server's configured election addresses is an address of this machine.
+        That is normal behind a NAT, but may also mean that `myid` was copied by mistake."""
         addresses = self._settings.addresses
         for address in addresses:
             try:

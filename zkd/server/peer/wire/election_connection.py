@@ -1,7 +1,7 @@
-"""One connection on the election port, the port's settings, and the state kept for each peer.
+"""One connection on the election port, the port's settings, and the state kept for each server.
 
 A connection begins with a handshake (the initial message, then SASL if configured), limited in size
-and time. Afterward it carries either one peer's notifications or questions between members.
+and time. Afterward it carries either notifications or questions between members.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from zkd.server.peer.wire.reachability import ANSWER_S, acknowledges, unanswered
 from zkd.server.peer.wire.sockets import PLAIN, Address, Exchange, Security, SocketOptions, log
 
 REFUSAL_MAX = 1000
-"""The maximum bytes that are logged of the reason for which another server refuses this server."""
+"""The maximum bytes that are logged of another server's explanation for refusing a connection."""
 PREAMBLE_MAX = 64 << 10
-"""The maximum number of bytes that a peer may send before its handshake is complete."""
+"""The maximum number of bytes that the other server may send before the handshake is complete."""
 UNSENT_HIGH = 64 << 10
-"""The maximum unsent bytes of a connection; above it, only the newest notification is kept."""
+"""The unsent bytes at which a connection stops writing, and keeps only the newest notification."""
 
 
 def _end(transport: asyncio.BaseTransport, name: str) -> Address:
@@ -47,28 +47,28 @@ class ElectionPortSettings:
     handshake_timeout_s: float = 10.0
     """The time limit for a connection's handshake: syncLimit ticks, or quorumCnxnTimeoutMs."""
     back_off_s: tuple[float, float] = (0.05, 2.0)
-    """The first and the longest pause between two attempts to connect to one peer."""
+    """The first and the longest pause, in seconds, between attempts to connect to one server."""
     options: SocketOptions = field(default_factory=SocketOptions)
     security: Security = PLAIN
 
 
 @dataclass(eq=False)
 class ElectionPeer:
-    """The election port's state for one other server."""
+    """Another server, as the election port sees it: its connection and its notifications."""
 
     sid: int
     slot: bytes | None = None
-    """The newest unsent notification for this peer; a newer one replaces it."""
+    """The notification that waits to be sent to server `sid`; a newer one replaces it."""
     last: bytes | None = None
-    """The last notification that was sent; it is repeated on a new connection."""
+    """The last notification sent to server `sid`; it is sent again on a new connection."""
     heard: bytes = b""
-    """The last notification received over the current connection to this peer."""
+    """The last notification received from server `sid` on the current connection."""
     connection: ElectionConnection | None = None
     dialing: bool = False
     announced: tuple[Address, ...] = ()
-    """The addresses from the peer's initial message, tried first at the next attempt to connect."""
+    """The addresses in the initial message of server `sid`; tried first when connecting back."""
     expected: bool = False
-    """Whether the peer waits for this server to connect back."""
+    """Whether server `sid`, which has a lower ID, waits for the local server to connect back."""
     failures: int = 0
     not_before: float = 0.0
     timer: asyncio.TimerHandle | None = None
@@ -99,16 +99,16 @@ class ConnectionEvents(Protocol):
         """Note that a connection's handshake is complete."""
 
     def introduced(self, connection: ElectionConnection, initial: election.Initial) -> None:
-        """Assign an accepted, authenticated connection to the peer that it names, or refuse it."""
+        """Assign an authenticated incoming connection to the server in `initial`, or refuse it."""
 
     def asked(self, connection: ElectionConnection, sid: int) -> Talk | None:
         """Return a handler for a connection that server `sid` opened to ask questions, or None."""
 
     def settled(self, peer: ElectionPeer, connection: ElectionConnection) -> None:
-        """Use `connection` for the peer's notifications from now on."""
+        """Make `connection` the one that carries notifications to and from the server `peer`."""
 
     def received(self, peer: ElectionPeer, message: bytes) -> None:
-        """Handle a message that has arrived on a peer's connection."""
+        """Handle a notification or other message from the server `peer`."""
 
     def lost(self, connection: ElectionConnection) -> None:
         """Forget a connection that has ended."""
@@ -127,7 +127,8 @@ class ElectionConnection(asyncio.Protocol):
         host: str,
         talk: Talk | None = None,
     ) -> None:
-        """An outgoing connection has `peer` (for votes) or `talk` (the handler for questions)."""
+        """`where`: the remote address. `host`: the dialed host. An outgoing connection has either
+        `peer` (the server, for votes) or `talk` (for questions); an accepted one has neither."""
         self._loop = loop
         self._settings = settings
         self._events = events
@@ -138,7 +139,7 @@ class ElectionConnection(asyncio.Protocol):
         self.rejection = ""
         """Why TLS or SASL has failed on a connection that this server opened; otherwise empty."""
         self._awaits_first = False
-        """Whether this server has connected with TLS and has received nothing yet."""
+        """Whether this is an outgoing TLS connection on which no data has arrived yet."""
         self._opened_at = 0.0
         self.entered = asyncio.Event()
         """Set when the handshake is complete or the connection has ended."""
@@ -149,7 +150,7 @@ class ElectionConnection(asyncio.Protocol):
         """Whether the other side has ended the connection."""
         self._transport: asyncio.Transport | None = None
         self.settled = False
-        """Whether the handshake is complete and the connection was kept."""
+        """Whether the handshake is complete; never for a vote connection dialed to a higher ID."""
         self.settled_at = 0.0
         self.address: Address = ("", 0)
         """The other side's IP address, and its election port if that is known."""
@@ -160,7 +161,7 @@ class ElectionConnection(asyncio.Protocol):
         self._paused = False
         self._says_last = False
         self._waits = False
-        """Whether received bytes are held until the check for a duplicate ID is over."""
+        """Whether incoming bytes are only buffered, during a check for a duplicate server ID."""
         self._before = b""
         self._initial: election.Initial | None = None
         self._exchange: Exchange | None = None
@@ -310,20 +311,20 @@ class ElectionConnection(asyncio.Protocol):
             self._take_rest()
 
     def _take_rest(self) -> None:
-        """Handle the bytes that arrived before the connection could accept notifications."""
+        """Handle the bytes that were buffered during the handshake or after `wait`."""
         rest, self._before = self._before, b""
         if rest and not self.reason:
             self.data_received(rest)
 
     def wait(self) -> None:
-        """Hold received notifications until `stop_waiting`."""
+        """Stop reading until `stop_waiting`, during a check for a duplicate server ID."""
         self._waits = True
         if self._transport is not None:
             self._transport.pause_reading()
 
     def stop_waiting(self) -> None:
-        """Resume reading after `wait`. Notifications received meanwhile are delivered only if this
-        is now the peer's current connection."""
+        """Resume reading after `wait`. Buffered notifications are delivered only if this connection
+        has become the current one of its server."""
         self._waits = False
         if self._transport is not None and not self.reason:
             self._transport.resume_reading()
@@ -349,7 +350,7 @@ class ElectionConnection(asyncio.Protocol):
             self._events.received(peer, message)
 
     def flush(self) -> None:
-        """Send the peer's pending notification, unless the transport's buffer is full."""
+        """Send the notification that waits in `peer.slot`, unless the send buffer is full."""
         peer = self.peer
         if peer is None or peer.slot is None or self._paused or self._transport is None:
             return

@@ -4,10 +4,10 @@ Only the connection that the server with the higher ID has opened is kept. The s
 ID connects only to announce itself: it sends its initial message and closes, and the other server
 connects back.
 
-Each peer has a slot for one outgoing notification, which a newer notification replaces. Attempts to
-connect continue, with a back-off, while a slot is full. A connection that is silent or malformed is
-logged and closed, and does not affect other connections.
-Source: `quorum/QuorumCnxManager.java` of Apache ZooKeeper; docs/development/quorum-protocol.md 11.
+Only the newest unsent notification for each server is kept. While one is waiting, attempts to
+connect to that server continue, with a back-off. A connection that is silent or malformed is logged
+and closed, and does not affect other connections. Source: `quorum/QuorumCnxManager.java` of Apache
+ZooKeeper; docs/development/quorum-protocol.md 11.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from zkd.server.peer.wire.sockets import Address, log
 HANDSHAKES_MAX = 128
 """The maximum number of connections whose handshake is not complete; more are refused."""
 STRANGERS_MAX = 64
-"""The maximum number of servers outside the configuration that the election port accepts."""
+"""How many servers that are in no configuration may use the election port at the same time."""
 
 
 class ElectionEvents(Protocol):
@@ -46,8 +46,8 @@ class ElectionEvents(Protocol):
 
 
 class ElectionNet:
-    """The election port: listens, connects to the other servers, and carries notifications. It
-    implements `ConnectionEvents` and `DuplicatesPort`, and is not thread-safe."""
+    """Listens on the election port, connects to the other servers, and exchanges notifications with
+    them. Implements `ConnectionEvents` and `DuplicatesPort`. Not thread-safe."""
 
     def __init__(
         self,
@@ -57,7 +57,7 @@ class ElectionNet:
         events: ElectionEvents,
         rng: random.Random,
     ) -> None:
-        """`members`: the election addresses of every server of every configuration in force."""
+        """`members`: election addresses by server ID, in the current and any proposed config."""
         self.loop = loop
         self.settings = settings
         self.events = events
@@ -74,11 +74,10 @@ class ElectionNet:
         self._rejections: dict[int, str] = {}
         self._duplicates = Duplicates(loop, settings, self)
         self.admit_asker: Callable[[ElectionConnection, int], Talk | None] | None = None
-        """Creates the handler of a connection on which a member asks questions; None: refuse."""
+        """Returns the handler for a member's connection for questions; if None, refuse all."""
         self.closed = False
 
     async def start(self) -> None:
-        """Listen. Raises OperatorError if the port cannot be bound."""
         settings = self.settings
         tries = 0
         while True:
@@ -106,7 +105,7 @@ class ElectionNet:
     # -- for the election ----------------------------------------------------------------------
 
     def send(self, sid: int, message: bytes) -> None:
-        """Send a notification, replacing an unsent notification. Connect if necessary."""
+        """Send server `sid` a notification, replacing any unsent one. Connect if necessary."""
         if sid == self.settings.my_id:
             self.loop.call_soon(self._to_myself, message)
             return
@@ -127,12 +126,12 @@ class ElectionNet:
             self._connect(peer)
 
     def delivered(self) -> bool:
-        """Return whether some peer has no unsent notification (Apache's `haveDelivered`). If so, a
-        stalled election sends its vote again; otherwise it calls `connect_all`."""
+        """Return whether nothing waits to be sent to at least one server (`haveDelivered` in Java).
+        If so, a stalled election resends its vote; otherwise it calls `connect_all`."""
         return any(peer.slot is None for peer in self._peers.values())
 
     def connect_all(self) -> None:
-        """Connect to every known peer that has no connection."""
+        """Connect to each server that was contacted or heard before and is not connected."""
         for peer in list(self._peers.values()):
             if peer.connection is None:
                 self._connect(peer)
@@ -141,17 +140,17 @@ class ElectionNet:
         return frozenset(sid for sid, peer in self._peers.items() if peer.connection)
 
     def connected_at(self, sid: int) -> float:
-        """Return the event loop's time at which a peer connected; 0 if it is not connected."""
+        """Return the loop time at which the connection to server `sid` began; 0 without one."""
         peer = self._peers.get(sid)
         return peer.connection.settled_at if peer and peer.connection else 0.0
 
     def last_notification(self, sid: int) -> bytes:
-        """Return the last notification received on the current connection to a peer, or b""."""
+        """Return the last notification received on the current connection to `sid`, or b""."""
         peer = self._peers.get(sid)
         return peer.heard if peer and peer.connection else b""
 
     def rejection(self) -> str:
-        """Return why TLS or the login fails with a running member; empty if neither fails."""
+        """Return a description of one member's TLS or SASL failure with this server, or ""."""
         for sid, reason in sorted(self._rejections.items()):
             if sid in self._members:
                 return f"server {sid} and this server cannot connect: {reason}"
@@ -172,7 +171,6 @@ class ElectionNet:
             self._forget_stranger(peer)
 
     async def close(self) -> None:
-        """Stop listening, and close all connections."""
         self.closed = True
         if self._acceptor is not None:
             await self._acceptor.close()
@@ -198,7 +196,7 @@ class ElectionNet:
         return peer
 
     def _forget_stranger(self, peer: ElectionPeer) -> None:
-        """Forget a peer that is in no configuration, unless it is connected or about to be."""
+        """Forget a server that is in no configuration, unless it is connected or connecting."""
         if peer.sid in self._members or peer.connection or peer.dialing or peer.announced:
             return
         if peer.timer is not None:
@@ -206,7 +204,7 @@ class ElectionNet:
         self._peers.pop(peer.sid, None)
 
     def _connect(self, peer: ElectionPeer) -> None:
-        """Start an attempt to connect, or schedule it for the end of the back-off."""
+        """Start to connect to a server: now, or when the pause after the last attempt ends."""
         if peer.dialing or self.closed:  # two parallel attempts could replace each other
             return
         wait = peer.not_before - self.loop.time()
@@ -277,7 +275,7 @@ class ElectionNet:
         self._forget_stranger(peer)
 
     def _note_rejection(self, peer: ElectionPeer, reason: str) -> None:
-        """Record why TLS or SASL fails with a peer ("" if it works); log a reason that is new."""
+        """Record why TLS or SASL with a server fails ("": it does not), and log a new reason."""
         before = self._rejections.pop(peer.sid, "")
         if reason and peer.sid in self._members:
             self._rejections[peer.sid] = reason
@@ -285,7 +283,7 @@ class ElectionNet:
                 log.warning("election.rejected", per=peer.sid, sid=peer.sid, reason=reason)
 
     def _pause(self, peer: ElectionPeer) -> None:
-        """Delay the next attempt to connect to a peer, twice as long after each failure."""
+        """Delay the next attempt to connect to a server, twice as long after each failure."""
         first, longest = self.settings.back_off_s
         pause = min(longest, first * 2**peer.failures)
         peer.failures = min(peer.failures + 1, 30)
@@ -342,7 +340,7 @@ class ElectionNet:
     def welcome(
         self, peer: ElectionPeer, connection: ElectionConnection, initial: election.Initial
     ) -> None:
-        """Keep an accepted connection from a higher ID; answer a lower ID by connecting back."""
+        """Keep a connection from a server with a higher ID; otherwise close and connect back."""
         peer.failures, peer.not_before = 0, 0.0
         if peer.sid < self.settings.my_id and initial.sid != election.ANONYMOUS:
             peer.announced, peer.expected = initial.addresses, True

@@ -31,7 +31,7 @@ class PurgeHolds:
     storage process limits how long a purge waits (zkd/storage/txnlog/keeper.py)."""
 
     def __init__(self, report: Callable[[int], None]) -> None:
-        """`report` is called with the zxid above which the log must be kept; MAX_ZXID if none."""
+        """`report` gets the zxid above which the log must be kept; MAX_ZXID to keep nothing."""
         self._report = report
         self._reported = MAX_ZXID
         self._holds: dict[Hashable, int] = {}
@@ -98,7 +98,7 @@ def history(log_dir: Path, after: int, upto: int, *, vfs: str = "") -> Producer:
 
 
 PROGRESS_S: Final = 0.25
-"""The seconds between two checks or reports of the progress of a transfer to a learner."""
+"""The interval in seconds at which the progress of a DIFF or snapshot is polled or reported."""
 _ACKED: Final = Struct("=120xQ")
 """Extracts tcpi_bytes_acked from Linux's struct tcp_info (include/uapi/linux/tcp.h)."""
 _INT: Final = Struct("=i")
@@ -108,8 +108,8 @@ class TransferProgress:
     """Keeps a learner's link from timing out while the learner receives a DIFF or a snapshot.
 
     A learner of Apache ZooKeeper sends nothing until it has received everything, and the kernel may
-    buffer megabytes for it. So TCP acknowledgments of the transfer count as signs of life. Those of
-    later packets, such as PING, do not: a frozen learner's kernel would acknowledge them.
+    buffer megabytes for it. So TCP ACKs of the transfer count as signs of life. TCP ACKs of later
+    packets, such as PING, do not count, because a frozen learner's kernel would also send them.
     """
 
     def __init__(self, link: Link) -> None:

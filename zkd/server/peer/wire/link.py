@@ -1,8 +1,8 @@
 """One connection on the quorum port. Both ends use the same classes.
 
-    Link          the connection's beginning and end, and the incoming direction
-    LinkWriter    the outgoing direction, which never blocks (link_writer.py)
-    _ReadTimer    ends a link whose peer is silent
+    Link          opens and closes the connection, and receives
+    LinkWriter    sends, without ever blocking (link_writer.py)
+    _ReadTimer    ends the connection if the other server is silent
 
 Incoming bytes are read in one of four modes:
 
@@ -38,18 +38,18 @@ from zkd.server.peer.wire.reachability import acknowledges, unanswered_ms
 from zkd.server.peer.wire.sockets import Address, Exchange, discard_unsent, log
 
 QUEUE_BYTES_MAX = 256 << 20
-"""The default limit for the unsent bytes of a quorum connection; a slower peer is disconnected."""
+"""The default limit on the bytes in a link's send queue; above it, the connection is reset."""
 FIRST_MAX = 4096
 """The maximum size in bytes of a learner's first packet."""
 EXCHANGE_MAX = 64 << 10
-"""The maximum number of bytes that a peer may send during the login."""
+"""The maximum number of bytes that the other server may send during the SASL login."""
 CLOSE_WITHIN_S = 2.0
-"""The seconds that a peer has after `close` to read the last packets and to close its side."""
+"""The seconds that the other server has after `Link.close` to read the last packets and close."""
 
 
 class _ReadTimer:
-    """Resets a quorum connection whose peer is silent for `timeout_s` seconds. Time does not count
-    while the connection does not wait for data, or while this process is stalled."""
+    """Resets a quorum connection on which nothing arrives for `timeout_s` seconds. Time does not
+    count while the link is not reading or sends a DIFF or snapshot, or this process is stalled."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, timeout_s: float | None) -> None:
         self._loop = loop
@@ -58,11 +58,11 @@ class _ReadTimer:
         self._handle: asyncio.TimerHandle | None = None
 
     def heard(self) -> None:
-        """Restart the read timeout, because the peer has shown a sign of life."""
+        """Restart the read timeout, because the other server has shown a sign of life."""
         self._heard_at = self._loop.time()
 
     def start(self, link: Link) -> None:
-        """(Re)start the timer. Only its handle refers to `link`, so `stop` leaves no cycle."""
+        """Start or restart the timer. `link` is not stored, to avoid a reference cycle."""
         self.stop()
         self.heard()
         if self.timeout_s is not None:
@@ -104,7 +104,7 @@ class Traffic:
         self.established_ms = int(time.time() * 1000)
         """The Unix time in milliseconds at which the connection was created."""
         self.received = self.sent = self.requests = 0
-        """Packet counts. `sent` excludes DIFFs and snapshots; `received` includes `requests`."""
+        """Packets received, sent (except in DIFFs and snapshots), and received as REQUEST."""
 
     def reset(self) -> None:
         self.received = self.sent = self.requests = 0
@@ -120,7 +120,7 @@ class LinkEvents(Protocol):
     """Receives the events of a quorum connection, from the event loop, never during a send."""
 
     def on_packets(self, link: Link, packets: list[Packet]) -> None:
-        """Handle received packets. After a SNAP, always the last, call `Link.begin_stream`."""
+        """Handle packets. A SNAP is always last in the list, and needs `Link.begin_stream`."""
 
     def on_closed(self, link: Link, reason: str) -> None:
         """Handle the end of the link. This is called once, whichever side has ended the link."""
@@ -141,9 +141,9 @@ class Link(asyncio.Protocol):
         learner_first: bool = False,
         read_timeout_s: float | None = None,
     ) -> None:
-        """`where`: the peer's address, for the log. `limit`: the maximum size of a packet's data.
-        `learner_first`: the first packet must be a short FOLLOWERINFO, OBSERVERINFO, SIDE or
-        NEIGHBOUR."""
+        """`where` is the remote address, for the log. `limit` is the maximum size of a packet's
+        data. With `learner_first`, the first packet must be short and of a kind that learners
+        send."""
         self.loop = loop
         self.events = events
         self.where = where
@@ -159,7 +159,7 @@ class Link(asyncio.Protocol):
         self.failure: Exception | None = None
         """The error that ended the connection while a DIFF or a snapshot was being sent."""
         self.unfinished = False
-        """Whether the peer has shown life without completing a packet. The owner clears it."""
+        """Set when a packet or transfer has partly progressed; cleared once Zab is notified."""
         self.traffic = Traffic()
         self.writer = LinkWriter(loop)
         self._queue_bytes_max = queue_bytes_max
@@ -170,7 +170,7 @@ class Link(asyncio.Protocol):
         self._login = None if exchange is None else _Login(exchange)
         self._decoder = PacketDecoder(FIRST_MAX if learner_first else limit)
         self._later_limit = limit if learner_first else None
-        """The packet size limit to apply after a learner's first packet; None once it applies."""
+        """The packet size limit that replaces FIRST_MAX after the first packet; then None."""
         self._inflater: Inflater | None = None
         self._inflate_scheduled = False
         self._stream: Callable[[bytes], None] | None = None
@@ -237,7 +237,7 @@ class Link(asyncio.Protocol):
         return not (self.closed or self._read_paused or self._decoder.stopped)
 
     def pause_reading(self) -> None:
-        """Stop reading, so that TCP holds the peer back."""
+        """Stop reading, so that TCP flow control slows down the sending server."""
         self._read_paused = True
         if self._transport is not None and not self.closed:
             self._transport.pause_reading()
@@ -251,12 +251,12 @@ class Link(asyncio.Protocol):
             self._transport.resume_reading()
 
     def progressed(self) -> None:
-        """Restart the read timeout, because the peer has received more of a snapshot or DIFF."""
+        """Restart the read timeout: the learner has received more of a snapshot or DIFF."""
         self._timer.heard()
         self.unfinished = True
 
     def set_read_timeout(self, seconds: float | None) -> None:
-        """Set how long the peer may be silent, counted from now; None: without limit."""
+        """Set the seconds for which the other server may be silent from now; None: no limit."""
         self._timer.timeout_s = seconds
         if self._transport is not None and not self.closed:
             self._timer.start(self)
@@ -321,7 +321,7 @@ class Link(asyncio.Protocol):
             self.unfinished = True
 
     def _check_first(self, kind: int, limit: int) -> list[Packet]:
-        """Check the first packet's kind, raise the size limit, and decode the remaining bytes."""
+        """Check that a learner's first packet is of a valid `kind`; return the packets after it."""
         if kind not in (Kind.FOLLOWER_INFO, Kind.OBSERVER_INFO, Kind.SIDE, Kind.NEIGHBOUR):
             raise Malformed(f"its first packet is {quorum.name(kind)}: it is not a learner")
         self._later_limit = None
@@ -372,8 +372,8 @@ class Link(asyncio.Protocol):
     # -- the stream of a snapshot --------------------------------------------------------------
 
     def begin_stream(self, on_bytes: Callable[[bytes], None] | None = None) -> tuple[bytes, int]:
-        """Switch from packets to the raw snapshot after a SNAP. Return the bytes already read, and
-        the socket (-1 under TLS). More bytes go to `on_bytes`, or else the caller reads them."""
+        """Switch to reading the raw snapshot after a SNAP. Return its bytes that are already read,
+        and the descriptor (-1 under TLS). Without `on_bytes`, the caller reads the descriptor."""
         assert self._decoder.stopped
         assert self._transport is not None
         rest = self._decoder.take_rest()
@@ -431,10 +431,10 @@ class Link(asyncio.Protocol):
     # -- the end -------------------------------------------------------------------------------
 
     def close(self, reason: str) -> None:
-        """Close the connection after the queued packets, without finishing a DIFF or snapshot.
+        """Send the queued packets and close. A DIFF or snapshot in progress is not finished.
 
-        The socket stays half open until the peer closes it. The kernel answers bytes for a closed
-        socket with a reset, and the peer would then lose its unread packets.
+        The socket stays half open until the other server closes its side. Otherwise the kernel
+        would answer incoming bytes with a reset, and the other server would lose unread packets.
         """
         if self.closed:
             return
@@ -452,14 +452,14 @@ class Link(asyncio.Protocol):
         self.loop.call_later(CLOSE_WITHIN_S, self.reset, reason)
 
     def abort(self, reason: str) -> None:
-        """End the link at once and drop its queue. The kernel still sends the bytes that it has."""
+        """End the link and drop its send queue. Bytes already in the kernel are still sent."""
         self.reason = self.reason or reason
         self._end()
         if self._transport is not None:
             self._transport.abort()
 
     def reset(self, reason: str) -> None:
-        """Abort a link whose peer is presumed dead, and drop the kernel's unsent bytes too."""
+        """Abort the link and drop the kernel's unsent bytes too, for a server presumed dead."""
         if self._transport is not None and not self._transport.is_closing():
             discard_unsent(self._transport)
         self.abort(reason)
@@ -487,7 +487,7 @@ class Link(asyncio.Protocol):
 
 
 class _Login:
-    """The SASL exchange of a link, with a limit on the bytes that the peer sends."""
+    """The SASL login of a link; fails if the other server sends over EXCHANGE_MAX bytes."""
 
     def __init__(self, exchange: Exchange) -> None:
         self.exchange = exchange

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from zkd.server.peer.wire.compression import Deflater, Linger, stored
 
 WRITE_BYTES = 1 << 20
-"""The approximate maximum of bytes in one write to the transport, or in one decompression."""
+"""About how many bytes a link writes to its transport, or decompresses, in one step."""
 COMPRESS_BYTES = 128 << 10
 """The maximum bytes compressed per connection and event loop turn, so heartbeats stay on time."""
 HIGH_WATER = 256 << 10
@@ -17,9 +17,9 @@ HIGH_WATER = 256 << 10
 
 
 class LinkWriter:
-    """The send queue of a quorum connection. An item is encoded packets, or a `Producer`: a
-    coroutine function that writes a DIFF or a snapshot. Only a running producer may call `write`,
-    `drained` and `fileno`, which raise ConnectionError if the connection has ended."""
+    """The send queue of a quorum connection. It holds encoded packets and `Producer` functions,
+    which write a DIFF or a snapshot when their turn comes. `write`, `drained` and `fileno` are only
+    for the running producer, and raise ConnectionError if the connection has ended."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -50,7 +50,7 @@ class LinkWriter:
         self._compression = _Compression(count)
 
     def write_last(self) -> None:
-        """Write the queued packets at once, because the connection is about to be closed."""
+        """Flush before the connection is closed, without delaying small writes."""
         if self.producing is None:
             self.flush()
         if self._compression is not None and self._transport is not None:
@@ -67,7 +67,7 @@ class LinkWriter:
 
     @property
     def queued_bytes(self) -> int:
-        """The bytes that wait for the peer, in the queue and in the transport (not the kernel)."""
+        """The unsent bytes in this queue and in the transport's buffer, not in the kernel."""
         buffered = self._transport.get_write_buffer_size() if self._transport else 0
         return self.backlog_bytes + buffered
 
@@ -117,8 +117,8 @@ class LinkWriter:
         self.flush()
 
     def _next_batch(self) -> bytes:
-        """Remove and return about WRITE_BYTES of packets from the non-empty queue. If a writer of a
-        DIFF or snapshot comes first, start it and return b""."""
+        """Dequeue about WRITE_BYTES of packets and return them joined. If a `Producer` is at the
+        head of the queue, start the producer instead and return b""."""
         queue = self._queue
         batch: list[bytes] = []
         size = 0
@@ -173,7 +173,7 @@ class LinkWriter:
         self.flush()
 
     def _lingers(self, compression: _Compression) -> bool:
-        """Return whether to delay a small write for more packets; if so, schedule a flush."""
+        """Return whether `linger` delays the queued packets; if so, set a timer to flush them."""
         if self.linger is None or not self._queue:
             return False
         wait_s = self.linger.wait_s(self.backlog_bytes, self._loop.time())
@@ -218,7 +218,7 @@ class LinkWriter:
                 transport.set_write_buffer_limits(high=HIGH_WATER, low=0)
 
     def fileno(self) -> int | None:
-        """Return the socket's descriptor, for a child to write to when drained; None under TLS."""
+        """Return the socket's descriptor (None under TLS). Await `drained` before using it."""
         fd = plain_fileno(self._live_transport())
         return None if fd < 0 else fd
 
@@ -230,18 +230,18 @@ class LinkWriter:
 
 
 Producer = Callable[[LinkWriter], Awaitable[None]]
-"""A coroutine function that writes a DIFF or a snapshot, as fast as the peer reads. If it raises
-OSError, OperatorError or apsw.Error, the connection ends with that reason."""
+"""A coroutine function that writes a DIFF or a snapshot, as fast as the learner reads. If it raises
+OSError, OperatorError or apsw.Error, the connection ends with that error as its reason."""
 
 
 class _Compression:
-    """The compressor of one connection's output, and the state that paces it."""
+    """The compressor of one connection's output, with its byte count for this loop iteration."""
 
     def __init__(self, count: Callable[[int, int], None]) -> None:
         self.deflater = Deflater()
         self.count = count
         self.spent = 0
-        """The bytes compressed in this event loop iteration; if not 0, a reset is scheduled."""
+        """The bytes compressed in this event loop iteration, to enforce COMPRESS_BYTES."""
         self.lingering = False
         """Whether a timer is set to flush a delayed small write."""
 

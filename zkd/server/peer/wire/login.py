@@ -1,15 +1,15 @@
-"""SASL authentication between servers, before the first packet on either port.
+"""SASL authentication between servers, at the start of a quorum or election connection.
 
     QuorumAuthPacket: long magic, int status (0 in progress, 1 success, -1 error), buffer token
 
 The connecting side logs in if `quorum.auth.learnerRequireSasl` is true. The accepting side
 recognizes a login by the magic number, and admits a server without a login unless
-`quorum.auth.serverRequireSasl` is true. So an ensemble can change over one server at a time.
-The login must identify a member: with DIGEST-MD5 a user of the group `servers`; with Kerberos a
+`quorum.auth.serverRequireSasl` is true. An ensemble can thus enable SASL one server at a time. The
+login must identify a member: with DIGEST-MD5 a user of the group `servers`; with Kerberos a
 principal SERVICE/HOST@REALM whose host is in a server line, never a principal without a host
-(CVE-2023-44981). Each step runs in a thread, because it may ask a KDC.
-Sources: server/quorum/auth/ of Apache ZooKeeper (QuorumAuth, SaslQuorumAuthServer,
-SaslQuorumAuthLearner, SaslQuorumServerCallbackHandler); docs/development/quorum-protocol.md 15.1.
+(CVE-2023-44981). Each SASL step runs in a thread, because it may ask a KDC. Sources:
+server/quorum/auth/ of Apache ZooKeeper (QuorumAuth, SaslQuorumAuthServer, SaslQuorumAuthLearner,
+SaslQuorumServerCallbackHandler); docs/development/quorum-protocol.md 15.1.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _NO_SUCH_NAME: Final = (1, 4, socket.EAI_NONAME)
 STEPS_MAX: Final = 6
 """The maximum number of SASL tokens that one side of a login may send; Kerberos needs three."""
 LAST_WORD_S: Final = 0.05
-"""The seconds between reporting a failed SASL login to the peer and closing the connection."""
+"""The seconds between sending the error packet of a failed login and closing the connection."""
 NAME_WAIT_S: Final = 2.0
 """The maximum seconds that a Kerberos login waits for the first reverse DNS lookup of a host."""
 
@@ -135,8 +135,8 @@ class ServerLogin(_Side):
         *,
         required: bool,
     ) -> None:
-        """`begin` creates the SASL mechanism for the first token. `refusal` returns why an
-        authenticated peer may not join, or "". Both are called in a thread."""
+        """`begin` creates the SASL mechanism from the first token. `refusal` returns why the
+        authenticated server may not join, or "" if it may. Both are called in a thread."""
         super().__init__(loop)
         self._begin = begin
         self._refusal = refusal
@@ -179,8 +179,8 @@ class ServerLogin(_Side):
         return packet(SUCCESS, answer)
 
     def _failed(self, reason: str) -> bytes:
-        """Handle a failed login, and return the error packet for the peer. If a login is required,
-        close the connection soon; otherwise admit the peer."""
+        """Return the error packet for a failed login. If logins are required, close the connection
+        soon afterward; otherwise admit the connecting server anyway."""
         if self._required:
             self._failure = reason
             self._loop.call_later(LAST_WORD_S, self.woken)
@@ -305,7 +305,7 @@ class QuorumLogins:
         return {self._canonical(host).lower() for host in hosts}
 
     def _canonical(self, host: str, wait_s: float = NAME_WAIT_S) -> str:
-        """Return a host's name in Kerberos principals; while DNS is down, the last known name."""
+        """Return the name of `host` for Kerberos principals; a cached one while DNS is down."""
         if not self._config.kerberos_canonicalize_host_names:
             return host
         name = self._names.setdefault(host, Known(lambda: canonical_name(host), 0))

@@ -29,7 +29,7 @@ PING_FOR_S: Final = 60.0
 HOLD_REFUSED_S: Final = 30.0
 """The seconds for which a member is not asked again after TLS or SASL with it has failed."""
 HOLD_UNKNOWN_S: Final = 600.0
-"""The seconds for which a member is not asked again after it closes connections without a reply."""
+"""The seconds for which a member is not asked after it has twice hung up without a reply."""
 _PING_NUMBER: Final = 0
 
 Then = Callable[[bytes], None]
@@ -45,11 +45,10 @@ class _Open(NamedTuple):
 class Asking:
     """Sends questions to one other member, over a connection that the first question opens.
 
-    Every question gets one result: the member's answer, or the reason for its silence. In two
-    states, which a new election connection to the member ends, questions fail at once:
-
-        late: it let a question time out and has sent nothing since; pings detect its return
-        held: it refuses such connections, and is not dialed for a while, as it logs each try
+    Every question gets one result: the member's answer, or the reason why it has not answered.
+    Questions fail at once while the member is unresponsive (silent since a question timed out), and
+    for a while after it has refused a connection, because it logs every attempt. Both states end
+    when the member gets a new election connection, which suggests that it has restarted.
     """
 
     def __init__(
@@ -73,15 +72,15 @@ class Asking:
         """When connecting to the member began; None if neither connected nor connecting."""
         self._welcomed = False
         self._hung_up = False
-        """Whether the member closed the last connection before sending its WELCOME frame."""
+        """Whether the member closed the previous connection without sending anything."""
         self._asked_at = 0.0
         self._heard_at = 0.0
         self._late: Silence | None = None
         self._held: Silence | None = None
         self._held_until = 0.0
         self._election_at = 0.0
-        """The start time of the election connection when the member last timed out or refused; a
-        change suggests that the member has restarted."""
+        """The member's `ElectionNet.connected_at` when it last timed out or refused a connection. A
+        different value now suggests that the member has restarted."""
         self._pinger: asyncio.TimerHandle | None = None
         self._closed = False
 
@@ -172,7 +171,7 @@ class Asking:
             self._lost(Silence("unreachable", f"it cannot be reached: {_plain(error)}"))
 
     def began(self, connection: ElectionConnection) -> None:
-        """Start using a new connection: send WELCOME, which shows that no SASL login follows."""
+        """Start to use a new connection. Send a WELCOME frame, so the member awaits no login."""
         self._connection = connection
         self._frames = FrameDecoder(wire.ANSWER_BYTES_MAX)
         connection.write(Frame(wire.WELCOME).encode())
@@ -224,8 +223,8 @@ class Asking:
         self._lost(silence)
 
     def _lost(self, silence: Silence) -> None:
-        """Fail all open questions after the connection has failed. If it failed at once, stop
-        treating the member as unresponsive: trying again delays nobody."""
+        """Fail all open questions, because the connection has failed. After a quick failure, let
+        later questions try to connect again, since such an attempt costs no waiting."""
         began, self._attempt_at, self._hung_up = self._attempt_at, None, False
         if began is not None and self._loop.time() - began < PING_EVERY_S:
             self._late = None
@@ -241,15 +240,15 @@ def _plain(error: OSError) -> str:
 CONNECTIONS_MAX: Final = 128
 """The maximum number of connections over which other members ask this server."""
 UNSENT_BYTES_MAX: Final = 32 << 20
-"""The maximum bytes of unsent answers to all members; above it, the slowest is disconnected."""
+"""The limit on all unsent answers, in bytes; above it, the connection with the most is closed."""
 
 Answer = Callable[[Question, Then], None]
 """Handles a question, and passes the body of the answer to the callback. Raises Malformed."""
 
 
 class Askers:
-    """The connections on which other members ask questions, which are passed to `answer`. These
-    connections neither replace an election connection nor count as a duplicate server ID."""
+    """The accepted connections on which other members ask this server; `answer` handles each
+    question. They never replace an election connection or count as a duplicate ID."""
 
     def __init__(self, answer: Answer) -> None:
         self.answer = answer

@@ -28,7 +28,7 @@ from zkd.server.peer.wire.reachability import ANSWER_S
 from zkd.server.peer.wire.sockets import Address, log
 
 LINKS_MAX = 1024
-"""The maximum number of learners on one listener."""
+"""The maximum number of learners that may be connected to a `LearnerListener`."""
 UNKNOWN_MAX = 128
 """The maximum number of accepted connections that have not sent their first packet."""
 REDIAL_S = 0.005
@@ -40,12 +40,11 @@ class LinkSettings:
     """Limits, timeouts and security of quorum connections. Times are seconds."""
 
     limit: int = DEFAULT_LIMIT
-    """The maximum bytes of a packet's data: jute.maxbuffer plus
-    zookeeper.jute.maxbuffer.extrasize."""
+    """The maximum size of a packet's data: jute.maxbuffer plus jute.maxbuffer.extrasize."""
     queue_bytes_max: int = QUEUE_BYTES_MAX
-    """The maximum number of bytes that may wait for a peer before its link is ended."""
+    """The maximum bytes in a connection's send queue; above that, the connection is reset."""
     read_timeout_s: float = 20.0
-    """The seconds for which the peer of a new connection may be silent: initLimit ticks."""
+    """The seconds without incoming data after which a new connection ends: initLimit ticks."""
     options: sockets.SocketOptions = field(default_factory=sockets.SocketOptions)
     security: sockets.Security = sockets.PLAIN
 
@@ -74,7 +73,7 @@ class LearnerListener:
         asked: Callable[[Link, Packet], None] = lambda link, _: link.abort("no answer"),
     ) -> None:
         """`addresses` returns a member's configured addresses. `asked` must answer and close each
-        connection that begins with NEIGHBOUR, zkd's query from another member."""
+        connection whose first packet is NEIGHBOUR, a member's request for this server's status."""
         self.asked = asked
         self.loop = loop
         self.addresses = addresses
@@ -136,8 +135,8 @@ class LearnerListener:
             raise
 
     def entered(self, link: Link, packets: list[Packet]) -> None:
-        """Handle the first packets of an accepted connection: pass a NEIGHBOUR query to `asked`, or
-        admit a learner after the check for a duplicate server ID."""
+        """Handle the first packets of an accepted connection. A status request (NEIGHBOUR) goes to
+        the callback `asked`; a learner is admitted unless it loses the check for a duplicate ID."""
         kind, _, data, _ = packets[0]
         if kind == Kind.NEIGHBOUR:
             self._entering.discard(link)
@@ -163,7 +162,7 @@ class LearnerListener:
         self._tasks.spawn(self._examine(sid, old, link, packets))
 
     async def _examine(self, sid: int, old: Link, link: Link, packets: list[Packet]) -> None:
-        """Admit `link`, unless `old` is still alive and better matches the address of `sid`."""
+        """Admit `link`, unless `old` is alive and only `old` is from server `sid`'s host."""
         if await old.works(ANSWER_S) and not old.closed:
             learner, addresses = self._learners[sid], self.addresses(sid)
             fits = [await fit((_host(candidate), 0), addresses) for candidate in (old, link)]
@@ -195,7 +194,7 @@ class LearnerListener:
             await asyncio.sleep(0.001)
 
     async def free(self, reason: str) -> None:
-        """Stop listening and begin to close all connections, without waiting for their end."""
+        """Stop listening and start closing all connections; unlike `close`, do not wait."""
         if self._acceptor is not None:
             await self._acceptor.close()
         await self._tasks.cancel()
@@ -208,7 +207,7 @@ class LearnerListener:
 
 
 class _Learner:
-    """The newest connection with one server ID, kept to detect two servers with that ID."""
+    """The current connection of one server ID, with its reconnections, to detect duplicates."""
 
     def __init__(self) -> None:
         self.link: Link | None = None
@@ -221,7 +220,7 @@ def _host(link: Link) -> str:
 
 
 class _Ignored:
-    """An event receiver that ignores everything, for a connection that carries a single query."""
+    """Discards the events of a connection that only asks for this member's status (NEIGHBOUR)."""
 
     def on_packets(self, link: Link, packets: list[Packet]) -> None:
         pass
@@ -231,7 +230,7 @@ class _Ignored:
 
 
 class _Entrance:
-    """Routes an accepted connection's events to the listener until admitted, then to its owner."""
+    """Passes a link's events to `listener` until it admits the link, then to `listener.events`."""
 
     def __init__(self, listener: LearnerListener) -> None:
         self.listener = listener
@@ -289,7 +288,7 @@ async def connect_once(
     events: LinkEvents,
     timeout_s: float,
 ) -> Link:
-    """Connect to a quorum port in one attempt, unlogged. Raises OSError or HandshakeFailed."""
+    """Like `connect`, but without retries or logging. Raises OSError or HandshakeFailed."""
     sock, address = await sockets.dial(loop, addresses, timeout_s, settings.options)
     try:
         return await _link(loop, sock, address, settings, events)
@@ -305,7 +304,8 @@ async def _dial(
     again_until: float,
     end: float,
 ) -> tuple[socket.socket, Address]:
-    """Connect, retrying every `redial_s` until `again_until`: a new leader may not listen yet."""
+    """Open a TCP connection by the loop time `end`. A new leader may not listen yet, so retry every
+    `redial_s` seconds until the loop time `again_until`."""
     while True:
         try:
             return await sockets.dial(loop, addresses, end - loop.time(), settings.options)
@@ -348,7 +348,7 @@ async def _link(
 
 
 class _Connecting:
-    """Passes on a link's events, but not the end of a link whose login has failed."""
+    """Forwards an outgoing link's events to `events`, but `on_closed` only after the login."""
 
     def __init__(self, events: LinkEvents) -> None:
         self.events = events

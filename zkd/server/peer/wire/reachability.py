@@ -1,8 +1,8 @@
-"""Asks the kernel whether the other end of a connection answers, and how fast.
+"""Asks the kernel whether the other end of a TCP connection answers, and how fast.
 
-A server whose kernel acknowledges is reachable, however slow its process is. With several networks,
-a connection is given up if a retransmission or a probe has had no answer for
-`multiAddress.reachabilityCheckTimeoutMs`. The next connection then uses an address that answers.
+A server is reachable if its kernel sends TCP ACKs, however slow its process is. If servers have
+several addresses, a connection is aborted when a retransmission or a keep-alive probe is unanswered
+for `multiAddress.reachabilityCheckTimeoutMs`. The next connection uses an address that answers.
 Source: `QuorumCnxManager.java` of Apache ZooKeeper, which tests the addresses by ICMP.
 """
 
@@ -55,8 +55,8 @@ def unanswered_ms(transport: asyncio.Transport | None) -> int:
 
 
 async def acknowledges(transport: asyncio.Transport, within_s: float) -> bool:
-    """Return whether the kernel at the other end answers a keep-alive probe within the time. The
-    probe leaves as soon as the connection has been idle for a second."""
+    """Return whether the remote kernel answers a TCP keep-alive probe within `within_s` seconds.
+    The probe is sent as soon as the connection has been idle for a second."""
     sock = None if transport.is_closing() else transport.get_extra_info("socket")
     if sock is None:
         return False

@@ -1,13 +1,12 @@
 """Quorum connections between zkd members of different regions: compression, resumable snapshots.
 
-    leader:   LEADERINFO with an offer, if the learner has stated an identity and is remote
-    learner:  ACKEPOCH with the accepted features, and its position in an unfinished snapshot
+    leader:   LEADERINFO offers these features to a zkd learner in another region
+    learner:  ACKEPOCH accepts features, and says how much of a snapshot the learner already has
 
-Neither side sends anything between these two packets, so both change the encoding at ACKEPOCH. The
+Neither side sends anything between these two packets, so both start compression at ACKEPOCH. The
 Zab core sees the usual protocol, with one SNAP for a whole snapshot. "Leader" includes observer
-masters. A connection passes through this module only until its learner is up to date.
-
-Source: docs/development/quorum-protocol.md 20.
+masters. A connection passes through this module only until its learner is up to date. Source:
+docs/development/quorum-protocol.md 20.
 """
 
 from __future__ import annotations
@@ -42,7 +41,7 @@ COMPRESSION: Final = 2
 
 _TAG: Final = b"zkdR"
 _AFTER: Final = 4
-"""The offset of zkd's additions in the data of LEADERINFO and ACKEPOCH, behind the usual int."""
+"""The offset of `Terms` in the data of LEADERINFO and ACKEPOCH, after Apache ZooKeeper's int."""
 _FEATURES: Final = Struct(">4sI")
 
 
@@ -92,7 +91,7 @@ class _Opening:
     terms: Terms | None = None
     """The features that the learner has accepted in ACKEPOCH; None until then."""
     snapshot: deque[Packet] | None = None
-    """The received packets of a snapshot in parts that await handling; None until it begins."""
+    """The queue of received, unhandled packets of a resumable snapshot; None before SNAPBEGIN."""
     arrived: asyncio.Event = field(default_factory=asyncio.Event)
 
 
@@ -102,14 +101,14 @@ class Remote:
     def __init__(
         self, settings: RemoteSettings, counted: Callable[[int, int], None], holds: PurgeHolds
     ) -> None:
-        """`counted` is called with the number of bytes before and after each compression."""
+        """`counted` is called with the plain and the compressed size of all compressed output."""
         self.opening: dict[Link, _Opening] = {}
-        """The connections whose learner is not up to date yet; their packets go to `received`."""
+        """The links in negotiation or a snapshot transfer; pass their packets to `received`."""
         self._source: int | None = None
-        """The ID of the server from which this learner last received a snapshot in parts."""
+        """The ID of the server that last sent this learner a resumable snapshot."""
         self.resumable_from: int | None = None
-        """The server that can continue this learner's unfinished snapshot. It is forgotten at the
-        next connection, because that server may refuse this learner."""
+        """The ID of the server to connect to first, because it can resume this learner's snapshot.
+        Cleared at the next connection, so that a server that refuses is not preferred forever."""
         self.agreed = False
         """Whether this learner's last leader offered resumable snapshots."""
         self._settings = settings
@@ -122,14 +121,15 @@ class Remote:
     # -- negotiation ---------------------------------------------------------------------------
 
     def opened(self, link: Link, leader: int | None = None) -> None:
-        """Register a new connection to server `leader`, or from a learner if `leader` is None."""
+        """Track a new link: to the server with the ID `leader`, or from a learner if None."""
         self.opening[link] = _Opening(leads=leader is None, sid=leader)
         if leader is not None:
             self.resumable_from = None
         link.ended.add_done_callback(lambda _: self.opening.pop(link, None))
 
     def greet(self, link: Link, packet: Packet, send: Callable[[bytes], None]) -> None:
-        """Send LEADERINFO or ACKEPOCH with the offered or accepted features. `send` must flush."""
+        """Send `packet`, a LEADERINFO or ACKEPOCH, with the offered or accepted features added.
+        `send` must flush, because compression may start right afterward."""
         opening = self.opening[link]
         kind, zxid, data, _ = packet
         if opening.leads:
@@ -149,7 +149,7 @@ class Remote:
         log.info("quorum.remote", peer=link.where, sid=opening.sid, compressed=compressed)
 
     def received(self, link: Link, packets: list[Packet]) -> list[Packet]:
-        """Handle packets that arrive before the learner is up to date; return those for Zab."""
+        """Handle the packets of a link in `opening`; return the packets for the Zab core."""
         opening = self.opening[link]
         try:
             if opening.leads:
@@ -316,7 +316,7 @@ class Remote:
             self._expiry = None
 
     def installing(self) -> None:
-        """Forget the received snapshot but keep its file, which the storage process installs."""
+        """Stop tracking the received snapshot, but keep its tree file for storage to install."""
         self._cancel_expiry()
         self._assembly = self.resumable_from = None
 

@@ -48,8 +48,8 @@ KEEP_S: Final = 600.0
 WAITING_MAX: Final = 4
 """The maximum number of snapshots that are kept for disconnected learners."""
 HISTORY_BYTES_MAX: Final = QUEUE_BYTES_MAX
-"""The maximum bytes of transactions since a snapshot for which its transfer is still resumed. The
-learner holds them in memory until it installs the snapshot."""
+"""A snapshot is not resumed if more bytes of transactions than this have been logged after it,
+because the learner must hold those transactions in memory until it installs the snapshot."""
 PART_BYTES: Final = FRAME_BYTES - len(encode(Kind.SNAP_PART, 0))
 POLL_S: Final = 0.01
 KEEP_ALIVE_S: Final = 0.5
@@ -147,8 +147,8 @@ class Spools:
     async def send(
         self, link: Link, sid: int, wanted: SnapshotPosition | None, *, compress: bool
     ) -> int:
-        """Queue a snapshot for a learner, resuming at `wanted` if possible, and return its zxid.
-        Raises OperatorError or OSError."""
+        """Queue a snapshot for learner `sid`, and return its zxid. If possible, resume at `wanted`,
+        the position that the learner has reached. Raises OperatorError or OSError."""
         spool, offset = self._spools.get(sid), 0
         if spool is not None and wanted is not None and self._continues(spool, wanted):
             offset = wanted.offset
@@ -173,7 +173,7 @@ class Spools:
         return spool.zxid
 
     def _continues(self, spool: Spool, wanted: SnapshotPosition) -> bool:
-        """Return whether the snapshot can resume at `wanted`, and the log has what follows it."""
+        """Return whether `spool` can resume at `wanted`, and the log has all later changes."""
         if wanted.id != spool.id or not spool.has(wanted.offset):
             return False
         with contextlib.closing(LogReader(self._settings.log_dir / LOG_NAME)) as rows:
@@ -198,8 +198,8 @@ class Spools:
             raise
 
     def _has_room(self, generation: int) -> bool:
-        """Return whether the disk has room for a temporary snapshot file: the tree file's size must
-        stay free even if this and all unfinished snapshots do not compress at all."""
+        """Return whether dataDir has room to spool another snapshot. Each unfinished spool file is
+        assumed to grow as large as the tree file, and one more such size must remain free."""
         size = 0
         for path in database_files(tree_path(self._settings.data_dir, generation)):
             with contextlib.suppress(FileNotFoundError):
@@ -304,8 +304,8 @@ class Assembly:
         )
 
     async def add(self, part: bytes | None) -> None:
-        """Pass the next part (None: the end) to the process that stores the snapshot; its failure
-        appears in `outcome`. After a cancellation, `position` shows whether the part was added."""
+        """Pass the next part of the snapshot (None at its end) to the child process. Errors appear
+        in `outcome`. If this call is canceled, `position` shows whether the part was added."""
         pipe = await asyncio.shield(self._pipe)
         self.position = self.position._replace(offset=self.position.offset + len(part or b""))
         if pipe.is_closing():

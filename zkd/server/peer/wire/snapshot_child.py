@@ -3,16 +3,16 @@
 Its only argument is a `Job` in JSON. It exchanges lines of JSON with its parent (snapshots.py) over
 a Unix socket. A server of an older release may start it, so this protocol must not change:
 
-    sending     child: {"zxid": z, "generation": n}   it holds that tree in a read transaction
+    sending     child: {"zxid": z, "generation": n} of the tree file, which it has opened
                 parent: {"go": true} and the descriptor to write to
                 child: {"nodes": n, "bytes": n, "peak": its maximum memory in bytes}
     receiving   parent: {"rest": n}, the descriptor to read from, and n bytes already read from it
-                child: {"end": true}     only with `drain`: the stream is over
-                child: those totals, {"digest": d, "rest": n}, and n bytes from beyond the end
-    either      child: {"error": [what, where, mend], "damaged": whether the sender's tree is}
+                child: {"end": true} at the snapshot's end, only with `Job.drain`
+                child: {"nodes", "bytes", "peak", "digest", "rest": n}, n bytes after the snapshot
+    on failure  child: {"error": [what, where, mend], "damaged": true if the tree file is damaged}
 
-The descriptor is the link's non-blocking socket, a socket to the parent, or a spool file. The
-process ends with its parent, and when no byte moves for `stall_s`.
+The descriptor is the quorum connection's socket, a socket to the parent, or a temporary file. The
+child exits when its parent does, or when no byte is transferred for `Job.stall_s` seconds.
 """
 
 from __future__ import annotations
@@ -62,10 +62,10 @@ class Job:
     log_dir: str
     stall_s: float | None
     zxid: int = 0
-    """When receiving, the zxid of the SNAP."""
+    """When receiving: the snapshot's zxid, as the leader's SNAP packet states it."""
     limit: int = 0
     drain: bool = False
-    """Whether to read the input to its end and return the bytes that follow the snapshot."""
+    """When receiving: whether to read on to EOF, and give the parent all post-snapshot bytes."""
     settings: dict[str, Any] | None = None
     framed: bool = False
     """Whether the snapshot is in checksummed frames, the format used between regions."""
@@ -103,7 +103,6 @@ class Descriptor:
                 raise _ended(e) from e
 
     def write(self, data: bytes, /) -> None:
-        """Write all of `data`."""
         view = memoryview(data)
         while view:
             self._wait(select.POLLOUT)
@@ -128,8 +127,8 @@ _WHERE: Final = "the snapshot from another region"
 
 
 class FrameWriter:
-    """Writes a snapshot for another region as frames, optionally compressed. `seal` appends the
-    SHA-256 of the zxid and the snapshot, which proves that resumed parts belong together."""
+    """Writes a snapshot for another region in the frames of compression.py. `seal` appends a
+    SHA-256 of zxid and snapshot, so the receiver can verify a transfer that was resumed."""
 
     def __init__(self, file: Writable, zxid: int, *, compress: bool) -> None:
         self._file = file
@@ -170,7 +169,7 @@ class FrameReader:
         return content
 
     def verify(self, rest: bytes) -> None:
-        """Check the SHA-256 that follows the snapshot; `rest` is its part that is already read."""
+        """Check the SHA-256 after the snapshot. `rest` holds any of its bytes already read."""
         while len(rest) <= SEAL_BYTES and (more := self.read(1)):
             rest += more
         if rest != self._hash.digest():
@@ -190,7 +189,7 @@ class Control:
             raise SupervisorGone from None
 
     def receive(self) -> tuple[dict[str, Any], int, bytes]:
-        """Receive a message; return it with its descriptor and the bytes that follow its line."""
+        """Return the parent's next message, the descriptor sent with it, and any extra bytes."""
         data, fds, _, _ = socket.recv_fds(self.sock, LINE_MAX, 1)
         line, newline, more = data.partition(b"\n")
         if not newline or not fds:

@@ -108,7 +108,7 @@ class _Stream:
         self._stopping: asyncio.Task[None] | None = None
 
     def link_ended(self, _: asyncio.Future[None]) -> None:
-        """Kill the snapshot process. If sending has begun, the canceled `__call__` reaps it."""
+        """Kill the snapshot process, and reap it here unless `__call__` has begun and will."""
         self._child.kill()
         if not self._begun:
             self._stopping = self._child.loop.create_task(self._child.stop())
@@ -132,8 +132,8 @@ class _Stream:
 
 
 async def receive_snapshot(link: Link, zxid: int, settings: SnapshotSettings) -> ReceivedTree:
-    """Store the snapshot after a SNAP durably as the next tree file, then resume reading packets.
-    After OperatorError or OSError, the link has ended and the directory is unchanged."""
+    """Receive the snapshot that follows a SNAP, store it durably as the next tree file, and resume
+    reading packets. On OperatorError or OSError, the link is ended and the partial file removed."""
     drain, began = link.under_tls, link.loop.time()
     generation = generation_of(settings.log_dir) + 1
     child: SnapshotChild | None = None
@@ -166,7 +166,7 @@ def generation_of(log_dir: Path) -> int:
 
 
 async def _from_socket(link: Link, child: SnapshotChild) -> tuple[dict[str, Any], bytes]:
-    """Let `child` read a snapshot from the socket; return its result and the bytes read beyond."""
+    """Let `child` read the link's socket; return its last message and any post-snapshot bytes."""
     before, fd = link.begin_stream()
     child.send_fd(fd, rest=len(before))
     if before:
@@ -176,7 +176,7 @@ async def _from_socket(link: Link, child: SnapshotChild) -> tuple[dict[str, Any]
 
 
 async def _from_tls(link: Link, child: SnapshotChild) -> tuple[dict[str, Any], bytes]:
-    """Relay a snapshot from a TLS link to `child`; return its result and the bytes read beyond."""
+    """Feed `child` from a TLS link; return its last message and any post-snapshot bytes."""
     arrived: deque[bytes] = deque()
     more = asyncio.Event()
     over = False
@@ -231,8 +231,8 @@ class SnapshotChild:
     async def sender(
         cls, link: Link, settings: SnapshotSettings, **options: Any
     ) -> tuple[SnapshotChild, HeldTree]:
-        """Start a process that sends a snapshot, and wait until it has opened the tree file. The
-        caller must pass it a descriptor to write to, and `stop` it. `options`: fields of `Job`."""
+        """Start a snapshot sender process with the `Job` fields in `options`, and wait until it has
+        opened the tree file. The caller must give it a descriptor to write, and `stop` it."""
         child = await cls._start(True, settings, settings.stall_s, **options)
         try:
             message = await child.receive()
@@ -247,8 +247,8 @@ class SnapshotChild:
     async def receiver(
         cls, zxid: int, settings: SnapshotSettings, *, drain: bool = False, framed: bool = False
     ) -> SnapshotChild:
-        """Start a process that stores a snapshot. The caller must pass it a descriptor to read, and
-        `stop` it. A `framed` (resumable) snapshot may pause, so it has no time limit."""
+        """Start a process that stores a snapshot; the caller must give it a descriptor to read, and
+        `stop` it. For `drain` and `framed`, see `Job`. A framed transfer has no stall timeout."""
         job = {"zxid": zxid, "limit": settings.limit, "settings": asdict(settings.tree)}
         stall_s = None if framed else settings.stall_s
         return await cls._start(False, settings, stall_s, drain=drain, framed=framed, **job)

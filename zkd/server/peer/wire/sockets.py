@@ -102,7 +102,7 @@ class Security:
     first_byte_s: float = 5.0
     """Under port unification, the seconds of silence after which a connection counts as plain."""
     allows: Allows | None = None
-    """Decides whether the certificate of an accepted connection names a server."""
+    """Decides whether an accepted connection's TLS certificate is admitted without DNS."""
     server_exchange: Callable[[], Exchange] | None = None
     """Creates the SASL login of an accepted connection."""
     client_exchange: Callable[[str], Exchange] | None = None
@@ -114,7 +114,7 @@ PLAIN = Security()
 
 
 class Tasks:
-    """A set of background tasks that their owner cancels together."""
+    """A set of background asyncio tasks that can be canceled together."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, failed: Callable[[BaseException], None] | None = None
@@ -136,7 +136,6 @@ class Tasks:
             self._failed(error)
 
     async def cancel(self) -> None:
-        """Cancel all tasks, and wait until they have ended."""
         for task in list(self._running):
             task.cancel()
         await asyncio.gather(*self._running, return_exceptions=True)
@@ -210,7 +209,7 @@ async def _first(
 def _only(
     winner: asyncio.Task[socket.socket], done: Iterable[asyncio.Task[socket.socket]]
 ) -> socket.socket:
-    """Return the winner's socket, and close the other sockets that connected at the same time."""
+    """Return the socket of the task `winner`, and close those that other `done` tasks opened."""
     for task in done:
         if task is not winner and task.exception() is None:
             task.result().close()
@@ -266,8 +265,8 @@ async def adopt(
     explain: bool = False,
 ) -> None:
     """Attach `protocol` to a connected socket, under TLS if `security` requires that. `host` is the
-    host that was dialed; None for an accepted socket. With `explain`, a peer whose certificate is
-    refused is sent the reason. Raises OSError."""
+    host that was dialed; None for an accepted socket. With `explain`, a connecting server whose
+    certificate is refused is sent the reason. Raises OSError."""
     timeout_s = security.tls_timeout_s
     server = None if host is not None else await _server_tls(loop, sock, security)
     gate = Gate(protocol, security.allows) if server and security.allows else None
