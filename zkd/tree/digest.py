@@ -15,7 +15,6 @@ from zkd.base.checksums import crc32
 from zkd.tree.paths import SYSTEM_PREFIX
 from zkd.tree.stat import AVERSION, CTIME, CZXID, MTIME, MZXID, OWNER, PZXID, VERSION
 
-DIGEST_VERSION: Final = 2
 MASK: Final = 0xFFFFFFFFFFFFFFFF
 
 

@@ -22,11 +22,11 @@ from typing import BinaryIO, Protocol, cast
 from zlib import adler32
 
 from zkd.base.errors import OperatorError
+from zkd.base.jute.txn import DIGEST_VERSION
 from zkd.storage.apache.snappy import MAGIC as SNAPPY_MAGIC
 from zkd.storage.apache.snappy import SnappyError, SnappyReader
 from zkd.storage.treefile.generation import NodeRow
 from zkd.tree import acl as acls
-from zkd.tree.digest import DIGEST_VERSION
 
 SNAPSHOT_MAGIC = b"ZKSN"
 GZIP_MAGIC = b"\x1f\x8b"

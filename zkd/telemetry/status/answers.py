@@ -72,6 +72,7 @@ class FrontEnd(TypedDict):
     counted here nor listed below, as in Apache ZooKeeper."""
     watch_paths: int
     watch_count: int
+    """The watches without child watches, as in `wchs`. The metric of this name includes them."""
     trace_mask: int
     serving: NotRequired[bool]
     kept: NotRequired[int]

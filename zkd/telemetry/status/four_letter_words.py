@@ -7,7 +7,7 @@ whose answer is one token (`ruok`, `isro`, `gtmk`, `stmk`) have no such line.
 
 The texts are those of Apache ZooKeeper 3.9 (`server/command/*.java`, `ServerStats`, `ServerCnxn
 .dumpConnectionInfo`, `ExpiryQueue.dump`, `WatchManager`); scripts parse them, so they change only
-with theirs. `info`, `lead` and `uptm` are zkd's own.
+with theirs. Words that Apache ZooKeeper lacks are zkd's own.
 
 Clients choose paths, and with them parts of the names of metrics. So only `_text` writes line feeds
 and tabs, and it escapes every unprintable character in what it is given.

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from zkd.base.jute.codec import wrap_long
+from zkd.base.jute.txn import DIGEST_VERSION
 from zkd.base.system import textfiles
 from zkd.base.units import hexadecimal
 from zkd.config import Config
@@ -29,7 +30,6 @@ from zkd.telemetry.status.answers import ConnectionStats, Gathered, Peer
 from zkd.telemetry.status.environment import environment, full_version, or_unknown
 from zkd.telemetry.status.four_letter_words import by_path, latencies, monitor_head
 from zkd.telemetry.status.four_letter_words import socket_address as address
-from zkd.tree.digest import DIGEST_VERSION
 from zkd.zab.zxid import counter_of, epoch_of
 
 Fields = dict[str, Any]

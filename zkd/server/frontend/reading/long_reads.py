@@ -24,8 +24,6 @@ from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.tree.errors import ClientRefusal
 
-pass
-
 
 class LongRead:
     """A read that is performed in steps, such as a large getChildren. `take` collects each item
