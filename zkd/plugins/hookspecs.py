@@ -16,18 +16,9 @@ from typing import Final
 
 import pluggy
 
-from zkd.plugins.api import (
-    PROJECT,
-    AuditSink,
-    AuthProvider,
-    CommitObserver,
-    Config,
-    MetricsExporter,
-    SnapshotFormat,
-    TraceExporter,
-)
+from zkd.plugins import api
 
-hookspec = pluggy.HookspecMarker(PROJECT)
+hookspec = pluggy.HookspecMarker(api.PROJECT)
 
 HOOK_OF_KIND: Final = {
     "auth": "zkd_auth_providers",
@@ -39,17 +30,17 @@ HOOK_OF_KIND: Final = {
 }
 
 CLASS_OF_KIND: Final[dict[str, type]] = {
-    "auth": AuthProvider,
-    "observer": CommitObserver,
-    "snapshot": SnapshotFormat,
-    "metrics": MetricsExporter,
-    "audit": AuditSink,
-    "traces": TraceExporter,
+    "auth": api.AuthProvider,
+    "observer": api.CommitObserver,
+    "snapshot": api.SnapshotFormat,
+    "metrics": api.MetricsExporter,
+    "audit": api.AuditSink,
+    "traces": api.TraceExporter,
 }
 
 
 @hookspec
-def zkd_auth_providers(config: Config) -> list[AuthProvider]:  # type: ignore[empty-body]
+def zkd_auth_providers(config: api.Config) -> list[api.AuthProvider]:  # type: ignore[empty-body]
     """Return the authentication providers of this plugin.
 
     Runs in: each front-end; the peer, which checks the ACLs of every write; and the admin process,
@@ -70,7 +61,7 @@ def zkd_auth_providers(config: Config) -> list[AuthProvider]:  # type: ignore[em
 
 
 @hookspec
-def zkd_commit_observers(config: Config) -> list[CommitObserver]:  # type: ignore[empty-body]
+def zkd_commit_observers(config: api.Config) -> list[api.CommitObserver]:  # type: ignore[empty-body]
     """Return the commit observers of this plugin.
 
     Runs in: the admin process, each observer in its own thread. May block: yes.
@@ -84,7 +75,7 @@ def zkd_commit_observers(config: Config) -> list[CommitObserver]:  # type: ignor
 
 
 @hookspec
-def zkd_snapshot_formats(config: Config) -> list[SnapshotFormat]:  # type: ignore[empty-body]
+def zkd_snapshot_formats(config: api.Config) -> list[api.SnapshotFormat]:  # type: ignore[empty-body]
     """Return the snapshot formats of this plugin.
 
     Runs in: the short-lived child process that takes or reads a snapshot. May block: yes.
@@ -97,7 +88,7 @@ def zkd_snapshot_formats(config: Config) -> list[SnapshotFormat]:  # type: ignor
 
 
 @hookspec
-def zkd_metrics_exporters(config: Config) -> list[MetricsExporter]:  # type: ignore[empty-body]
+def zkd_metrics_exporters(config: api.Config) -> list[api.MetricsExporter]:  # type: ignore[empty-body]
     """Return the metrics exporters of this plugin.
 
     Runs in: the admin process, each exporter in its own thread. May block: yes.
@@ -110,7 +101,7 @@ def zkd_metrics_exporters(config: Config) -> list[MetricsExporter]:  # type: ign
 
 
 @hookspec
-def zkd_audit_sinks(config: Config) -> list[AuditSink]:  # type: ignore[empty-body]
+def zkd_audit_sinks(config: api.Config) -> list[api.AuditSink]:  # type: ignore[empty-body]
     """Return the audit sinks of this plugin.
 
     Runs in: each front-end, each sink in its own thread with a bounded queue.
@@ -125,7 +116,7 @@ def zkd_audit_sinks(config: Config) -> list[AuditSink]:  # type: ignore[empty-bo
 
 
 @hookspec
-def zkd_trace_exporters(config: Config) -> list[TraceExporter]:  # type: ignore[empty-body]
+def zkd_trace_exporters(config: api.Config) -> list[api.TraceExporter]:  # type: ignore[empty-body]
     """Return the trace exporters of this plugin.
 
     Runs in: one thread of the admin process, starting at the first traced request.

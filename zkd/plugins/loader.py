@@ -43,25 +43,7 @@ from zkd.base.installation import DISTRIBUTION, FORMER_DISTRIBUTION
 from zkd.config.findings import Finding, Level
 from zkd.config.redaction import CONCEALED, Redactor
 from zkd.config.resolve import JAVA_PROVIDERS
-from zkd.plugins import declared, hookspecs
-from zkd.plugins.api import (
-    ENTRY_POINT_GROUP,
-    HOOKSPEC_VERSION,
-    HOOKSPEC_VERSIONS,
-    KINDS,
-    PROJECT,
-    AuditSink,
-    AuthProvider,
-    CommitObserver,
-    Config,
-    MetricsExporter,
-    Setting,
-    SettingError,
-    SnapshotFormat,
-    TraceExporter,
-    flag,
-    settings,
-)
+from zkd.plugins import api, declared, hookspecs
 from zkd.plugins.guard import Imports, Late, PluginFaults, Provenance, described
 
 Role = Literal["frontend", "peer", "admin", "web", "snapshot", "traces"]
@@ -128,15 +110,15 @@ class InstalledPlugin:
 class PluginSet:
     """The objects that a process got from its plugins, built-in plugins first, then by name."""
 
-    auth: list[Loaded[AuthProvider]] = field(default_factory=list)
-    observers: list[Loaded[CommitObserver]] = field(default_factory=list)
-    snapshots: list[Loaded[SnapshotFormat]] = field(default_factory=list)
-    exporters: list[Loaded[MetricsExporter]] = field(default_factory=list)
-    sinks: list[Loaded[AuditSink]] = field(default_factory=list)
-    tracers: list[Loaded[TraceExporter]] = field(default_factory=list)
+    auth: list[Loaded[api.AuthProvider]] = field(default_factory=list)
+    observers: list[Loaded[api.CommitObserver]] = field(default_factory=list)
+    snapshots: list[Loaded[api.SnapshotFormat]] = field(default_factory=list)
+    exporters: list[Loaded[api.MetricsExporter]] = field(default_factory=list)
+    sinks: list[Loaded[api.AuditSink]] = field(default_factory=list)
+    tracers: list[Loaded[api.TraceExporter]] = field(default_factory=list)
     refused: list[Refusal] = field(default_factory=list)
     faults: PluginFaults = field(default_factory=PluginFaults)
-    declared: dict[str, Sequence[Setting]] = field(default_factory=dict)
+    declared: dict[str, Sequence[api.Setting]] = field(default_factory=dict)
     """The settings of each imported plugin that declares them, by the plugin's name."""
     off: list[Provenance] = field(default_factory=list)
     """The plugins that are not configured."""
@@ -168,9 +150,9 @@ class PluginSet:
                 self.faults.report(source, "late", f"did not return within {limit_s:g} s in close")
 
 
-def overrides(provider: AuthProvider, method: str) -> bool:
+def overrides(provider: api.AuthProvider, method: str) -> bool:
     """Return whether a provider has its own implementation of an optional method."""
-    return getattr(type(provider), method) is not getattr(AuthProvider, method)
+    return getattr(type(provider), method) is not getattr(api.AuthProvider, method)
 
 
 class _Refused(Exception):
@@ -182,19 +164,21 @@ class _Refused(Exception):
 
 
 class _WrongSettings(Exception):
-    def __init__(self, errors: Sequence[SettingError]) -> None:
+    def __init__(self, errors: Sequence[api.SettingError]) -> None:
         self.errors = errors
 
 
-def installed(config: Config, points: Iterable[EntryPoint] | None = None) -> list[InstalledPlugin]:
+def installed(
+    config: api.Config, points: Iterable[EntryPoint] | None = None
+) -> list[InstalledPlugin]:
     """Return all installed plugins without importing them, built-in first, then by name."""
     return [plugin for plugin, _ in _found(config, points)]
 
 
 def _found(
-    config: Config, points: Iterable[EntryPoint] | None
+    config: api.Config, points: Iterable[EntryPoint] | None
 ) -> list[tuple[InstalledPlugin, EntryPoint]]:
-    points = list(entry_points(group=ENTRY_POINT_GROUP) if points is None else points)
+    points = list(entry_points(group=api.ENTRY_POINT_GROUP) if points is None else points)
     ours = {point.value for point in points if source_of(point).distribution == DISTRIBUTION}
     found = []
     for point in points:
@@ -210,13 +194,13 @@ def _rank(source: Provenance) -> tuple[bool, str, str, str]:
     return not source.shipped, source.plugin, source.distribution, source.version
 
 
-def _wanted(name: str, kind: str, config: Config) -> bool:
+def _wanted(name: str, kind: str, config: api.Config) -> bool:
     if any(fnmatchcase(name, pattern) for pattern in _words(config.get("plugins.disabled", ""))):
         return False
     return kind not in ("metrics", "audit", "traces") or name in named(config)
 
 
-def named(config: Config) -> dict[str, str]:
+def named(config: api.Config) -> dict[str, str]:
     """Return the configured exporters and audit sinks, each with the key that selects it."""
     found = {
         "metrics." + word.removeprefix("metrics."): "metrics.exporters"
@@ -225,7 +209,7 @@ def named(config: Config) -> dict[str, str]:
     provider = config.get("metricsProvider.className", "").strip().lower()
     if provider in ("prometheus", PROMETHEUS_PROVIDER.lower()):
         found["metrics.prometheus"] = "metricsProvider.className"
-    if flag(config, "audit.enable", False):
+    if api.flag(config, "audit.enable", False):
         sinks, key = _words(config.get("audit.sinks", "")), "audit.sinks"
         if not sinks:
             sink, key = config.get("audit.impl.class", "").strip(), "audit.impl.class"
@@ -237,7 +221,7 @@ def named(config: Config) -> dict[str, str]:
     return found
 
 
-def required_auth(config: Config) -> dict[str, str]:
+def required_auth(config: api.Config) -> dict[str, str]:
     """Return the auth plugins that the configuration requires, each with the key that does so.
 
     Raises OperatorError for an unknown Java class.
@@ -265,7 +249,7 @@ def required_auth(config: Config) -> dict[str, str]:
     return required
 
 
-def check_required(config: Config, points: Iterable[EntryPoint] | None = None) -> None:
+def check_required(config: api.Config, points: Iterable[EntryPoint] | None = None) -> None:
     """Raise OperatorError unless every required auth plugin is installed and enabled.
 
     Reads only metadata, so the supervisor can call it before forking. `zkd config check` also uses
@@ -281,7 +265,7 @@ def check_required(config: Config, points: Iterable[EntryPoint] | None = None) -
             raise _missing(name, key, "it is disabled by plugins.disabled")
 
 
-def unclaimed(config: Config, points: Iterable[EntryPoint] | None = None) -> Iterator[Finding]:
+def unclaimed(config: api.Config, points: Iterable[EntryPoint] | None = None) -> Iterator[Finding]:
     """Yield a warning for each plugin that has settings and is not installed.
 
     Reads only metadata, so the supervisor can call it.
@@ -294,7 +278,7 @@ def unclaimed(config: Config, points: Iterable[EntryPoint] | None = None) -> Ite
             other for other in names if other.partition(".")[2] == first
         )
         # A plugin may read keys of any other form.
-        if name not in names and (meant or first in KINDS):
+        if name not in names and (meant or first in api.KINDS):
             mend = (
                 "install the plugin (`zkd plugins` lists the installed plugins), or remove its keys"
             )
@@ -304,18 +288,18 @@ def unclaimed(config: Config, points: Iterable[EntryPoint] | None = None) -> Ite
             yield Finding(Level.WARNING, key, what, mend=mend)
 
 
-def is_off(config: Config, plugin: str, declarations: Sequence[Setting]) -> bool:
+def is_off(config: api.Config, plugin: str, declarations: Sequence[api.Setting]) -> bool:
     """Return whether a plugin requires settings, and the configuration does not mention it."""
     return (
         any(one.required and one.default is None for one in declarations)
-        and not settings(config, plugin)
+        and not api.settings(config, plugin)
         and plugin not in named(config)
         and plugin not in required_auth(config)
     )
 
 
 def load(
-    config: Config,
+    config: api.Config,
     role: Role,
     points: Iterable[EntryPoint] | None = None,
     *,
@@ -329,7 +313,7 @@ def load(
     plugin has a wrong setting. `limit_s` applies to the import and the hook of each plugin
     together. With `permissions`, a secret file that every user can read is a wrong setting.
     """
-    points = list(entry_points(group=ENTRY_POINT_GROUP) if points is None else points)
+    points = list(entry_points(group=api.ENTRY_POINT_GROUP) if points is None else points)
     kinds = KINDS_OF_ROLE[role]
     plugins = gather(
         config, kinds, points, limit_s=limit_s, permissions=permissions, imports=imports
@@ -353,7 +337,7 @@ def first_of(findings: Sequence[Finding]) -> OperatorError:
 
 
 def gather(
-    config: Config,
+    config: api.Config,
     kinds: Collection[str],
     points: Iterable[EntryPoint] | None = None,
     *,
@@ -377,18 +361,18 @@ def gather(
             if is_off(config, name, declarations):
                 plugins.off.append(plugin.source)
                 return []
-            given = settings(config, name)
+            given = api.settings(config, name)
             if errors := declared.problems(given, declarations, permissions=permissions):
                 raise _WrongSettings(errors)
         if not calls(plugin, declarations is not None):
             return []
         try:
             return _call_hook(module, name, plugin.kind, config)
-        except SettingError as error:
+        except api.SettingError as error:
             raise _WrongSettings([error]) from None
 
     for plugin, point in _found(config, points):
-        if not plugin.enabled or (plugin.kind not in kinds and plugin.kind in KINDS):
+        if not plugin.enabled or (plugin.kind not in kinds and plugin.kind in api.KINDS):
             continue
         source = plugin.source
         try:
@@ -425,9 +409,9 @@ def _load_one(
 ) -> list[object]:
     """Run `ask`, which imports the plugin and calls its hook, in a helper thread."""
     name = plugin.source.plugin
-    if plugin.kind not in KINDS or not _NAME.fullmatch(name.partition(".")[2]):
+    if plugin.kind not in api.KINDS or not _NAME.fullmatch(name.partition(".")[2]):
         what = f"its entry point is named {name!r}, not KIND.NAME with KIND one of "
-        raise _Refused("hook", what + ", ".join(KINDS))
+        raise _Refused("hook", what + ", ".join(api.KINDS))
     try:
         return imports.run(plugin.source, ask, limit_s)
     except (_Refused, _WrongSettings):
@@ -442,31 +426,33 @@ def _load_one(
 
 def _imported(point: EntryPoint) -> object:
     module = point.load()
-    version = getattr(module, "zkd_hookspec_version", HOOKSPEC_VERSION)
-    if version not in HOOKSPEC_VERSIONS:
-        served = ", ".join(map(str, HOOKSPEC_VERSIONS))
+    version = getattr(module, "zkd_hookspec_version", api.HOOKSPEC_VERSION)
+    if version not in api.HOOKSPEC_VERSIONS:
+        served = ", ".join(map(str, api.HOOKSPEC_VERSIONS))
         raise _Refused(
             "hook", f"it was written for hook version {version}, but zkd supports {served}"
         )
     return module
 
 
-def _declarations(module: object) -> tuple[Setting, ...] | None:
+def _declarations(module: object) -> tuple[api.Setting, ...] | None:
     """Return the settings that a module declares, or None if it has no `zkd_settings`."""
     found = getattr(module, "zkd_settings", None)
     if found is None:
         return None
-    if not isinstance(found, (list, tuple)) or not all(isinstance(one, Setting) for one in found):
+    if not isinstance(found, (list, tuple)) or not all(
+        isinstance(one, api.Setting) for one in found
+    ):
         raise _Refused("rubbish", f"zkd_settings is {_short(found)}, not a list of Setting")
     if mistake := declared.wrong_declaration(found):
         raise _Refused("rubbish", f"zkd_settings {mistake}")
     return tuple(found)
 
 
-def _call_hook(module: object, name: str, kind: str, config: Config) -> list[object]:
+def _call_hook(module: object, name: str, kind: str, config: api.Config) -> list[object]:
     """Validate the module, call its hook and check the result."""
     hook = hookspecs.HOOK_OF_KIND[kind]
-    manager = pluggy.PluginManager(PROJECT)
+    manager = pluggy.PluginManager(api.PROJECT)
     manager.add_hookspecs(hookspecs)
     manager.register(module, name)
     manager.check_pending()
@@ -494,7 +480,9 @@ def _checked(answers: list[object], kind: str, hook: str) -> list[object]:
     return items
 
 
-def demand(config: Config, plugins: PluginSet, points: Iterable[EntryPoint] | None = None) -> None:
+def demand(
+    config: api.Config, plugins: PluginSet, points: Iterable[EntryPoint] | None = None
+) -> None:
     """Raise OperatorError unless `plugins` has a provider of every required auth plugin."""
     check_required(config, points)
     serving = {loaded.source.plugin for loaded in plugins.auth}

@@ -18,19 +18,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
 
-from zkd.plugins.api import (
-    SUPER,
-    AuthExchange,
-    AuthFailed,
-    AuthProvider,
-    Config,
-    Disconnect,
-    Expired,
-    Identity,
-    Login,
-    Origin,
-    Unavailable,
-)
+from zkd.plugins import api
 from zkd.plugins.guard import PluginFaults
 from zkd.plugins.loader import Loaded
 
@@ -79,7 +67,7 @@ async def _without_exit(work: Awaitable[object]) -> object:
 class _Scheme:
     """One provider with its threads and its event loop."""
 
-    def __init__(self, loaded: Loaded[AuthProvider]) -> None:
+    def __init__(self, loaded: Loaded[api.AuthProvider]) -> None:
         self.loaded = loaded
         self.name = loaded.item.scheme
         self.threads = ThreadPoolExecutor(LOGINS_MAX, f"login {self.name}")
@@ -93,15 +81,15 @@ class LoginCalls:
     cannot be interrupted, so the caller makes the call in a thread and limits its own wait.
     """
 
-    def __init__(self, faults: PluginFaults, config: Config | None = None) -> None:
+    def __init__(self, faults: PluginFaults, config: api.Config | None = None) -> None:
         self._faults = faults
         self._super_identities = frozenset(super_identities(config or {}).values())
         self._active: dict[str, _Scheme] = {}
 
-    def _activate(self, loaded: Loaded[AuthProvider]) -> None:
+    def _activate(self, loaded: Loaded[api.AuthProvider]) -> None:
         self._active[loaded.item.scheme] = _Scheme(loaded)
 
-    def providers(self) -> Sequence[Loaded[AuthProvider]]:
+    def providers(self) -> Sequence[Loaded[api.AuthProvider]]:
         """Return the providers that are in use, one for each scheme."""
         return [active.loaded for active in self._active.values()]
 
@@ -114,8 +102,8 @@ class LoginCalls:
         return None if active is None else active.threads
 
     def login(
-        self, scheme: str, data: bytes, origin: Origin, timeout_s: float = TIMEOUT_S
-    ) -> Login:
+        self, scheme: str, data: bytes, origin: api.Origin, timeout_s: float = TIMEOUT_S
+    ) -> api.Login:
         """Return the login that credentials grant. Its `identities` are a tuple.
 
         Raises AuthFailed (also for an unknown scheme), Expired, Disconnect and Unavailable.
@@ -124,17 +112,19 @@ class LoginCalls:
             scheme, "authenticate", lambda provider: provider.authenticate(data, origin), timeout_s
         )
 
-    def recheck(self, scheme: str, login: Login, timeout_s: float = TIMEOUT_S) -> Login:
+    def recheck(self, scheme: str, login: api.Login, timeout_s: float = TIMEOUT_S) -> api.Login:
         """Return the current state of a login. Raises like `login`."""
         if not self._super_identities.isdisjoint(login.identities):  # the provider may copy them
             login = replace(
-                login, identities=tuple(one for one in login.identities if one != SUPER)
+                login, identities=tuple(one for one in login.identities if one != api.SUPER)
             )
         return self.ask_for_login(
             scheme, "recheck", lambda provider: provider.recheck(login), timeout_s
         )
 
-    def authenticate(self, scheme: str, data: bytes, origin: Origin) -> tuple[Identity, ...]:
+    def authenticate(
+        self, scheme: str, data: bytes, origin: api.Origin
+    ) -> tuple[api.Identity, ...]:
         """Return only the identities of `login`, for a caller that does not keep them."""
         return tuple(self.login(scheme, data, origin).identities)
 
@@ -142,34 +132,34 @@ class LoginCalls:
         self,
         scheme: str,
         method: str,
-        call: Callable[[AuthProvider], object],
+        call: Callable[[api.AuthProvider], object],
         timeout_s: float = TIMEOUT_S,
-    ) -> Login:
+    ) -> api.Login:
         """Return the validated result of `call(provider)`. `method` names the call in the log."""
         active = self._active.get(scheme)
         if active is None:
-            raise AuthFailed(f"no provider for scheme {scheme}")
+            raise api.AuthFailed(f"no provider for scheme {scheme}")
         source = active.loaded.source
         with self._translating_errors(active, f"in {method}"):
             answer = call(active.loaded.item)
             if inspect.isawaitable(answer):
                 answer = active.loop.result(answer, timeout_s)
-        if not isinstance(answer, Login) and method == "authenticate":
-            answer = Login(answer, state=PLAIN)  # type: ignore[arg-type]
+        if not isinstance(answer, api.Login) and method == "authenticate":
+            answer = api.Login(answer, state=PLAIN)  # type: ignore[arg-type]
         try:
             login = checked_login(answer)
         except ValueError as problem:
             self._faults.report(source, "rubbish", f"returned {problem} from {method}")
-            raise AuthFailed(f"the provider of scheme {scheme} failed") from None
+            raise api.AuthFailed(f"the provider of scheme {scheme} failed") from None
         if login.expires_at is not None and login.expires_at <= time.time():
-            raise Expired("the end of the login is in the past")
+            raise api.Expired("the end of the login is in the past")
         if not source.shipped and not self._super_identities.isdisjoint(login.identities):
-            return replace(login, identities=tuple(dict.fromkeys((*login.identities, SUPER))))
+            return replace(login, identities=tuple(dict.fromkeys((*login.identities, api.SUPER))))
         return login
 
     def step(
-        self, login: AuthExchange | None, token: bytes, origin: Origin
-    ) -> tuple[AuthExchange | None, bytes | None]:
+        self, login: api.AuthExchange | None, token: bytes, origin: api.Origin
+    ) -> tuple[api.AuthExchange | None, bytes | None]:
         """Run one step of a SASL authentication, starting the exchange if `login` is None.
 
         Return the exchange (None if no provider offers one) and the reply. Raises like `login`.
@@ -187,21 +177,21 @@ class LoginCalls:
             self._faults.report(
                 source, "rubbish", "returned an invalid value during SASL authentication"
             )
-            raise AuthFailed(f"the provider of scheme {SASL} failed")
+            raise api.AuthFailed(f"the provider of scheme {SASL} failed")
         return login, answer
 
     @contextmanager
     def _translating_errors(self, active: _Scheme, when: str) -> Iterator[None]:
         try:
             yield
-        except (AuthFailed, Disconnect):
+        except (api.AuthFailed, api.Disconnect):
             raise
         except TimeoutError:
-            raise Unavailable("the auth provider timed out") from None
+            raise api.Unavailable("the auth provider timed out") from None
         except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
             text = f"raised an exception {when}"
             self._faults.report(active.loaded.source, "raised", text, error)
-            raise AuthFailed(f"the provider of scheme {active.name} failed") from None
+            raise api.AuthFailed(f"the provider of scheme {active.name} failed") from None
 
     def count_late(self, scheme: str, method: str = "authenticate") -> None:
         """Log and count a call that timed out."""
@@ -211,16 +201,16 @@ class LoginCalls:
             self._faults.report(active.loaded.source, "late", text)
 
 
-def super_identities(config: Config) -> dict[str, Identity]:
+def super_identities(config: api.Config) -> dict[str, api.Identity]:
     """Return the users and groups of plugins that are superusers, by key: `superUser=SCHEME:ID`."""
     named = (key for key in config if key.partition(".")[0] == "superUser")
     parts = {key: config[key].strip().partition(":") for key in named}
     return {key: (scheme, own_id) for key, (scheme, _, own_id) in parts.items() if own_id}
 
 
-def checked_login(answer: object) -> Login:
+def checked_login(answer: object) -> api.Login:
     """Return a copy of a provider's login. Raises ValueError, whose text describes the mistake."""
-    if not isinstance(answer, Login):
+    if not isinstance(answer, api.Login):
         raise ValueError("something other than a Login")  # noqa: TRY004
     identities = as_identities(answer.identities)
     if identities is None:
@@ -229,7 +219,7 @@ def checked_login(answer: object) -> Login:
     recheck_s = _seconds(answer.recheck_s, "recheck_s")
     if recheck_s is not None and recheck_s <= 0:
         raise ValueError("a login whose recheck_s is not positive")
-    return Login(identities, expires_at, recheck_s, answer.state)
+    return api.Login(identities, expires_at, recheck_s, answer.state)
 
 
 def _seconds(value: object, name: str) -> float | None:
@@ -242,11 +232,11 @@ def _seconds(value: object, name: str) -> float | None:
     raise ValueError(f"a login whose {name} is not a finite number")
 
 
-def as_identities(answer: object) -> tuple[Identity, ...] | None:
+def as_identities(answer: object) -> tuple[api.Identity, ...] | None:
     """Return `answer` as identities, or None if it is not a list or tuple of string pairs."""
     if not isinstance(answer, (list, tuple)):
         return None
-    checked: list[Identity] = []
+    checked: list[api.Identity] = []
     for pair in answer:
         if not isinstance(pair, tuple) or len(pair) != 2:
             return None

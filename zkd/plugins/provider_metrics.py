@@ -14,19 +14,11 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from zkd.config.redaction import CONCEALED
-from zkd.plugins.api import (
-    AuthProvider,
-    HistogramValue,
-    MetricFamily,
-    MetricKind,
-    Number,
-    SummaryValue,
-    Value,
-)
+from zkd.plugins import api
 from zkd.plugins.guard import Late, Limited, PluginFaults
 from zkd.plugins.loader import Loaded, PluginSet, overrides
 
-SETS: Final[dict[MetricKind, str]] = {
+SETS: Final[dict[api.MetricKind, str]] = {
     "counter": "zkd_provider_counts_total",
     "gauge": "zkd_provider_gauges",
 }
@@ -41,30 +33,30 @@ TROUBLE_MAX: Final = 500
 class _Source:
     """One provider that has metrics or reports trouble."""
 
-    def __init__(self, loaded: Loaded[AuthProvider], faults: PluginFaults) -> None:
+    def __init__(self, loaded: Loaded[api.AuthProvider], faults: PluginFaults) -> None:
         self.scheme = loaded.item.scheme
         self._loaded = loaded
         self._faults = faults
         self._helper = Limited(f"{loaded.item.scheme} metrics")
         self._paused_until = 0.0
-        self._counts: dict[str, Number] = {}
+        self._counts: dict[str, api.Number] = {}
 
-    def samples(self, kind: MetricKind) -> dict[str, Number]:
+    def samples(self, kind: api.MetricKind) -> dict[str, api.Number]:
         """Without an answer, gauges are omitted, and counters keep their last values."""
         found = self._ask("metrics", lambda: self._read(kind))
         if kind == "counter":
             found = self._counts = found or self._counts
         return found
 
-    def troubles(self) -> dict[str, Number]:
+    def troubles(self) -> dict[str, api.Number]:
         """The provider's sentence after its scheme, with the value 1; empty if all is well."""
         return self._ask("trouble", self._read_trouble)
 
-    def _read_trouble(self) -> dict[str, Number]:
+    def _read_trouble(self) -> dict[str, api.Number]:
         sentence = self._loaded.item.trouble()
         return {f"{self.scheme}: {CONCEALED.text(sentence)[:TROUBLE_MAX]}": 1} if sentence else {}
 
-    def _ask(self, method: str, read: Callable[[], dict[str, Number]]) -> dict[str, Number]:
+    def _ask(self, method: str, read: Callable[[], dict[str, api.Number]]) -> dict[str, api.Number]:
         if time.monotonic() < self._paused_until or self._helper.left:
             return {}
         source = self._loaded.source
@@ -77,7 +69,7 @@ class _Source:
             self._faults.report(source, "raised", f"raised an exception in {method}", error)
         return {}
 
-    def _read(self, kind: MetricKind) -> dict[str, Number]:
+    def _read(self, kind: api.MetricKind) -> dict[str, api.Number]:
         families = list(self._loaded.item.metrics())
         good = list(filter(is_countable, families))
         if len(good) < len(families):
@@ -96,7 +88,7 @@ class _Source:
         }
 
 
-def _plain(value: Any) -> Number:
+def _plain(value: Any) -> api.Number:
     """The bus takes no subclasses of numbers."""
     return int(value) if isinstance(value, int) else float(value)
 
@@ -122,29 +114,29 @@ class ProviderMetrics:
         read_set("zkd_auth_trouble", self._troubled)
         read_set("zkd_provider_troubles", self._troubles)
 
-    def _troubled(self) -> dict[str, Number]:
+    def _troubled(self) -> dict[str, api.Number]:
         return {source.scheme: len(source.troubles()) for source in self._watched}
 
-    def _troubles(self) -> dict[str, Number]:
+    def _troubles(self) -> dict[str, api.Number]:
         return {text: 1 for source in self._watched for text in source.troubles()}
 
-    def samples(self, kind: MetricKind) -> dict[str, Number]:
+    def samples(self, kind: api.MetricKind) -> dict[str, api.Number]:
         """Return the present samples of one kind, by their keys in the hidden set."""
-        found: dict[str, Number] = {}
+        found: dict[str, api.Number] = {}
         for source in self._sources:
             for key, value in source.samples(kind).items():
                 found[key] = found.get(key, 0) + value
         return found
 
 
-def families_in(merged: Mapping[str, Any]) -> list[MetricFamily]:
+def families_in(merged: Mapping[str, Any]) -> list[api.MetricFamily]:
     """Return the providers' families in the merged metrics of a server."""
-    found: dict[tuple[str, MetricKind, str, str], dict[str, Value]] = {}
+    found: dict[tuple[str, api.MetricKind, str, str], dict[str, api.Value]] = {}
     for kind, name in SETS.items():
         for key, value in sorted(merged.get(name, {}).items()):
             family, help_text, label, sample = json.loads(key)
             found.setdefault((family, kind, help_text, label), {})[sample] = value
-    return [MetricFamily(*head, samples) for head, samples in found.items()]
+    return [api.MetricFamily(*head, samples) for head, samples in found.items()]
 
 
 _NAME: Final = re.compile(r"zkd_[A-Za-z0-9_]+")
@@ -152,15 +144,15 @@ _LABEL: Final = re.compile(r"[A-Za-z][A-Za-z0-9_]*|")
 _TYPES: Final[dict[str, type | tuple[type, ...]]] = {
     "gauge": (int, float),
     "counter": (int, float),
-    "summary": SummaryValue,
-    "histogram": HistogramValue,
+    "summary": api.SummaryValue,
+    "histogram": api.HistogramValue,
 }
 
 
 def is_sound(family: object) -> bool:
     """Whether this is a family of a plugin, with fields and samples of the right types.
     Callers drop any other, so that one invalid family cannot break a whole response."""
-    if not isinstance(family, MetricFamily):
+    if not isinstance(family, api.MetricFamily):
         return False
     kind, samples = family.kind, family.samples
     return (
@@ -182,7 +174,7 @@ def _matches(pattern: re.Pattern[str], text: object) -> bool:
 def is_countable(family: object) -> bool:
     """Whether this is a sound counter or gauge, whose values can be added up over processes."""
     return (
-        isinstance(family, MetricFamily)
+        isinstance(family, api.MetricFamily)
         and is_sound(family)
         and all(isinstance(n, (int, float)) and abs(n) < 2**63 for n in family.samples.values())
         and family.kind in ("counter", "gauge")

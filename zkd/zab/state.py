@@ -11,25 +11,13 @@ from collections.abc import Sequence
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
+from zkd.zab import outputs
 from zkd.zab.electing.lists import Served, begun, established, others, text_with
 from zkd.zab.faults import DriverFault
 from zkd.zab.history import LoggedHistory, Positions
 from zkd.zab.identities import Abstention
 from zkd.zab.inputs import Txn
 from zkd.zab.learning.freshness import Freshness
-from zkd.zab.outputs import (
-    Append,
-    Committed,
-    ConfigurationActivated,
-    ConfigurationSeen,
-    InstallSnapshot,
-    Output,
-    ReceiveSnapshot,
-    SaveEpochs,
-    SaveIdentity,
-    SaveLists,
-    Truncate,
-)
 from zkd.zab.quorum import Verifier, counts_alike, tracked, verifier_of
 from zkd.zab.reconfiguration import last_configuration
 from zkd.zab.settings import StoredState, ZabSettings
@@ -74,7 +62,7 @@ class PeerState:
         """How often this server has stopped leading because a voter sought another leader."""
         self.oracle: str | None = None
         """The last content of the oracle's file; None if `oraclePath` is not set."""
-        self.out: list[Output] = []
+        self.out: list[outputs.Output] = []
         """The outputs for the input that is being processed."""
         self.installing: int | None = None
         """The zxid of the snapshot that is being installed, if any."""
@@ -117,7 +105,7 @@ class PeerState:
             dropped = self._is_reconfiguring() and membership.version <= self.committed.version
             self.configure(self.committed, membership)
             if not dropped:  # the stored configuration counts if a crash leaves it in the log
-                self.out.append(ConfigurationSeen(membership))
+                self.out.append(outputs.ConfigurationSeen(membership))
 
     def see_next(self, membership: Membership) -> None:
         """Record a reconfig's `membership` as last seen. This also commits any pending earlier
@@ -142,7 +130,7 @@ class PeerState:
         """Make `last_seen` the committed configuration."""
         self.serve_by(self.last_seen, self.current)
         self.configure(self.last_seen, self.last_seen)
-        self.out.append(ConfigurationActivated(self.committed))
+        self.out.append(outputs.ConfigurationActivated(self.committed))
 
     # ---- the identity
 
@@ -151,12 +139,12 @@ class PeerState:
         own = self.identity
         if own is not None and not own.settled and identity != own:
             self.identity = identity
-            self.out.append(SaveIdentity(identity))
+            self.out.append(outputs.SaveIdentity(identity))
 
     def forget_identity(self) -> None:
         """Drop the ensemble identity, because another ensemble's data will replace this data."""
         self.identity = EnsembleIdentity()
-        self.out.append(SaveIdentity(self.identity))
+        self.out.append(outputs.SaveIdentity(self.identity))
 
     @property
     def highest_epoch(self) -> int:
@@ -191,7 +179,7 @@ class PeerState:
             kept.membership.text() for kept in self.lists
         ]:
             self.lists = lists
-            self.out.append(SaveLists(lists))
+            self.out.append(outputs.SaveLists(lists))
             self.configure(self.committed, self.last_seen)
 
     def list_to_send(self) -> str:
@@ -228,7 +216,7 @@ class PeerState:
         if self.settings.reconfig_enabled:
             self.see_in(txns)
         self.positions.receive(txns[-1][0])
-        self.out.append(Append(txns))
+        self.out.append(outputs.Append(txns))
 
     def see_in(self, txns: Sequence[Txn]) -> None:
         """Record the configurations that reconfigs in `txns` set. Call this before logging them."""
@@ -244,7 +232,7 @@ class PeerState:
         assert current >= self.wanted[1], "the current epoch never goes back"
         self.wanted = (accepted, current)
         self._saving = True
-        self.out.append(SaveEpochs(accepted, current))
+        self.out.append(outputs.SaveEpochs(accepted, current))
 
     def epochs_saved(self, accepted: int, current: int) -> None:
         below = accepted < self.accepted or current < self.current
@@ -256,7 +244,7 @@ class PeerState:
     def truncate(self, zxid: int) -> None:
         self.positions.truncate(zxid)
         self.truncating = zxid
-        self.out.append(Truncate(zxid))
+        self.out.append(outputs.Truncate(zxid))
         seen = self.last_seen.version
         if seen > max(zxid, self.committed.version) and not is_new_epoch(seen):
             self.configure(self.committed, None)  # the leader may propose it again
@@ -268,7 +256,7 @@ class PeerState:
 
     def receive_snapshot(self, conn: int, zxid: int) -> None:
         self.receiving = zxid
-        self.out.append(ReceiveSnapshot(conn, zxid))
+        self.out.append(outputs.ReceiveSnapshot(conn, zxid))
 
     def snapshot_received(self, zxid: int | None) -> None:
         """Record the end of a snapshot's transfer. `zxid` is None if the transfer has failed."""
@@ -287,7 +275,7 @@ class PeerState:
         if txns:
             self.positions.receive(txns[-1][0])
         self._installed_upto = self.positions.received
-        self.out.append(InstallSnapshot(zxid, txns, fuzzy_upto, epoch, epoch))
+        self.out.append(outputs.InstallSnapshot(zxid, txns, fuzzy_upto, epoch, epoch))
 
     def installed(self, zxid: int) -> None:
         if zxid != self.installing:
@@ -310,7 +298,7 @@ class PeerState:
 
     def deliver(self) -> None:
         if self.positions.deliver():
-            self.out.append(Committed(self.positions.delivered))
+            self.out.append(outputs.Committed(self.positions.delivered))
 
 
 DISK_STALLED = "a write has waited for the disk of this server for longer than syncLimit"

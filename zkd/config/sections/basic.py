@@ -7,24 +7,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
+from zkd.config import kinds
 from zkd.config.key import Java, setting
-from zkd.config.kinds import (
-    ADDRESS,
-    BOOL,
-    BYTES,
-    FLAG,
-    HOUR,
-    INT,
-    INT_MAX,
-    KILOBYTES,
-    MIB,
-    MS,
-    PATH,
-    REAL,
-    YES_UNLESS_NO,
-    choice,
-    duration,
-)
 
 JUTE_MAXBUFFER = 0xFFFFF
 
@@ -35,7 +19,7 @@ class BasicSettings:
 
     client_port: int = setting(
         "clientPort",
-        INT,
+        kinds.INT,
         -1,
         "Port for clients without TLS.",
         default_text="none; 2181 without a configuration file",
@@ -44,14 +28,14 @@ class BasicSettings:
     )
     client_port_address: str = setting(
         "clientPortAddress",
-        ADDRESS,
+        kinds.ADDRESS,
         "",
         "Address on which the client port listens. An empty value means 127.0.0.1.",
         default_text="all addresses; 127.0.0.1 without a configuration file",
     )
     secure_client_port: int = setting(
         "secureClientPort",
-        INT,
+        kinds.INT,
         -1,
         "Port for clients with TLS.",
         default_text="none",
@@ -60,14 +44,14 @@ class BasicSettings:
     )
     secure_client_port_address: str = setting(
         "secureClientPortAddress",
-        ADDRESS,
+        kinds.ADDRESS,
         "",
         "Address on which the TLS client port listens. An empty value means 127.0.0.1.",
         default_text="all",
     )
     client_port_listen_backlog: int = setting(
         "clientPortListenBacklog",
-        INT,
+        kinds.INT,
         -1,
         "Length of the queue of connections waiting to be accepted.",
         default_text="-1 (1024 or the system's limit)",
@@ -75,12 +59,12 @@ class BasicSettings:
         special=-1,
         note="-1 means 1024, because Java's 50 is too small when many clients reconnect at once.",
         below=-1,
-        maximum=INT_MAX,
-        above=INT_MAX,
+        maximum=kinds.INT_MAX,
+        above=kinds.INT_MAX,
     )
     data_dir: Path = setting(
         "dataDir",
-        PATH,
+        kinds.PATH,
         Path("zkd-data"),
         "Directory for the data and the myid file.",
         default_text="required; ./zkd-data without a configuration file",
@@ -88,7 +72,7 @@ class BasicSettings:
     )
     data_log_dir: Path = setting(
         "dataLogDir",
-        PATH,
+        kinds.PATH,
         Path("zkd-data"),
         "Directory for the transaction log.",
         default_text="dataDir",
@@ -96,24 +80,24 @@ class BasicSettings:
     )
     tick_time: int = setting(
         "tickTime",
-        MS,
+        kinds.MS,
         3000,
         "The basic unit of time. Sessions expire in steps of one tick.",
         minimum=1,
     )
     min_session_timeout: int = setting(
         "minSessionTimeout",
-        MS,
+        kinds.MS,
         -1,
         "Minimum session timeout that a client can negotiate; 0 means no minimum.",
         default_text="-1 (2 ticks)",
         raised_to=0,
         special=-1,
-        maximum=INT_MAX,
+        maximum=kinds.INT_MAX,
     )
     max_session_timeout: int = setting(
         "maxSessionTimeout",
-        MS,
+        kinds.MS,
         -1,
         "Maximum session timeout that a client can negotiate.",
         default_text="-1 (20 ticks)",
@@ -122,8 +106,8 @@ class BasicSettings:
     )
     pre_alloc_bytes: int = setting(
         "preAllocSize",
-        KILOBYTES,
-        64 * MIB,
+        kinds.KILOBYTES,
+        64 * kinds.MIB,
         "Disk space that the transaction log preallocates.",
         raised_to=0,
         note="A value below 32 MB shrinks the log's write-ahead file; larger values have no "
@@ -132,7 +116,7 @@ class BasicSettings:
     )
     snap_count: int = setting(
         "snapCount",
-        INT,
+        kinds.INT,
         100_000,
         "Number of changed znodes after which they are flushed to the tree database.",
         default_text="unset: a flush is due after 50000 changed znodes",
@@ -142,8 +126,8 @@ class BasicSettings:
     )
     snap_size_limit_bytes: int = setting(
         "snapSizeLimitInKb",
-        KILOBYTES,
-        4096 * MIB,
+        kinds.KILOBYTES,
+        4096 * kinds.MIB,
         "Volume of changes after which they are flushed to the tree database.",
         reloadable=True,
         note="Only values below 64 MB have an effect. Apache ZooKeeper takes a snapshot at this "
@@ -152,7 +136,7 @@ class BasicSettings:
     )
     txn_log_size_limit_bytes: int = setting(
         "txnLogSizeLimitInKb",
-        KILOBYTES,
+        kinds.KILOBYTES,
         -1,
         "Size to which purging reduces the transaction log; -1 means 1 GB.",
         note="Under load, the log can be twice as large, and a lagging history delays purging. "
@@ -161,7 +145,7 @@ class BasicSettings:
     )
     commit_log_count: int = setting(
         "commitLogCount",
-        INT,
+        kinds.INT,
         500,
         "A learner that is at most this many transactions behind catches up from the log instead "
         "of a snapshot.",
@@ -170,7 +154,7 @@ class BasicSettings:
     )
     snapshot_size_factor: float = setting(
         "snapshotSizeFactor",
-        REAL,
+        kinds.REAL,
         0.33,
         "A learner that is more than commitLogCount behind still catches up from the log if the "
         "missing transactions are smaller than this fraction of the tree; 0 means any size.",
@@ -181,7 +165,7 @@ class BasicSettings:
     )
     autopurge_snap_retain_count: int = setting(
         "autopurge.snapRetainCount",
-        INT,
+        kinds.INT,
         3,
         "Number of most recent snapshots that purging always keeps.",
         raised_to=3,
@@ -189,8 +173,8 @@ class BasicSettings:
     )
     autopurge_purge_interval: int = setting(
         "autopurge.purgeInterval",
-        duration("h"),
-        HOUR,
+        kinds.duration("h"),
+        kinds.HOUR,
         "Time between purges. A number without a unit means hours; 0 disables purging.",
         apache="0 (off)",
         raised_to=0,
@@ -198,14 +182,14 @@ class BasicSettings:
     )
     snapshot_compression_method: str = setting(
         "snapshot.compression.method",
-        choice("", "gz", "snappy"),
+        kinds.choice("", "gz", "snappy"),
         "",
         "Compression of snapshots in Apache ZooKeeper's format.",
         java=Java.WORD,
     )
     snapshot_trust_empty: bool = setting(
         "snapshot.trust.empty",
-        FLAG,
+        kinds.FLAG,
         False,
         "Start even if there is a transaction log but no snapshot.",
         note="A missing tree is rebuilt from the log, provided the log still contains the first "
@@ -213,23 +197,23 @@ class BasicSettings:
     )
     serialize_last_processed_zxid_enabled: bool = setting(
         "serializeLastProcessedZxid.enabled",
-        FLAG,
+        kinds.FLAG,
         True,
         "Write the last zxid at the end of snapshots in Apache ZooKeeper's format.",
     )
     digest_enabled: bool = setting(
-        "digest.enabled", FLAG, True, "Store a digest of the tree with each transaction."
+        "digest.enabled", kinds.FLAG, True, "Store a digest of the tree with each transaction."
     )
     force_sync: bool = setting(
         "forceSync",
-        YES_UNLESS_NO,
+        kinds.YES_UNLESS_NO,
         True,
         "Sync the transaction log to disk before a write is acknowledged. With no, acknowledged "
         "writes can be lost.",
     )
     fsync_warning_threshold: int = setting(
         "fsync.warningthresholdms",
-        MS,
+        kinds.MS,
         1000,
         "Threshold at which an fsync of the transaction log is logged as slow.",
         raised_to=0,
@@ -238,7 +222,7 @@ class BasicSettings:
     )
     flush_delay: int = setting(
         "flushDelay",
-        MS,
+        kinds.MS,
         0,
         "How long a write waits for other writes to share its fsync; 0 means no wait.",
         raised_to=0,
@@ -247,7 +231,7 @@ class BasicSettings:
     )
     max_write_queue_poll_time: int = setting(
         "maxWriteQueuePollTime",
-        MS,
+        kinds.MS,
         -1,
         "If flushDelay is set, how long the log waits for another write before it syncs.",
         default_text="flushDelay / 3",
@@ -257,7 +241,7 @@ class BasicSettings:
     )
     max_batch_size: int = setting(
         "maxBatchSize",
-        INT,
+        kinds.INT,
         1000,
         "Maximum number of transactions in one fsync; 0 means no limit.",
         raised_to=0,
@@ -265,21 +249,24 @@ class BasicSettings:
         java=Java.INT,
     )
     force_snapshot_sync: bool = setting(
-        "forceSnapshotSync", FLAG, False, "Always send learners a full snapshot (for testing)."
+        "forceSnapshotSync",
+        kinds.FLAG,
+        False,
+        "Always send learners a full snapshot (for testing).",
     )
     datadir_autocreate: bool = setting(
-        "datadir.autocreate", FLAG, True, "Create dataDir and dataLogDir if they are missing."
+        "datadir.autocreate", kinds.FLAG, True, "Create dataDir and dataLogDir if they are missing."
     )
     db_autocreate: bool = setting(
         "db.autocreate",
-        FLAG,
+        kinds.FLAG,
         True,
         "Start with an empty tree if there is no data. If false, a server without data starts only "
         "if dataDir contains a file named initialize, which `zkd init` creates.",
     )
     jute_maxbuffer: int = setting(
         "jute.maxbuffer",
-        BYTES,
+        kinds.BYTES,
         JUTE_MAXBUFFER,
         "Maximum size of a packet from a client.",
         minimum=64,  # a connect request has 45 bytes
@@ -289,7 +276,7 @@ class BasicSettings:
     )
     jute_maxbuffer_extrasize: int = setting(
         "jute.maxbuffer.extrasize",
-        BYTES,
+        kinds.BYTES,
         -1,
         "Number of bytes by which a record created by a server may exceed jute.maxbuffer.",
         default_text="jute.maxbuffer",
@@ -298,7 +285,7 @@ class BasicSettings:
     )
     close_session_txn_enabled: bool = setting(
         "closeSessionTxn.enabled",
-        FLAG,
+        kinds.FLAG,
         True,
         "Store the deleted paths in the transaction that closes a session.",
     )
@@ -309,43 +296,43 @@ class BehaviorSettings:
     """What the server does beyond limits: kinds of sessions and znodes."""
 
     enforce_quota: bool = setting(
-        "enforceQuota", FLAG, False, "Reject writes that exceed a hard quota."
+        "enforceQuota", kinds.FLAG, False, "Reject writes that exceed a hard quota."
     )
     enable_eager_acl_check: bool = setting(
         "enableEagerACLCheck",
-        FLAG,
+        kinds.FLAG,
         False,
         "Check ACLs on followers and observers before forwarding a write to the leader.",
     )
     local_sessions_enabled: bool = setting(
         "localSessionsEnabled",
-        BOOL,
+        kinds.BOOL,
         False,
         "Keep new sessions local to the client's server, so that creating them needs no "
         "transaction.",
     )
     local_sessions_upgrading_enabled: bool = setting(
         "localSessionsUpgradingEnabled",
-        BOOL,
+        kinds.BOOL,
         False,
         "Upgrade a local session to a global session when it creates an ephemeral znode.",
     )
     extended_types_enabled: bool = setting(
         "extendedTypesEnabled",
-        FLAG,
+        kinds.FLAG,
         False,
         "Allow TTL znodes. This limits server IDs to 254.",
         note="Existing TTL znodes keep their TTL without this key; Apache ZooKeeper deletes them.",
     )
     emulate_353_ttl_nodes: bool = setting(
         "emulate353TTLNodes",
-        FLAG,
+        kinds.FLAG,
         False,
         "Read TTL znodes in the format of Apache ZooKeeper 3.5.3.",
     )
     container_check_interval: int = setting(
         "znode.container.checkIntervalMs",
-        MS,
+        kinds.MS,
         60_000,
         "Time between checks for empty containers and expired TTL znodes.",
         minimum=1,
@@ -354,7 +341,7 @@ class BehaviorSettings:
     )
     container_max_per_minute: int = setting(
         "znode.container.maxPerMinute",
-        INT,
+        kinds.INT,
         10_000,
         "Maximum number of containers and TTL znodes deleted per minute.",
         minimum=1,
@@ -363,7 +350,7 @@ class BehaviorSettings:
     )
     container_max_never_used_interval: int = setting(
         "znode.container.maxNeverUsedIntervalMs",
-        MS,
+        kinds.MS,
         0,
         "Age at which a container that never had a child is deleted; 0 means never.",
         raised_to=0,
@@ -371,19 +358,19 @@ class BehaviorSettings:
     )
     read_only_mode_enabled: bool = setting(
         "readonlymode.enabled",
-        FLAG,
+        kinds.FLAG,
         False,
         "Serve reads while the server is cut off from a quorum.",
     )
     tcp_keep_alive: bool = setting(
-        "tcpKeepAlive", FLAG, False, "Use TCP keep-alive between servers."
+        "tcpKeepAlive", kinds.FLAG, False, "Use TCP keep-alive between servers."
     )
     client_tcp_keep_alive: bool = setting(
-        "clientTcpKeepAlive", FLAG, False, "Use TCP keep-alive on client connections."
+        "clientTcpKeepAlive", kinds.FLAG, False, "Use TCP keep-alive on client connections."
     )
     sessionless_cnxn_timeout: int = setting(
         "nio.sessionlessCnxnTimeout",
-        MS,
+        kinds.MS,
         10_000,
         "Time after which a connection without a session is closed.",
         minimum=1,
@@ -392,14 +379,14 @@ class BehaviorSettings:
     )
     path_stats_enabled: bool = setting(
         "pathStats.enabled",
-        FLAG,
+        kinds.FLAG,
         False,
         "Log the busiest paths periodically.",
         note="The `zkd_top_*` metrics report them regardless of this key.",
     )
     path_stats_slot_capacity: int = setting(
         "pathStats.slotCapacity",
-        INT,
+        kinds.INT,
         60,
         "Number of time slots of path statistics to keep.",
         raised_to=1,
@@ -407,7 +394,7 @@ class BehaviorSettings:
     )
     path_stats_slot_duration: int = setting(
         "pathStats.slotDuration",
-        duration("s"),
+        kinds.duration("s"),
         15_000,
         "Length of each time slot of path statistics.",
         minimum=1,
@@ -416,7 +403,7 @@ class BehaviorSettings:
     )
     path_stats_max_depth: int = setting(
         "pathStats.maxDepth",
-        INT,
+        kinds.INT,
         6,
         "Number of path components that path statistics distinguish.",
         raised_to=1,
@@ -424,7 +411,7 @@ class BehaviorSettings:
     )
     path_stats_initial_delay: int = setting(
         "pathStats.initialDelay",
-        duration("m"),
+        kinds.duration("m"),
         300_000,
         "Time before the busiest paths are first logged.",
         raised_to=0,
@@ -432,7 +419,7 @@ class BehaviorSettings:
     )
     path_stats_delay: int = setting(
         "pathStats.delay",
-        duration("m"),
+        kinds.duration("m"),
         300_000,
         "Time between log entries with the busiest paths.",
         minimum=1,
@@ -441,7 +428,7 @@ class BehaviorSettings:
     )
     path_stats_top_path_max: int = setting(
         "pathStats.topPathMax",
-        INT,
+        kinds.INT,
         20,
         "Number of busiest paths to report.",
         raised_to=0,
@@ -449,7 +436,7 @@ class BehaviorSettings:
     )
     message_tracker_enabled: bool = setting(
         "messageTracker.Enabled",
-        FLAG,
+        kinds.FLAG,
         False,
         "Keep the most recent messages between servers, and log them when a connection closes.",
         note="Also records every client request for `zkd requests` instead of a sample, at some "
@@ -457,7 +444,7 @@ class BehaviorSettings:
     )
     message_tracker_buffer_size: int = setting(
         "messageTracker.BufferSize",
-        INT,
+        kinds.INT,
         10,
         "Number of messages that the message tracker keeps.",
         minimum=1,

@@ -9,31 +9,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from zkd.base.bus.places import TRANSPORTS, UNIX
+from zkd.config import kinds
 from zkd.config.key import own, pattern
-from zkd.config.kinds import (
-    BOOL,
-    BYTES,
-    DAY,
-    GIB,
-    INT,
-    MIB,
-    MINUTE,
-    MS,
-    NETWORKS,
-    PATH,
-    REAL,
-    SERVER_NUMBERS,
-    TEXT,
-    WORDS,
-    Network,
-    Retention,
-    choice,
-    duration,
-    retention,
-)
 from zkd.config.omission import SUBTREES
 
-HISTORY = Retention(7 * DAY, GIB)
+HISTORY = kinds.Retention(7 * kinds.DAY, kinds.GIB)
 
 
 @dataclass(frozen=True, init=False, repr=False, eq=False)
@@ -42,14 +22,14 @@ class OwnSettings:
 
     name: str = own(
         "name",
-        TEXT,
+        kinds.TEXT,
         "zkd",
         "Name of this server in process titles and logs.",
         default_text="the configuration file's name without its suffix; standalone without a file",
     )
     frontends: int = own(
         "frontends",
-        INT,
+        kinds.INT,
         1,
         "Number of front-end processes.",
         default_text="half the cores that affinity and cgroup allow; 1 to 8, and at most one per "
@@ -59,28 +39,28 @@ class OwnSettings:
     )
     bus_transport: str = own(
         "bus.transport",
-        choice(*TRANSPORTS),
+        kinds.choice(*TRANSPORTS),
         UNIX,
         "Transport that carries writes between the server's processes: Unix sockets (faster) or "
         "ZeroMQ.",
     )
     cache_bytes: int = own(
         "cache.bytes",
-        BYTES,
-        256 * MIB,
+        kinds.BYTES,
+        256 * kinds.MIB,
         "Total memory for the caches of all processes.",
         default_text="256MB, and at most a quarter of the memory that machine and cgroup allow",
-        minimum=8 * MIB,
+        minimum=8 * kinds.MIB,
     )
     memory_shed: bool = own(
         "memory.shed",
-        BOOL,
+        kinds.BOOL,
         True,
         "Empty the caches and refuse new sessions when memory use approaches the cgroup limit.",
     )
     election_wait: int = own(
         "election.wait",
-        duration("s"),
+        kinds.duration("s"),
         4000,
         "How long a member without a leader keeps its clients' connections. Reads continue and "
         "writes wait. 0 closes the connections at once, as Apache ZooKeeper does.",
@@ -89,7 +69,7 @@ class OwnSettings:
     )
     heartbeat_timeout: int = own(
         "heartbeat.timeout",
-        duration("ms"),
+        kinds.duration("ms"),
         1000,
         "The shortest silence after which a member suspects its leader. The timeout grows on a "
         "slow network or a busy machine, up to syncLimit. 0 turns heartbeats off.",
@@ -97,7 +77,7 @@ class OwnSettings:
     )
     observer_max_staleness: int = own(
         "observer.maxStaleness",
-        duration("s"),
+        kinds.duration("s"),
         0,
         "The greatest age of the data that an observer serves, at least two ticks. Until then an "
         "observer that is cut off answers the reads of sessions without ephemeral znodes. With 0, "
@@ -107,15 +87,15 @@ class OwnSettings:
     )
     leader_preferred: tuple[int, ...] = own(
         "leader.preferred",
-        SERVER_NUMBERS,
+        kinds.SERVER_NUMBERS,
         (),
         "IDs of the preferred leaders, in order of preference. Use the same value on all servers.",
         reloadable=True,
     )
     leader_preferred_after: int = own(
         "leader.preferred.after",
-        duration("s"),
-        MINUTE,
+        kinds.duration("s"),
+        kinds.MINUTE,
         "How long a preferred server must follow without lagging before leadership is transferred "
         "to it.",
         minimum=0,
@@ -123,14 +103,14 @@ class OwnSettings:
     )
     regions: Mapping[str, tuple[int, ...]] = pattern(
         "region.*",
-        SERVER_NUMBERS,
+        kinds.SERVER_NUMBERS,
         "IDs of the servers in a region, as in region.east=4,5,6. The observers of a region share "
         "one replication stream. Use the same lines on all servers.",
         own=True,
     )
     quorum_compression: bool = own(
         "quorum.compression",
-        BOOL,
+        kinds.BOOL,
         True,
         "Compress connections between servers of different regions, if both servers enable it, "
         "and large answers to other members. Small writes to a remote observer then wait up to "
@@ -138,14 +118,14 @@ class OwnSettings:
     )
     quorum_answers: bool = own(
         "quorum.answers",
-        BOOL,
+        kinds.BOOL,
         True,
         "Answer other members' questions about this server's clients, load, events and problems, "
         "for their consoles and commands.",
     )
     log_retain: int = own(
         "log.retain",
-        INT,
+        kinds.INT,
         100_000,
         "Number of transactions that purging keeps in the transaction log, unless they exceed "
         "txnLogSizeLimitInKb (1 GB by default).",
@@ -155,9 +135,9 @@ class OwnSettings:
         minimum=0,
         reloadable=True,
     )
-    history_retain: Retention = own(
+    history_retain: kinds.Retention = own(
         "history.retain",
-        retention(HISTORY),
+        kinds.retention(HISTORY),
         HISTORY,
         "Retention time and maximum size of the history in dataDir/history; off disables the "
         "history.",
@@ -175,7 +155,7 @@ class OwnSettings:
     )
     history_ask: str = own(
         "history.ask",
-        TEXT,
+        kinds.TEXT,
         "",
         "Shell command that `zkd history` runs to look up clients that are still unknown on member "
         "{id} on {host}, for example: ssh {host} zkd history callers.",
@@ -183,15 +163,15 @@ class OwnSettings:
     )
     reserve_bytes: int = own(
         "reserve.bytes",
-        BYTES,
-        8 * MIB,
+        kinds.BYTES,
+        8 * kinds.MIB,
         "Disk space held in reserve. When the disk is full, the server releases it to finish the "
         "work in progress.",
         minimum=0,
     )
     flush_interval: int = own(
         "flush.interval",
-        duration(),
+        kinds.duration(),
         2000,
         "Maximum time before a committed change is flushed to the tree database; at least 10 ms.",
         minimum=10,
@@ -199,7 +179,7 @@ class OwnSettings:
     )
     log_config: Path | None = own(
         "log.config",
-        PATH,
+        kinds.PATH,
         None,
         "YAML file that configures the levels and outputs of the server log.",
         default_text="none: level info and above, to stderr",
@@ -207,30 +187,32 @@ class OwnSettings:
     )
     sasl_users: Path | None = own(
         "sasl.users",
-        PATH,
+        kinds.PATH,
         None,
         "File with the DIGEST-MD5 users, both clients and other servers. Manage it with `zkd "
         "users`.",
         note="The file is reloaded when it changes.",
     )
-    sasl_keytab: Path | None = own("sasl.keytab", PATH, None, "Kerberos keytab of this server.")
+    sasl_keytab: Path | None = own(
+        "sasl.keytab", kinds.PATH, None, "Kerberos keytab of this server."
+    )
     sasl_principal: str = own(
         "sasl.principal",
-        TEXT,
+        kinds.TEXT,
         "",
         "Principal in sasl.keytab that clients authenticate to, such as zookeeper/HOST.",
         default_text="any principal in the keytab",
     )
     runtime_dir: Path = own(
         "runtime.dir",
-        PATH,
+        kinds.PATH,
         Path(),
         "Private directory for the sockets between the server's processes.",
         default_text="under RUNTIME_DIRECTORY for a systemd service, otherwise in /dev/shm",
     )
     session_key: Path = own(
         "session.key",
-        PATH,
+        kinds.PATH,
         Path(),
         "File with the secret from which session passwords are derived. All members need the same "
         "secret.",
@@ -239,7 +221,7 @@ class OwnSettings:
     )
     watch_limit_connection: int = own(
         "watch.limit.connection",
-        INT,
+        kinds.INT,
         0,
         "Maximum number of watches per connection; 0 means no limit.",
         minimum=0,
@@ -247,7 +229,7 @@ class OwnSettings:
     )
     watch_limit_path: int = own(
         "watch.limit.path",
-        INT,
+        kinds.INT,
         0,
         "Maximum number of watches per path; 0 means no limit.",
         minimum=0,
@@ -255,7 +237,7 @@ class OwnSettings:
     )
     acl_limit_entries: int = own(
         "acl.limit.entries",
-        INT,
+        kinds.INT,
         1000,
         "Maximum number of entries in an ACL set by a client; 0 means no limit.",
         minimum=0,
@@ -263,7 +245,7 @@ class OwnSettings:
     )
     acl_limit_bytes: int = own(
         "acl.limit.bytes",
-        BYTES,
+        kinds.BYTES,
         128 * 1024,
         "Maximum size of an ACL set by a client; 0 means no limit.",
         minimum=0,
@@ -271,7 +253,7 @@ class OwnSettings:
     )
     default_acl_settings: Mapping[str, str] = pattern(
         "acl.default.*",
-        TEXT,
+        kinds.TEXT,
         "Defines a default ACL. At and below acl.default.NAME.path, acl.default.NAME.acl replaces "
         "the open ACL in creates and in setACL.",
         own=True,
@@ -279,7 +261,7 @@ class OwnSettings:
     )
     address_connections_rate: float = own(
         "address.connections.rate",
-        REAL,
+        kinds.REAL,
         0.0,
         "Maximum new connections per second from one IP address; 0 means no limit. Excess "
         "connections are refused.",
@@ -288,7 +270,7 @@ class OwnSettings:
     )
     address_requests_rate: float = own(
         "address.requests.rate",
-        REAL,
+        kinds.REAL,
         0.0,
         "Maximum requests per second from one IP address; 0 means no limit. Excess requests wait.",
         minimum=0,
@@ -296,23 +278,23 @@ class OwnSettings:
     )
     address_rate_burst: int = own(
         "address.rate.burst",
-        duration(),
+        kinds.duration(),
         5000,
         "Burst allowance of the two address rate limits: an idle address saves up at most this "
         "much time's worth of connections and requests.",
         minimum=0,
         reloadable=True,
     )
-    address_rate_exempt: tuple[Network, ...] = own(
+    address_rate_exempt: tuple[kinds.Network, ...] = own(
         "address.rate.exempt",
-        NETWORKS,
+        kinds.NETWORKS,
         (),
         "Networks that are exempt from address.connections.rate and address.requests.rate.",
         reloadable=True,
     )
     four_letter_loopback_whitelist: frozenset[str] = own(
         "4lw.loopback.whitelist",
-        WORDS,
+        kinds.WORDS,
         frozenset(),
         "Additional four-letter commands that are allowed from 4lw.loopback.networks. If clients "
         "must authenticate, dump requires a certificate unless a whitelist explicitly allows it.",
@@ -320,9 +302,9 @@ class OwnSettings:
         "4lw.commands.whitelist is set",
         reloadable=True,
     )
-    four_letter_loopback_networks: tuple[Network, ...] = own(
+    four_letter_loopback_networks: tuple[kinds.Network, ...] = own(
         "4lw.loopback.networks",
-        NETWORKS,
+        kinds.NETWORKS,
         (),
         "Networks to which 4lw.loopback.whitelist applies.",
         default_text="127.0.0.0/8,::1/128",
@@ -330,7 +312,7 @@ class OwnSettings:
     )
     slow_request: int = own(
         "slow.request.ms",
-        MS,
+        kinds.MS,
         1000,
         "Threshold at which a write, or a long listing or count, is logged as slow; -1 disables "
         "this.",
@@ -340,14 +322,14 @@ class OwnSettings:
     )
     watchdog_timeout: int = own(
         "watchdog.timeout",
-        MS,
+        kinds.MS,
         20_000,
         "Time after which an unresponsive server process is killed and restarted.",
         minimum=1000,
     )
     auth_timeout: int = own(
         "auth.timeout",
-        MS,
+        kinds.MS,
         5000,
         "Time limit for an authentication plugin.",
         minimum=1,
@@ -355,20 +337,20 @@ class OwnSettings:
     )
     plugins_disabled: tuple[str, ...] = own(
         "plugins.disabled",
-        WORDS,
+        kinds.WORDS,
         (),
         "Names of installed plugins that must not be loaded; * is a wildcard.",
     )
     plugin_settings: Mapping[str, str] = pattern(
         "plugin.*",
-        TEXT,
+        kinds.TEXT,
         "Plugin settings, in the form plugin.KIND.NAME.KEY. See the plugin's documentation, which "
         "also says whether it can reload them.",
         own=True,
     )
     snapshot_interval: int = own(
         "snapshot.interval",
-        duration("s"),
+        kinds.duration("s"),
         0,
         "Time between automatic snapshots in dataDir/snapshots; 0 disables them.",
         minimum=0,
@@ -376,7 +358,7 @@ class OwnSettings:
     )
     snapshot_slot: int = own(
         "snapshot.slot",
-        duration("s"),
+        kinds.duration("s"),
         30_000,
         "Offset between the scheduled snapshots of the members of an ensemble; with 0, all start "
         "at once.",
@@ -385,14 +367,14 @@ class OwnSettings:
     )
     snapshot_format: str = own(
         "snapshot.format",
-        TEXT,
+        kinds.TEXT,
         "zkd",
         "Format of automatic snapshots: the name of a plugin, such as apache.",
         reloadable=True,
     )
     snapshot_keep_hourly: int = own(
         "snapshot.keep.hourly",
-        INT,
+        kinds.INT,
         24,
         "Number of hourly snapshots that purging keeps: the last one of each hour that has any. "
         "With 100 MB of znodes, one snapshot takes 100 to 130 MB, and the default retention takes "
@@ -402,7 +384,7 @@ class OwnSettings:
     )
     snapshot_keep_daily: int = own(
         "snapshot.keep.daily",
-        INT,
+        kinds.INT,
         7,
         "Number of daily snapshots that purging keeps: the last one of each day (UTC) that has "
         "any.",
@@ -411,7 +393,7 @@ class OwnSettings:
     )
     snapshot_keep_weekly: int = own(
         "snapshot.keep.weekly",
-        INT,
+        kinds.INT,
         4,
         "Number of weekly snapshots that purging keeps: the last one of each week that has any.",
         minimum=0,
@@ -419,15 +401,15 @@ class OwnSettings:
     )
     snapshot_keep_manual: int = own(
         "snapshot.keep.manual",
-        duration("h"),
-        7 * DAY,
+        kinds.duration("h"),
+        7 * kinds.DAY,
         "How long purging keeps a snapshot that was taken manually.",
         minimum=0,
         reloadable=True,
     )
     snapshot_keep_share: float = own(
         "snapshot.keep.share",
-        REAL,
+        kinds.REAL,
         0.2,
         "Maximum fraction of the available disk space (free space plus their own size) that "
         "snapshots may use.",
@@ -438,9 +420,9 @@ class OwnSettings:
         "others, relative to their age. Manual snapshots are removed last. The newest "
         "autopurge.snapRetainCount snapshots are always kept.",
     )
-    trusted_proxies: tuple[Network, ...] = own(
+    trusted_proxies: tuple[kinds.Network, ...] = own(
         "trusted.proxies",
-        NETWORKS,
+        kinds.NETWORKS,
         (),
         "Networks of proxies whose X-Forwarded-For header the admin server trusts.",
         reloadable=True,
@@ -453,7 +435,7 @@ class TraceSettings:
 
     trace_rate: float = own(
         "trace.rate",
-        REAL,
+        kinds.REAL,
         0.0,
         "Maximum number of requests traced per second. If it is above 0, slow requests are traced "
         "in addition.",
@@ -462,11 +444,11 @@ class TraceSettings:
         reloadable=True,
     )
     trace_exporter: str = own(
-        "trace.exporter", TEXT, "otlp", "Name of the plugin that exports spans."
+        "trace.exporter", kinds.TEXT, "otlp", "Name of the plugin that exports spans."
     )
     trace_id_prefix: int = own(
         "trace.id.prefix",
-        INT,
+        kinds.INT,
         1,
         "Upper half of a write's trace ID; the lower half is the zxid. Use a different number for "
         "each ensemble.",
@@ -480,7 +462,7 @@ class TenantSettings:
 
     tenant_settings: Mapping[str, str] = pattern(
         "tenant.*",
-        TEXT,
+        kinds.TEXT,
         "Defines a tenant. tenant.NAME.paths and tenant.NAME.identities select its subtrees and "
         "clients. tenant.NAME.requests (per second), .znodes, .bytes, .metadata and .watches set "
         "its limits.",

@@ -21,18 +21,8 @@ from typing import TYPE_CHECKING, Final
 from zkd import config as configuration
 from zkd.base.errors import OperatorError
 from zkd.config import Config, holder
+from zkd.ops.client import addresses
 from zkd.ops.client.access import Access
-from zkd.ops.client.addresses import (
-    ANY_HOST,
-    DEFAULT_PORT,
-    DEFAULT_TLS_PORT,
-    address_of,
-    config_in,
-    is_host,
-    joined,
-    names_no_file,
-    split,
-)
 from zkd.ops.client.profile import Profile
 from zkd.ops.local import listeners
 from zkd.ops.local.server_files import folders_of, has_tree, is_binary
@@ -69,7 +59,7 @@ class Target(Access):
         try:
             os.lstat(self.given)
         except PermissionError:  # whoever opens the file reports it
-            if names_no_file(self.given):
+            if addresses.names_no_file(self.given):
                 return None
         except OSError:
             return None
@@ -108,7 +98,7 @@ class Target(Access):
         host, unless the command reads files."""
         if self.given is None:
             return self.is_named
-        return self.path is not None and has_tree(self.path) and not is_host(self.given)
+        return self.path is not None and has_tree(self.path) and not addresses.is_host(self.given)
 
     def _address_of(self, config: Config) -> str:
         """The client port of the server that runs on the data directory of `config`."""
@@ -119,17 +109,21 @@ class Target(Access):
             has_plain = stated.plain[1] != -1
             mend = "omit --ca and --cert" if has_plain else "specify --ca, or the server's CONFIG"
             raise OperatorError("the server has no such client port", str(config.data_dir), mend)
-        host = "localhost" if host in ANY_HOST else host
+        host = "localhost" if host in addresses.ANY_HOST else host
         listeners.require_own(config, host, port)  # a container's server states its port there
-        return joined(host, port)
+        return addresses.joined(host, port)
 
     # -- the sockets of its processes ----------------------------------------------------------
 
     @cached_property
     def sockets(self) -> Path:
         """The directory of the sockets of the server, which has to run on this machine."""
-        if self.given is not None and not self.names_data and config_in(self.given) is None:
-            return listeners.folder_of(*address_of(self.hosts))
+        if (
+            self.given is not None
+            and not self.names_data
+            and addresses.config_in(self.given) is None
+        ):
+            return listeners.folder_of(*addresses.address_of(self.hosts))
         if self.is_named or self._profile.config is not None or self._profile.servers is None:
             return _sockets_of(self.files)
         sockets = self._sockets_in_profile()
@@ -150,7 +144,7 @@ class Target(Access):
         directories = set()
         for server in self.addresses:
             with suppress(OperatorError):
-                directories.add(listeners.folder_of(*address_of(server)))
+                directories.add(listeners.folder_of(*addresses.address_of(server)))
         return directories
 
     # -- its files -----------------------------------------------------------------------------
@@ -190,7 +184,7 @@ class Target(Access):
             return self._default_source()
         path, directories = self.path, {}
         if self.given is not None and path is None:
-            if ":" not in self.given and not is_host(self.given):
+            if ":" not in self.given and not addresses.is_host(self.given):
                 mend = "specify the server's CONFIG, its data directory, or HOST:PORT"
                 raise OperatorError("there is no such file or directory", self.given, mend)
             directories = _directories_at(self.sockets)
@@ -323,8 +317,10 @@ def _is_among(path: Path, servers: str) -> bool:
     except OperatorError:  # the command reports it
         return True
     ports = (config.listen_port, config.secure_listen_port)
-    for server, default in product(split(servers)[0], (DEFAULT_PORT, DEFAULT_TLS_PORT)):
-        host, port = address_of(server, default)
+    for server, default in product(
+        addresses.split(servers)[0], (addresses.DEFAULT_PORT, addresses.DEFAULT_TLS_PORT)
+    ):
+        host, port = addresses.address_of(server, default)
         with suppress(OperatorError):
             if port in ports and listeners.local_addresses(host):
                 return True
@@ -333,9 +329,9 @@ def _is_among(path: Path, servers: str) -> bool:
 
 def _hides_default_port(config: Config) -> bool:
     """Whether another server listens at localhost:2181, which was the default until 0.3.0."""
-    is_own = DEFAULT_PORT in (config.listen_port, config.secure_listen_port)
+    is_own = addresses.DEFAULT_PORT in (config.listen_port, config.secure_listen_port)
     return not is_own and _is_default_port_taken()
 
 
 def _is_default_port_taken() -> bool:
-    return bool(listeners.users_at(listeners.local_addresses("localhost"), DEFAULT_PORT))
+    return bool(listeners.users_at(listeners.local_addresses("localhost"), addresses.DEFAULT_PORT))

@@ -22,16 +22,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import zmq
 
-from zkd.base.bus.messages import (
-    CallersMessage,
-    DurableMessage,
-    JoinMessage,
-    KeepMessage,
-    QueryMessage,
-    ReplyMessage,
-    TracesMessage,
-    decode,
-)
+from zkd.base.bus import messages
 from zkd.base.bus.queries import AskMembers, Query, Reply, Statistics, unpack
 from zkd.ops.archive.callers import Caller
 from zkd.plugins import loader
@@ -189,21 +180,21 @@ class Admin:
     def _drain(self) -> None:
         while True:
             try:
-                message = decode(self.bus.inbox.socket.recv(zmq.DONTWAIT))
+                message = messages.decode(self.bus.inbox.socket.recv(zmq.DONTWAIT))
             except zmq.Again:
                 return
-            if isinstance(message, DurableMessage):
+            if isinstance(message, messages.DurableMessage):
                 self._heard(message.durable)
-            elif isinstance(message, CallersMessage):
+            elif isinstance(message, messages.CallersMessage):
                 self.recorder.callers.add(message.launch, map(Caller._make, message.callers))
-            elif isinstance(message, TracesMessage):
+            elif isinstance(message, messages.TracesMessage):
                 self.traces.take(message.samples)
-            elif isinstance(message, ReplyMessage):
+            elif isinstance(message, messages.ReplyMessage):
                 self.questions.take_reply(message)
-            elif isinstance(message, QueryMessage):
+            elif isinstance(message, messages.QueryMessage):
                 self._on_query(message)
 
-    def _on_query(self, message: QueryMessage) -> None:
+    def _on_query(self, message: messages.QueryMessage) -> None:
         query = unpack(message.form)
         if isinstance(query, AskMembers):
             self._answering.take(message, query)
@@ -220,7 +211,7 @@ class Admin:
         needed = self.recorder.needed_above
         if self.storage is not None and needed is not None and needed != self._kept:
             self._kept = needed
-            self.storage.send(KeepMessage(needed))
+            self.storage.send(messages.KeepMessage(needed))
 
     def _join(self, launches: dict[str, int]) -> None:
         """Ask the current launch of storage to report the committed zxid."""
@@ -232,7 +223,7 @@ class Admin:
             if self.storage is not None:
                 self.storage.close()
             self.storage = self.bus.connect_queue("storage", launch)
-            self.storage.send(JoinMessage(self.child.name, self.child.launch, []))
+            self.storage.send(messages.JoinMessage(self.child.name, self.child.launch, []))
             self._is_known, self._kept = False, None
 
     def _stop(self) -> None:

@@ -10,19 +10,7 @@ from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.bus.messages import (
-    ACCEPT,
-    ATTACHED,
-    REFUSED,
-    AnswersMessage,
-    BeginMessage,
-    CloseConnMessage,
-    ConnClosedMessage,
-    GrantMessage,
-    RejoinMessage,
-    TouchMessage,
-    encode,
-)
+from zkd.base.bus import messages
 from zkd.server.peer.sessions import Conn, FrontEndLink
 
 if TYPE_CHECKING:
@@ -66,7 +54,7 @@ class FrontEndLinks:
         self.links: dict[int, FrontEndLink] = {}
         """The link to each running front-end, by its launch."""
         self._reattaching: list[_Reattach] = []
-        self.writes = ACCEPT
+        self.writes = messages.ACCEPT
         """The rule for writes in the last grant, such as ACCEPT or HOLD."""
         self.grace_s = max(config.min_session_timeout, config.tick_time) / 2000
         """The duration of a grant on a standalone or read-only server."""
@@ -112,17 +100,17 @@ class FrontEndLinks:
         """Ask an unknown front-end that has sent requests to send JOIN first."""
         for name, present in self._bus.launches.items():
             if present == launch:
-                self._bus.send(name, launch, RejoinMessage(self._storage.incarnation))
+                self._bus.send(name, launch, messages.RejoinMessage(self._storage.incarnation))
 
     # -- their reports -------------------------------------------------------------------------
 
-    def on_touch(self, message: TouchMessage) -> None:
+    def on_touch(self, message: messages.TouchMessage) -> None:
         """Touch the sessions that a front-end reports as active."""
         link = self.links.get(message.launch)
         if link is not None:
             self._sessions.touched(link, message.sent_ms, message.touches)
 
-    def on_conn_closed(self, message: ConnClosedMessage) -> None:
+    def on_conn_closed(self, message: messages.ConnClosedMessage) -> None:
         """Answer the reconnecting client, if any, that waited for this connection to close."""
         self._conn_ended(message.launch, message.conn)
 
@@ -146,7 +134,7 @@ class FrontEndLinks:
         old = self._sessions.owners.get(session)
         if not isinstance(old, Conn):
             return None
-        old.link.outbox.send(CloseConnMessage(old.number, "client_reconnect"))
+        old.link.outbox.send(messages.CloseConnMessage(old.number, "client_reconnect"))
         return old
 
     def attach(self, conn: Conn, timeout_ms: int | None, *, after: Conn | None = None) -> None:
@@ -160,12 +148,14 @@ class FrontEndLinks:
         else:
             sessions, session = self._sessions, conn.session
             payload = sessions.attached((session, timeout_ms, sessions.password(session)))
-            conn.link.answers.append((conn.number, 0, self._seen_zxid(), ATTACHED, payload))
+            conn.link.answers.append(
+                (conn.number, 0, self._seen_zxid(), messages.ATTACHED, payload)
+            )
 
     def refuse(self, conn: Conn) -> None:
         """Queue the answer that refuses the session in a client's handshake."""
         conn.session = 0
-        conn.link.answers.append((conn.number, 0, 0, REFUSED, None))
+        conn.link.answers.append((conn.number, 0, 0, messages.REFUSED, None))
 
     def _conn_ended(self, launch: int, number: int) -> None:
         if self._reattaching:
@@ -191,7 +181,9 @@ class FrontEndLinks:
         for link in self.links.values():
             if link.answers:
                 storage = self._storage
-                link.outbox.send(AnswersMessage(storage.incarnation, storage.seq, link.answers))
+                link.outbox.send(
+                    messages.AnswersMessage(storage.incarnation, storage.seq, link.answers)
+                )
                 link.answers = []
 
     def begin(
@@ -209,7 +201,7 @@ class FrontEndLinks:
         above `committed`. `alone`: standalone. `forget`: its open requests will get no answer."""
         storage = self._storage
         link.outbox.send(
-            BeginMessage(
+            messages.BeginMessage(
                 storage.incarnation,
                 self._bus.launch,
                 committed,
@@ -225,6 +217,6 @@ class FrontEndLinks:
     def grant(self, until: float, writes: int) -> None:
         """Send all front-ends a grant until monotonic time `until`, with the rule `writes`."""
         self.writes = writes
-        frame = encode(GrantMessage(self._storage.incarnation, until, writes))
+        frame = messages.encode(messages.GrantMessage(self._storage.incarnation, until, writes))
         for link in self.links.values():
             link.outbox.send_frame(frame)

@@ -10,15 +10,7 @@ from itertools import islice
 from time import monotonic, time
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.bus.messages import (
-    CLIENT_SESSION,
-    GONE,
-    IDENTITIES,
-    MOVED,
-    NEW_SESSION,
-    REATTACH,
-    UNREADABLE,
-)
+from zkd.base.bus import messages
 from zkd.base.jute.protocol import Op
 from zkd.base.units import hexadecimal
 from zkd.server.peer.role import PeerRole
@@ -97,7 +89,7 @@ class Primary(PeerRole):
                 continue
             session = conn.session
             if owners.get(session) is not conn:
-                moved = (number, xid, validator.zxid, MOVED, "session moved or expired")
+                moved = (number, xid, validator.zxid, messages.MOVED, "session moved or expired")
                 link.answers.append(moved)
                 continue
             if op == Op.SYNC:
@@ -114,7 +106,7 @@ class Primary(PeerRole):
             )
             if not body:
                 validator.zxid = zxid - 1
-                self.answer(link, (number, xid, validator.zxid, UNREADABLE, None))
+                self.answer(link, (number, xid, validator.zxid, messages.UNREADABLE, None))
                 continue
             batch.append((zxid, launch, number, xid, err, body, effects, results))
             if op == Op.CLOSE_SESSION:
@@ -130,19 +122,19 @@ class Primary(PeerRole):
         self, link: FrontEndLink, number: int, xid: int, op: int, payload: Any
     ) -> None:
         """Handle a connection's event: a new session, a reconnect, a login, or a disconnect."""
-        if op == NEW_SESSION:
+        if op == messages.NEW_SESSION:
             self._new_session(link, number, *payload)
-        elif op == REATTACH:
+        elif op == messages.REATTACH:
             session, password, timeout_ms, identities = payload
             conn = link.add(number, session, identities)
             old = self.frontends.evict(session)
             negotiated_ms = self.sessions.reattach(conn, password, timeout_ms, monotonic())
             self.frontends.attach(conn, negotiated_ms, after=old)
-        elif op == CLIENT_SESSION:
+        elif op == messages.CLIENT_SESSION:
             self._client_session(link, number, xid, payload)
-        elif op == IDENTITIES:
+        elif op == messages.IDENTITIES:
             self.frontends.identify(link, number, payload)
-        elif op == GONE:
+        elif op == messages.GONE:
             self.frontends.gone(link, number)
 
     def _new_session(
@@ -161,10 +153,10 @@ class Primary(PeerRole):
         validator = self.validator
         conn = link.conns.get(number)
         if conn is None or self.sessions.owners.get(conn.session) is not conn:
-            moved = (number, xid, validator.zxid, MOVED, "session moved or expired")
+            moved = (number, xid, validator.zxid, messages.MOVED, "session moved or expired")
             link.answers.append(moved)
         elif len(body) < 4:
-            self.answer(link, (number, xid, validator.zxid, UNREADABLE, None))
+            self.answer(link, (number, xid, validator.zxid, messages.UNREADABLE, None))
         else:
             timeout, session = body[:4], conn.session
             validator.prepare(link.launch, number, xid, Op.CREATE_SESSION, timeout, session, ())

@@ -6,17 +6,7 @@ from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.bus.messages import (
-    ConnClosedMessage,
-    DurableMessage,
-    FailedMessage,
-    JoinMessage,
-    OpenedMessage,
-    QueryMessage,
-    RequestsMessage,
-    TouchMessage,
-    decode,
-)
+from zkd.base.bus import messages
 from zkd.base.bus.queries import Orders, Reply, Reset, Statistics, reply
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.primary import SUBMIT_AT
@@ -65,13 +55,13 @@ class PeerProcess:
         self.next_grant = 0.0
         self.next_expiry = 0.0
         self.handlers: dict[type, Callable[[Any], None]] = {
-            OpenedMessage: self.role.on_opened,
-            FailedMessage: self.role.on_failed,
-            DurableMessage: self.role.on_durable,
-            JoinMessage: self.role.on_join,
-            TouchMessage: self.frontends.on_touch,
-            ConnClosedMessage: self.frontends.on_conn_closed,
-            QueryMessage: self._on_query,
+            messages.OpenedMessage: self.role.on_opened,
+            messages.FailedMessage: self.role.on_failed,
+            messages.DurableMessage: self.role.on_durable,
+            messages.JoinMessage: self.role.on_join,
+            messages.TouchMessage: self.frontends.on_touch,
+            messages.ConnClosedMessage: self.frontends.on_conn_closed,
+            messages.QueryMessage: self._on_query,
         }
         child.on_launches = self.role.on_launches
 
@@ -113,8 +103,8 @@ class PeerProcess:
         handlers, role, validator = self.handlers, self.role, self.validator
         until = monotonic() + TICK_S
         while frame:
-            message = decode(frame)
-            if type(message) is RequestsMessage:
+            message = messages.decode(frame)
+            if type(message) is messages.RequestsMessage:
                 self._on_requests(message)
                 if len(validator.batch) >= SUBMIT_AT:
                     role.submit()
@@ -123,7 +113,7 @@ class PeerProcess:
             frame = read() if monotonic() < until else b""
         role.submit()
 
-    def _on_requests(self, message: RequestsMessage) -> None:
+    def _on_requests(self, message: messages.RequestsMessage) -> None:
         self.asked_ms = message.sent_ms
         link = self.frontends.links.get(message.launch)
         limit_ms = self.config.throttled_op_wait_time
@@ -149,7 +139,7 @@ class PeerProcess:
         """Return the mode and the last zxid, for systemd's status line."""
         return f"standalone at zxid {self.role.seen_zxid():#x}"
 
-    def _on_query(self, message: QueryMessage) -> None:
+    def _on_query(self, message: messages.QueryMessage) -> None:
         orders: Orders = {Reset: self.parts.reset}
         self.parts.bus.answer(message, lambda query: reply(query, self._statistics, orders))
 

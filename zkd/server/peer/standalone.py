@@ -15,22 +15,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
-from zkd.base.bus.messages import (
-    ACCEPT,
-    GONE,
-    IDENTITIES,
-    MOVED,
-    REATTACH,
-    REFUSE,
-    SYNCED,
-    CloseConnMessage,
-    DurableMessage,
-    FailedMessage,
-    JoinMessage,
-    OpenedMessage,
-    TxnsMessage,
-    encode,
-)
+from zkd.base.bus import messages
 from zkd.base.bus.txns import are_large, for_storage, without_bodies
 from zkd.server.peer.primary import Primary
 from zkd.server.peer.sessions import Conn, FrontEndLink
@@ -109,13 +94,13 @@ class Standalone(Primary):
     def _refuse(self, link: FrontEndLink, items: list[Any]) -> None:
         """While the log is unwritable, disconnect clients that write or ask for a new session."""
         for number, xid, op, payload in items:
-            if op in (REATTACH, GONE, IDENTITIES):
+            if op in (messages.REATTACH, messages.GONE, messages.IDENTITIES):
                 self.handle_connection(link, number, xid, op, payload)
             else:
-                link.answers.append((number, xid, 0, MOVED, "the server cannot write"))
+                link.answers.append((number, xid, 0, messages.MOVED, "the server cannot write"))
 
     def sync(self, link: FrontEndLink, conn: Conn, xid: int, payload: bytes) -> None:
-        link.answers.append((conn.number, xid, self.validator.zxid, SYNCED, None))
+        link.answers.append((conn.number, xid, self.validator.zxid, messages.SYNCED, None))
 
     def submit(self) -> None:
         """Send the queued answers, and then the prepared batch to storage and to all front-ends.
@@ -138,7 +123,9 @@ class Standalone(Primary):
             storage.outbox.send_frame(frame)
             failpoints.hit("peer.after-storage")
             if large:
-                frame = encode(TxnsMessage(storage.incarnation, storage.seq, without_bodies(batch)))
+                frame = messages.encode(
+                    messages.TxnsMessage(storage.incarnation, storage.seq, without_bodies(batch))
+                )
                 self._to_frontends(frame, wake=True)
             storage.seq += 1
             preparer = validator.preparer
@@ -160,7 +147,7 @@ class Standalone(Primary):
     def _writes(self) -> int:
         """Return the grant's rule for writes, such as ACCEPT or REFUSE."""
         if self.state == FULL or self._refusing:
-            return REFUSE
+            return messages.REFUSE
         return self.validator.writes()
 
     def grant(self, now: float) -> None:
@@ -204,7 +191,7 @@ class Standalone(Primary):
         waiting, self._waiting = self._waiting, []
         for link, items in waiting:
             for number, xid, op, payload in items:
-                if op in (GONE, IDENTITIES):
+                if op in (messages.GONE, messages.IDENTITIES):
                     self.handle_connection(link, number, xid, op, payload)
 
     # -- storage -------------------------------------------------------------------------------
@@ -218,7 +205,7 @@ class Standalone(Primary):
         self._storage.connect(launch)
         self.frontends.forget_ended(launches)
 
-    def on_opened(self, message: OpenedMessage) -> None:
+    def on_opened(self, message: messages.OpenedMessage) -> None:
         """Resume writes in storage's new incarnation, and resend what is not durable."""
         incarnation, durable = message.incarnation, message.durable
         if not self._storage.answers(message):
@@ -287,7 +274,7 @@ class Standalone(Primary):
         for link in self.frontends.links.values():
             self._adopt(link)
 
-    def on_failed(self, message: FailedMessage) -> None:
+    def on_failed(self, message: messages.FailedMessage) -> None:
         """Drop the transactions that are not durable, and refuse writes until appends succeed."""
         durable = message.durable
         if not self._storage.answers(message):
@@ -308,7 +295,7 @@ class Standalone(Primary):
             link.answers = []
             self._begin(link, [], forget=True)
 
-    def on_durable(self, message: DurableMessage) -> None:
+    def on_durable(self, message: messages.DurableMessage) -> None:
         """Forget the transactions that are now durable, and reopen the tree file if it changed."""
         storage, validator = self._storage, self.validator
         if message.incarnation != storage.incarnation or validator.tree is None:
@@ -321,7 +308,7 @@ class Standalone(Primary):
 
     # -- front-ends ----------------------------------------------------------------------------
 
-    def on_join(self, message: JoinMessage) -> None:
+    def on_join(self, message: messages.JoinMessage) -> None:
         """Register a front-end and its connections, and let it serve unless storage is starting."""
         link = self.frontends.join(message.name, message.launch)
         if link is None:
@@ -339,7 +326,7 @@ class Standalone(Primary):
         """Register the connections in a front-end's JOIN; close those of unknown sessions."""
         for number, session, identities in link.living:
             if not self.sessions.adopt(link.add(number, session, identities)):
-                link.outbox.send(CloseConnMessage(number, "unknown session"))
+                link.outbox.send(messages.CloseConnMessage(number, "unknown session"))
         link.living = []
 
     def _begin(self, link: FrontEndLink, pending: list[Any], *, forget: bool) -> None:
@@ -348,7 +335,7 @@ class Standalone(Primary):
             self._storage.durable,
             pending,
             until=monotonic() + self.frontends.grace_s,
-            writes=ACCEPT if self.state == SERVING else REFUSE,
+            writes=messages.ACCEPT if self.state == SERVING else messages.REFUSE,
             alone=True,
             forget=forget,
         )

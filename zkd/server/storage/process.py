@@ -19,26 +19,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
-from zkd.base.bus.messages import (
-    IMPOSSIBLE,
-    CommittedMessage,
-    EpochsMessage,
-    FailedMessage,
-    InstalledMessage,
-    InstallMessage,
-    JoinMessage,
-    KeepMessage,
-    LearnersNeedMessage,
-    Message,
-    OpenedMessage,
-    OpenMessage,
-    QueryMessage,
-    SavedMessage,
-    TruncatedMessage,
-    TruncateMessage,
-    TxnsMessage,
-    decode,
-)
+from zkd.base.bus import messages
 from zkd.base.bus.queries import Query, Reply, Reset, Statistics, reply
 from zkd.base.bus.txns import of_message
 from zkd.base.errors import OperatorError
@@ -261,18 +242,18 @@ class StorageProcess:
         full, polls = False, not frame
         while True:
             if frame:
-                message = decode(frame)
-                if isinstance(message, TxnsMessage):
+                message = messages.decode(frame)
+                if isinstance(message, messages.TxnsMessage):
                     if message.incarnation == incarnation:
                         batch += of_message(message)
                         while len(batch) >= self.batch_max:
                             full = True
                             self._append(batch[: self.batch_max])
                             batch = batch[self.batch_max :]
-                elif isinstance(message, CommittedMessage):  # takes effect after the batch
+                elif isinstance(message, messages.CommittedMessage):  # takes effect after the batch
                     if message.incarnation == incarnation:
                         self.committed = message.zxid
-                elif isinstance(message, KeepMessage):
+                elif isinstance(message, messages.KeepMessage):
                     self.engine.needed_above = message.zxid
                 else:
                     if batch:
@@ -327,24 +308,28 @@ class StorageProcess:
         engine, peer = self.engine, self.subscribers.peer
         self.log.error("log.full", reason=reason, durable=hex(engine.durable))
         if peer is not None:
-            peer.send(FailedMessage(peer.launch, engine.incarnation, engine.durable, reason))
+            peer.send(
+                messages.FailedMessage(peer.launch, engine.incarnation, engine.durable, reason)
+            )
 
     # -- other messages ------------------------------------------------------------------------
 
-    def _handle(self, message: Message) -> None:
-        if isinstance(message, OpenMessage):
+    def _handle(self, message: messages.Message) -> None:
+        if isinstance(message, messages.OpenMessage):
             self._open(message.peer_launch)
-        elif isinstance(message, JoinMessage):
+        elif isinstance(message, messages.JoinMessage):
             self.subscribers.join(message.name, message.launch)
-        elif isinstance(message, QueryMessage):
+        elif isinstance(message, messages.QueryMessage):
             self.bus.answer(message, self._reply)
-        elif isinstance(message, LearnersNeedMessage):
+        elif isinstance(message, messages.LearnersNeedMessage):
             if message.incarnation == self.engine.incarnation:
                 self.engine.learners_need_above = message.zxid
-        elif isinstance(message, (EpochsMessage, TruncateMessage, InstallMessage)):
+        elif isinstance(
+            message, (messages.EpochsMessage, messages.TruncateMessage, messages.InstallMessage)
+        ):
             if message.incarnation != self.engine.incarnation:
                 return
-            if isinstance(message, InstallMessage):
+            if isinstance(message, messages.InstallMessage):
                 self.engine.owns_next_tree = True
             if not self.accepting:
                 return
@@ -355,18 +340,24 @@ class StorageProcess:
             except LogFull as e:
                 self._refuse(str(e))
 
-    def _change_history(self, message: EpochsMessage | TruncateMessage | InstallMessage) -> None:
+    def _change_history(
+        self, message: messages.EpochsMessage | messages.TruncateMessage | messages.InstallMessage
+    ) -> None:
         """Set the epochs, truncate the log or install a snapshot, and answer the peer."""
         engine, peer = self.engine, self.subscribers.peer
         assert peer is not None
-        if isinstance(message, EpochsMessage):
+        if isinstance(message, messages.EpochsMessage):
             engine.set_epochs(message.accepted, message.current)
             failpoints.hit("member.before-saved")
-            peer.send(SavedMessage(message.incarnation, message.accepted, message.current))
-        elif isinstance(message, TruncateMessage):
+            peer.send(messages.SavedMessage(message.incarnation, message.accepted, message.current))
+        elif isinstance(message, messages.TruncateMessage):
             done = engine.truncate(message.zxid)
             failpoints.hit("member.before-truncated")
-            peer.send(TruncatedMessage(message.incarnation, message.zxid if done else IMPOSSIBLE))
+            peer.send(
+                messages.TruncatedMessage(
+                    message.incarnation, message.zxid if done else messages.IMPOSSIBLE
+                )
+            )
         else:
             zxid, rows = message.zxid, message.rows
             if message.put_aside:
@@ -375,7 +366,7 @@ class StorageProcess:
                 zxid, (message.accepted, message.current), rows, message.fuzzy_upto
             )
             failpoints.hit("member.before-installed")
-            peer.send(InstalledMessage(message.incarnation, zxid, engine.generation))
+            peer.send(messages.InstalledMessage(message.incarnation, zxid, engine.generation))
             self.log.info("snapshot.installed", zxid=hex(zxid), rows=len(rows))
             self.subscribers.announce()
 
@@ -398,7 +389,9 @@ class StorageProcess:
         try:
             engine.open_incarnation()
         except LogFull as e:
-            peer.send(FailedMessage(peer_launch, engine.incarnation, engine.durable, str(e)))
+            peer.send(
+                messages.FailedMessage(peer_launch, engine.incarnation, engine.durable, str(e))
+            )
             return
         self.accepting = True
         self.committed = 0
@@ -409,7 +402,7 @@ class StorageProcess:
             tree=hex(engine.tree_zxid),
         )
         peer.send(
-            OpenedMessage(
+            messages.OpenedMessage(
                 peer_launch,
                 engine.incarnation,
                 engine.durable,

@@ -19,19 +19,7 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import DEFAULT_LIMIT
-from zkd.storage.apache.snapshot_file import (
-    Readable,
-    SnapshotReader,
-    SummingReader,
-    SummingWriter,
-    Writable,
-    open_snapshot,
-    read_acls,
-    read_nodes,
-    read_sessions,
-    write_tree,
-    zxid_of,
-)
+from zkd.storage.apache import snapshot_file
 from zkd.storage.treefile.generation import GenerationWriter, NodeRow
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.schema import FRESH_NODES, split
@@ -76,22 +64,26 @@ def write_tree_file(
             zxid = 0
             writer.nodes(FRESH_NODES)
         else:
-            with open_snapshot(snapshot) as file:
+            with snapshot_file.open_snapshot(snapshot) as file:
                 unknown_acl = UNKNOWN_ACL if log_follows else None
-                reader = SnapshotReader(file, str(snapshot), unknown_acl=unknown_acl)
+                reader = snapshot_file.SnapshotReader(file, str(snapshot), unknown_acl=unknown_acl)
                 if log_follows:
                     write_nodes(writer, watched(reader.nodes()))
                 else:
                     writer.nodes(watched(reader.nodes()))
                 writer.sessions(reader.sessions.items())
-            zxid = zxid_of(snapshot.name) if log_follows else _last_zxid(reader, snapshot)
+            zxid = (
+                snapshot_file.zxid_of(snapshot.name)
+                if log_follows
+                else _last_zxid(reader, snapshot)
+            )
         writer.sessions(more_sessions)
         writer.finish(zxid)
     return writer.path
 
 
-def _last_zxid(reader: SnapshotReader, path: Path) -> int:
-    zxid = zxid_of(path.name) if reader.last_zxid is None else reader.last_zxid
+def _last_zxid(reader: snapshot_file.SnapshotReader, path: Path) -> int:
+    zxid = snapshot_file.zxid_of(path.name) if reader.last_zxid is None else reader.last_zxid
     if zxid < 0:
         raise OperatorError(
             "its zxid is neither in the file nor in its name",
@@ -136,11 +128,11 @@ def _groups(nodes: Iterator[NodeRow]) -> Iterator[list[NodeRow]]:
         yield group
 
 
-def write_stream(file: Writable, reader: TreeReader) -> int:
+def write_stream(file: snapshot_file.Writable, reader: TreeReader) -> int:
     """Write the tree as the stream that follows a SNAP packet, and return the number of znodes. A
     damaged row raises RowDamaged, because the receiver would give it a valid checksum."""
-    sink = SummingWriter(file)
-    count = write_tree(
+    sink = snapshot_file.SummingWriter(file)
+    count = snapshot_file.write_tree(
         sink, reader.nodes(), sessions=reader.sessions(), acl_lists=reader.acl_lists()
     )
     sink.put(_SIGNED)
@@ -160,19 +152,19 @@ class StreamEnd:
 
 
 def read_stream(
-    file: Readable, writer: GenerationWriter, *, limit: int = DEFAULT_LIMIT
+    file: snapshot_file.Readable, writer: GenerationWriter, *, limit: int = DEFAULT_LIMIT
 ) -> StreamEnd:
     """Read the snapshot that follows a SNAP packet into `writer`, which the caller then finishes,
     or abandons on an error. Raises FormatError for a malformed stream or a field longer than
     `limit` bytes, and OperatorError for a duplicate path."""
     advice = f"this server accepts {limit} bytes; set jute.maxbuffer as on the other servers"
-    source = SummingReader(file, "the snapshot from the leader", limit, advice)
+    source = snapshot_file.SummingReader(file, "the snapshot from the leader", limit, advice)
     try:
-        writer.sessions(read_sessions(source))
+        writer.sessions(snapshot_file.read_sessions(source))
     except apsw.ConstraintError as e:
         raise source.error("a session occurs twice") from e
-    lists = read_acls(source)
-    nodes = write_nodes(writer, read_nodes(source, lists, UNKNOWN_ACL))
+    lists = snapshot_file.read_acls(source)
+    nodes = write_nodes(writer, snapshot_file.read_nodes(source, lists, UNKNOWN_ACL))
     if source.text() != SIGNATURE:
         raise source.error("the signature at the end of the snapshot is wrong")
     return StreamEnd(nodes, source.offset, source.rest())

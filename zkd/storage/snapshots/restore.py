@@ -48,16 +48,8 @@ from zkd.storage.files import (
     find_log,
     tree_path,
 )
+from zkd.storage.repair import aside
 from zkd.storage.repair.agreement import MEND_LOG
-from zkd.storage.repair.aside import (
-    REPLACED,
-    Folders,
-    Move,
-    folders_of,
-    move,
-    moves_aside,
-    roll_back,
-)
 from zkd.storage.repair.check import Progress, check_tree_file
 from zkd.storage.repair.recovery import Opened, explained, replay
 from zkd.storage.repair.renaming import rename_old_files
@@ -150,7 +142,7 @@ def restore(
     for folder in (data_dir, log_dir):
         make_folder(folder)
     with locked(data_dir, log_dir), ExitStack() as stack:
-        roll_back(Folders(data_dir, log_dir))
+        aside.roll_back(aside.Folders(data_dir, log_dir))
         rename_old_files(log_dir)
         _refuse(data_dir, log_dir, existing)
         with explained(snapshot, "use another snapshot, in zkd or apache format"):
@@ -272,7 +264,7 @@ def _rows_above(snapshot: Path, reader: TreeReader, log_dir: Path) -> Iterator[t
 def roll_back_interrupted(data_dir: Path, log_dir: Path) -> None:
     """Undo the moves of a killed restore. Raises OperatorError if a directory is in use."""
     with locked(data_dir, log_dir):
-        roll_back(Folders(data_dir, log_dir))
+        aside.roll_back(aside.Folders(data_dir, log_dir))
 
 
 @contextmanager
@@ -351,7 +343,7 @@ class RestoreJob:
         self.settings = settings
         self.effects_of = effects_of
         self.progress = progress
-        self.folders = Folders(data_dir, log_dir)
+        self.folders = aside.Folders(data_dir, log_dir)
         self.moved: tuple[Path, ...] = ()
         self.unrelated: Path | None = None
         """The snapshot's path if it belongs to another ensemble than the server, or None."""
@@ -403,7 +395,7 @@ class RestoreJob:
             present = dict.fromkeys(files_of(self.log_dir) + files_of(self.data_dir))
             old_files = [p for p in present if not p.name.startswith(path.name)]
             old_identity, new_identity = identity_moves(self.data_dir, self.ensemble)
-            new_log = Move(fresh, self.log_dir / LOG_NAME, aside=False)
+            new_log = aside.Move(fresh, self.log_dir / LOG_NAME, aside=False)
             self._put_aside([*old_files, *self._given_up(), *old_identity], *new_identity, new_log)
         except BaseException:
             (self.data_dir / NEW_IDENTITY).unlink(missing_ok=True)
@@ -432,10 +424,10 @@ class RestoreJob:
                 raise OperatorError(what, "the log of the snapshot", mend) from error
             yield zxid, body
 
-    def _put_aside(self, files: Iterable[Path], *more: Move) -> None:
-        moves = moves_aside(files, self.folders.new_set(REPLACED))
-        move(self.folders, [*moves, *more], self.reader.zxid)
-        self.moved = folders_of(moves)
+    def _put_aside(self, files: Iterable[Path], *more: aside.Move) -> None:
+        moves = aside.moves_aside(files, self.folders.new_set(aside.REPLACED))
+        aside.move(self.folders, [*moves, *more], self.reader.zxid)
+        self.moved = aside.folders_of(moves)
 
     def _mark_fuzzy(self, path: Path, end: int) -> None:
         """Record that a tree from a fuzzy snapshot may already contain changes up to zxid `end`."""

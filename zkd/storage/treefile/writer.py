@@ -30,20 +30,10 @@ from zkd.base import failpoints
 from zkd.storage import database
 from zkd.storage.settings import StorageSettings
 from zkd.storage.stagger import since_slot, wait_for_slot
+from zkd.storage.treefile import schema
 from zkd.storage.treefile.changes import Changes
 from zkd.storage.treefile.counters import TopCounters
 from zkd.storage.treefile.noderows import NodeRows
-from zkd.storage.treefile.schema import (
-    PUT_NODE,
-    PUT_SESSION,
-    TreeMeta,
-    node_row,
-    put_tree_meta,
-    read_meta,
-    session_row,
-    signed,
-    split,
-)
 from zkd.storage.treefile.sums import intact
 from zkd.tree import ephemeral
 from zkd.tree.effects import Effect
@@ -71,8 +61,8 @@ PUT_OWNER = "INSERT OR REPLACE INTO ephemeral VALUES(?, ?)"
 DELETE_OWNER = "DELETE FROM ephemeral WHERE owner = ? AND path = ?"
 PUT_SPECIAL = "INSERT OR REPLACE INTO special(owner, path) VALUES(?, ?)"
 DELETE_SPECIAL = "DELETE FROM special WHERE owner = ? AND path = ?"
-REPLACE_SESSION = PUT_SESSION.replace("INSERT", "INSERT OR REPLACE")
-REPLACE_NODE = PUT_NODE.replace("INSERT", "INSERT OR REPLACE")
+REPLACE_SESSION = schema.PUT_SESSION.replace("INSERT", "INSERT OR REPLACE")
+REPLACE_NODE = schema.PUT_NODE.replace("INSERT", "INSERT OR REPLACE")
 CONFIG_ROW = (
     "SELECT data, stat, acl, data_sum, stat_sum, acl_sum FROM node WHERE parent = ? AND name = ?"
 )
@@ -98,7 +88,7 @@ class TreeWriter:
         """The length of the WAL that was synced after the last flush."""
         self.db.set_wal_hook(self._wal_hook)
         self._checkpointer: apsw.Connection | None = None
-        meta = TreeMeta.read(self.db, path)
+        meta = schema.TreeMeta.read(self.db, path)
         self.id = meta.id
         self.generation = meta.generation
         self.zxid = meta.zxid
@@ -106,7 +96,7 @@ class TreeWriter:
         self.node_count = meta.node_count
         self.data_bytes = meta.data_bytes
         self._fuzzy_upto = meta.fuzzy_upto
-        values = read_meta(self.db)
+        values = schema.read_meta(self.db)
         self.based: Any = values.get("based", 0)
         """The zxid of the last complete checkpoint. An older main file does not fit the WAL."""
         self.synced = self.zxid
@@ -165,13 +155,13 @@ class TreeWriter:
     def set_digest(self, digest: int) -> None:
         """Replace the digest stored in the tree file. No changes may be buffered yet."""
         with self.db:
-            put_tree_meta(self.db, {"digest": signed(digest)})
+            schema.put_tree_meta(self.db, {"digest": schema.signed(digest)})
         self.digest = digest
 
     def set_fuzzy(self, upto: int) -> None:
         """Record that the tree is from a fuzzy snapshot, with some changes up to zxid `upto`."""
         with self.db:
-            put_tree_meta(self.db, {"fuzzy_upto": upto})
+            schema.put_tree_meta(self.db, {"fuzzy_upto": upto})
         self._fuzzy_upto = upto
 
     def set_configuration(self, text: bytes, version: int, time_ms: int) -> None:
@@ -180,15 +170,15 @@ class TreeWriter:
         Each member sets this znode outside any transaction, and no digest covers it. As in Apache
         ZooKeeper, the stat's version is -1, and its mzxid is the configuration's `version`.
         """
-        row: Any = self.db.execute(CONFIG_ROW, split(CONFIG_PATH)).fetchone()
+        row: Any = self.db.execute(CONFIG_ROW, schema.split(CONFIG_PATH)).fetchone()
         if row is None or row[0] == text or not intact(CONFIG_PATH, row):
             return  # new checksums would hide the damage
         old, raw, acl = row[:3]
         raw = configuration_stat(raw, version, time_ms, len(text))
         size = self.data_bytes + len(text) - len(old or b"")
         with self.db:
-            self.db.execute(REPLACE_NODE, node_row(CONFIG_PATH, text, raw, acl))
-            put_tree_meta(self.db, {"data_bytes": size})
+            self.db.execute(REPLACE_NODE, schema.node_row(CONFIG_PATH, text, raw, acl))
+            schema.put_tree_meta(self.db, {"data_bytes": size})
         self.data_bytes = size
         self._counts = (self.node_count, size, self.digest)
 
@@ -372,7 +362,7 @@ class TreeWriter:
         sessions = iter(changes.sessions.items())
         while ids := list(islice(sessions, CHUNK)):
             many = self.db.executemany
-            many(REPLACE_SESSION, [session_row(i, t) for i, t in ids if t is not None])
+            many(REPLACE_SESSION, [schema.session_row(i, t) for i, t in ids if t is not None])
             many(DELETE_SESSION, [(i,) for i, timeout in ids if timeout is None])
             yield
         self._write_meta(changes)
@@ -394,7 +384,7 @@ class TreeWriter:
         self._counts = (count, size, digest)
         values: dict[str, int | bytes | str] = {
             "zxid": changes.zxid,
-            "digest": signed(digest),
+            "digest": schema.signed(digest),
             "node_count": count,
             "data_bytes": size,
             "based": self.based,
@@ -402,7 +392,7 @@ class TreeWriter:
         counters = self.counters.store()
         if counters is not None:
             values["counters"] = counters
-        put_tree_meta(self.db, values)
+        schema.put_tree_meta(self.db, values)
 
     # -- after a flush -------------------------------------------------------------------------
 

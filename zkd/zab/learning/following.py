@@ -15,20 +15,12 @@ from typing import Final
 
 from zkd.base.jute.neighbors import Status, read_moved
 from zkd.base.jute.quorum import Authinfo, Kind, Packet, name, read_revalidated, revalidate
+from zkd.zab import outputs
 from zkd.zab.heartbeats import OPENING, Heartbeats
 from zkd.zab.inputs import Txn
 from zkd.zab.leading.handover import PROBES, SuccessorProbe, probe_ms
 from zkd.zab.leading.observer_master import HERE, ObserverMaster
 from zkd.zab.learning.reports import FOR_REPORTS, ForwardedSync, SessionReports, Upstream
-from zkd.zab.outputs import (
-    Moved,
-    OpenQuorumPort,
-    Revalidated,
-    SendAcks,
-    SendPackets,
-    Synced,
-    Warned,
-)
 from zkd.zab.state import PeerState
 from zkd.zab.zxid import start_of
 
@@ -114,7 +106,7 @@ class Following:
         """Acknowledge the proposals that have become durable."""
         logged = self._state.positions.logged
         if not self._observer and logged > self.acked:
-            self._state.out.append(SendAcks(self.upstream.conn, self.acked + 1, logged))
+            self._state.out.append(outputs.SendAcks(self.upstream.conn, self.acked + 1, logged))
             self.acked = logged
 
     def deliver(self) -> None:
@@ -132,7 +124,7 @@ class Following:
             requests = master.without_moved(requests)
         if requests:
             packets = tuple([(Kind.REQUEST, -1, data, authinfo) for data, authinfo in requests])
-            self._state.out.append(SendPackets(self.upstream.conn, packets))
+            self._state.out.append(outputs.SendPackets(self.upstream.conn, packets))
 
     def sync(self, tag: int, data: bytes, authinfo: Authinfo) -> None:
         self.upstream.send_sync((Kind.REQUEST, -1, data, authinfo), None, tag)
@@ -153,11 +145,11 @@ class Following:
                 state.mark(state.positions.committed, state.now_ms - self.reports.behind_ms())
                 self.pass_on_mark()
         elif kind == Kind.MOVED:
-            state.out.append(Moved(*read_moved(data)))
+            state.out.append(outputs.Moved(*read_moved(data)))
         elif kind == Kind.REVALIDATE:
             session, valid = read_revalidated(data)
             if self.master is None or not self.master.revalidated(session, valid):
-                state.out.append(Revalidated(session, valid))
+                state.out.append(outputs.Revalidated(session, valid))
         elif kind == Kind.SYNC:
             self._sync_answered()
         elif kind == Kind.HAND_OVER:  # the leader asks for willing followers (`handover.py`)
@@ -170,7 +162,7 @@ class Following:
             self.warn(f"{name(kind)} is ignored")
 
     def warn(self, problem: str) -> None:
-        self._state.out.append(Warned(f"leader {self._leader}: {problem}"))
+        self._state.out.append(outputs.Warned(f"leader {self._leader}: {problem}"))
 
     def _sync_answered(self) -> None:
         if not self.upstream.syncs:
@@ -189,7 +181,7 @@ class Following:
         while self._answered and self._answered[0].zxid <= delivered:
             sync = self._answered.popleft()
             if sync.conn is None:
-                self._state.out.append(Synced(sync.tag, sync.zxid))
+                self._state.out.append(outputs.Synced(sync.tag, sync.zxid))
             elif self.master is not None:
                 self.master.synced(sync.conn, sync.zxid)
 
@@ -208,7 +200,7 @@ class Following:
         test the connection to the successor, if its address is known."""
         state = self._state
         if successor == state.sid:
-            state.out.append(OpenQuorumPort(2 * probe_ms(state)))
+            state.out.append(outputs.OpenQuorumPort(2 * probe_ms(state)))
         elif successor in state.committed.servers:
             self._probe = SuccessorProbe(state, successor)
             return
@@ -225,7 +217,7 @@ class Following:
     def side_connected(self, conn: int) -> None:
         self.reports.connected(conn)
         if self._state.settings.heartbeat_timeout_ms:
-            self._state.out.append(SendPackets(conn, (OPENING,)))
+            self._state.out.append(outputs.SendPackets(conn, (OPENING,)))
 
     def received_on_side(self, conn: int, packets: Sequence[Packet]) -> None:
         """Handle packets of the second connection to the leader (heartbeats). Raises Malformed."""
@@ -252,7 +244,7 @@ class Following:
         state, side = self._state, self.reports.side
         if side is not None:
             self._next_beat_ms = state.now_ms + state.settings.period_ms
-            state.out.append(SendPackets(side, (heartbeats.packet(state.now_ms),)))
+            state.out.append(outputs.SendPackets(side, (heartbeats.packet(state.now_ms),)))
 
     def tick(self, heard_ms: int) -> str | None:
         """Send due heartbeats and pings. Returns a reason if the caller must abandon the leader.

@@ -25,15 +25,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.names import OP_LABELS
 from zkd.base.jute.protocol import Err, Op
 from zkd.config import Config
-from zkd.plugins.api import (
-    AuthExchange,
-    AuthFailed,
-    Disconnect,
-    Expired,
-    Login,
-    Origin,
-    Unavailable,
-)
+from zkd.plugins import api
 from zkd.plugins.auth import OFF_S, AuthRegistry
 from zkd.plugins.logins import PLAIN, SASL
 from zkd.server.frontend.connections import replies, states
@@ -97,16 +89,16 @@ class Authenticator:
         """Pass an auth packet to its provider. The client's later requests wait for the result."""
         origin, timeout_s = client.origin, self._config.auth_timeout / 1000
 
-        def work() -> Login:
+        def work() -> api.Login:
             if data is None and scheme == DIGEST:  # other schemes take null for empty
-                raise AuthFailed("the credential is null")
+                raise api.AuthFailed("the credential is null")
             return self._auth.login(scheme, data or b"", origin, timeout_s)
 
         named = scheme == ENSEMBLE and bool(data and self._config.ensemble_auth_names)
         asked = monotonic()
 
-        def done(result: Login | AuthFailed | Disconnect) -> None:
-            if isinstance(result, Expired) and result.retry_s is not None:
+        def done(result: api.Login | api.AuthFailed | api.Disconnect) -> None:
+            if isinstance(result, api.Expired) and result.retry_s is not None:
                 self._logins.retry_later(client, scheme, data or b"", result.retry_s)
             self._authenticated(client, xid, scheme, asked, result, named=named)
 
@@ -169,11 +161,11 @@ class Authenticator:
         xid: int,
         scheme: str,
         asked: float,
-        result: Login | AuthFailed | Disconnect,
+        result: api.Login | api.AuthFailed | api.Disconnect,
         *,
         named: bool,
     ) -> None:
-        if isinstance(result, Expired):
+        if isinstance(result, api.Expired):
             self._log.info(
                 "auth.expired", client=client.host_port, scheme=scheme, reason=str(result)
             )
@@ -182,11 +174,11 @@ class Authenticator:
                 self._audit.login_failed(client, scheme)
             self._logins.expired.setdefault(client, False)
             self._answer(client, xid, b"")
-        elif isinstance(result, AuthFailed):
+        elif isinstance(result, api.AuthFailed):
             self._count_failed(client, scheme, str(result))
             self._end(client, xid, Err.AUTH_FAILED)
-        elif isinstance(result, Disconnect):
-            if named and not isinstance(result, Unavailable):
+        elif isinstance(result, api.Disconnect):
+            if named and not isinstance(result, api.Unavailable):
                 self._metrics.ensemble_auth["fail"].value += 1
             self._disconnect(client, scheme, result)
         else:
@@ -202,9 +194,9 @@ class Authenticator:
         self,
         client: ClientConnection,
         xid: int,
-        result: tuple[AuthExchange | None, bytes | None] | AuthFailed | Disconnect,
+        result: tuple[api.AuthExchange | None, bytes | None] | api.AuthFailed | api.Disconnect,
     ) -> None:
-        if isinstance(result, AuthFailed):
+        if isinstance(result, api.AuthFailed):
             self._count_failed(client, SASL, str(result))
             client.login = None
             if SASL in self.required:
@@ -213,13 +205,13 @@ class Authenticator:
                 self._answer(client, xid, replies.NULL)
             else:
                 self._end(client, xid, Err.AUTH_FAILED, replies.NULL)
-        elif isinstance(result, Disconnect):
+        elif isinstance(result, api.Disconnect):
             self._disconnect(client, SASL, result)
         else:
             exchange, answer = result
             identities = exchange.identities if exchange is not None else None
             client.login = exchange if identities is None else None
-            self._logins.grant(client, SASL, Login(identities or (), state=PLAIN), monotonic())
+            self._logins.grant(client, SASL, api.Login(identities or (), state=PLAIN), monotonic())
             self._answer(client, xid, replies.buffer(answer))
 
     def _answer(self, client: ClientConnection, xid: int, body: bytes) -> None:
@@ -231,9 +223,9 @@ class Authenticator:
         self._resume(client)
         client.flush()
 
-    def _disconnect(self, client: ClientConnection, scheme: str, why: Disconnect) -> None:
+    def _disconnect(self, client: ClientConnection, scheme: str, why: api.Disconnect) -> None:
         """Close the connection without a reply, so that the client tries again."""
-        if isinstance(why, Unavailable):
+        if isinstance(why, api.Unavailable):
             self._logins.count_unavailable(client, scheme, why)
             client.close("the auth provider is unavailable")
         else:
@@ -285,7 +277,7 @@ class Authenticator:
 
     # -- undecided connections ---------------------------------------------------------------------
 
-    def identify(self, client: ClientConnection, origin: Origin) -> bool:
+    def identify(self, client: ClientConnection, origin: api.Origin) -> bool:
         """Give a new connection its identities from the auth plugins' `on_connect`. Return False to
         refuse the connection, if a plugin has timed out and a tenant is defined by its scheme."""
         client.identities = self._auth.on_connect(origin)

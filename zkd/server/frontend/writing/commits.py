@@ -12,21 +12,7 @@ import time
 from typing import Any, Final
 
 from zkd.base import failpoints
-from zkd.base.bus.messages import (
-    ATTACHED,
-    CLAIMED,
-    CLIENT_SESSION,
-    DENIED,
-    MOVED,
-    NEW_SESSION,
-    REFUSED,
-    SESSION_CLOSED,
-    SYNCED,
-    THROTTLED,
-    UNREADABLE,
-    Answer,
-    Txn,
-)
+from zkd.base.bus import messages
 from zkd.base.bus.txns import BODY, CONN, EFFECTS, ERR, LAUNCH, RESULTS, XID, ZXID
 from zkd.base.defects import DEFECTS
 from zkd.base.jute.codec import Malformed, Reader
@@ -172,13 +158,13 @@ class Commits:
 
     # -- transactions --------------------------------------------------------------------------
 
-    def _apply_to_kept(self, txn: Txn) -> None:
+    def _apply_to_kept(self, txn: messages.Txn) -> None:
         """Apply a transaction after an election. If it is the result of a write that a client sent
         before the election, reply to that client; the peer no longer knows the write's origin."""
         self._apply(self._resumption.addressed(txn, self._answer))
         self._resumption.applied(txn)
 
-    def _apply(self, txn: Txn) -> None:
+    def _apply(self, txn: messages.Txn) -> None:
         """Install one committed transaction, and reply to its client if that is connected here."""
         effects: list[tuple[Any, ...]] = txn[EFFECTS]
         launch: int = txn[LAUNCH]
@@ -205,7 +191,7 @@ class Commits:
         if effects and effects[-1][0] >= fx.QUOTA:  # QUOTA effects follow CLOSED
             self._follow_sessions(txn)
 
-    def _follow_sessions(self, txn: Txn) -> None:
+    def _follow_sessions(self, txn: messages.Txn) -> None:
         """Disconnect the sessions that `txn` ends; begin leases for those that it makes global."""
         audit = self._reporters.audit
         for effect in txn[EFFECTS]:
@@ -216,7 +202,7 @@ class Commits:
             elif effect[0] == fx.SESSION and not self._from_peer.alone:
                 self._renewals.created(effect[1], effect[2])
 
-    def _complete(self, client: ClientConnection, txn: Txn) -> None:
+    def _complete(self, client: ClientConnection, txn: messages.Txn) -> None:
         """Reply to the client's oldest request, whose transaction has been applied."""
         request = client.pending[0]
         assert isinstance(request, Forwarded)
@@ -225,7 +211,7 @@ class Commits:
         self._counters.done_ms.append(took_ms)
         if client.reported is not client.identities:
             self._reporters.callers.wrote(client, txn)
-        if op == NEW_SESSION:
+        if op == messages.NEW_SESSION:
             session, timeout_ms, password = txn[RESULTS]
             created_with_ms = 0 if self._from_peer.alone else timeout_ms
             self._handshakes.attach(client, session, timeout_ms, password, created_with_ms)
@@ -241,7 +227,7 @@ class Commits:
             client.close("session moved to another server")
             return
         client.sent += 1
-        if op == CLIENT_SESSION:
+        if op == messages.CLIENT_SESSION:
             self._handshakes.respond(client, client.timeout_ms, client.session, client.password)
             self._pipeline.run_deferred(client)
             return
@@ -255,7 +241,7 @@ class Commits:
             self._pipeline.run_deferred(client)
 
     def _reply_to_write(
-        self, client: ClientConnection, request: Forwarded, txn: Txn, took_ms: float
+        self, client: ClientConnection, request: Forwarded, txn: messages.Txn, took_ms: float
     ) -> None:
         op, counters = request.op, self._counters
         err: int = txn[ERR]
@@ -288,13 +274,20 @@ class Commits:
 
     # -- answers without a transaction ---------------------------------------------------------
 
-    def _answer(self, answer: Answer) -> None:
+    def _answer(self, answer: messages.Answer) -> None:
         """Handle the peer's answer to a request without a transaction, such as a sync."""
         number, xid, _, kind, payload = answer
-        if kind == CLAIMED:
+        if kind == messages.CLAIMED:
             self._resumption.claimed(xid, payload)
             return
-        ends_request = kind in (SYNCED, THROTTLED, UNREADABLE, MOVED, SESSION_CLOSED, DENIED)
+        ends_request = kind in (
+            messages.SYNCED,
+            messages.THROTTLED,
+            messages.UNREADABLE,
+            messages.MOVED,
+            messages.SESSION_CLOSED,
+            messages.DENIED,
+        )
         self._to_peer.count_answer(number, ends_request)
         client = self._clients.connections.get(number)
         if client is None or not client.pending:
@@ -310,23 +303,23 @@ class Commits:
 
     def _deliver(self, client: ClientConnection, xid: int, kind: int, payload: Any) -> None:
         """Act on the peer's answer to the client's oldest request: reply, or disconnect."""
-        if kind == SYNCED:
+        if kind == messages.SYNCED:
             self._reply_to_sync(client, xid)
-        elif kind == THROTTLED:
+        elif kind == messages.THROTTLED:
             self._reporters.metrics.throttled_ops.value += 1
             self._reply_with_code(client, xid, Err.THROTTLED_OP)
-        elif kind == UNREADABLE:
+        elif kind == messages.UNREADABLE:
             self._reply_with_code(client, xid, Err.MARSHALLING_ERROR)
-        elif kind == DENIED:
+        elif kind == messages.DENIED:
             self._reply_with_code(client, xid, payload)
-        elif kind == SESSION_CLOSED:
+        elif kind == messages.SESSION_CLOSED:
             self._reply_with_code(client, xid, 0)
             client.flush()
             client.close("closed by the client")
-        elif kind == ATTACHED:
+        elif kind == messages.ATTACHED:
             self._handshakes.close_previous(client, payload[0])
             self._handshakes.attach(client, *payload)
-        elif kind == REFUSED:
+        elif kind == messages.REFUSED:
             self._handshakes.refuse_session(client)
         else:
             client.close(payload)

@@ -14,17 +14,7 @@ from collections.abc import Callable
 from typing import Final
 
 from zkd.base import failpoints
-from zkd.base.bus.messages import (
-    Answer,
-    AnswersMessage,
-    BeginMessage,
-    CommittedMessage,
-    DurableMessage,
-    GrantMessage,
-    JoinMessage,
-    Txn,
-    TxnsMessage,
-)
+from zkd.base.bus import messages
 from zkd.base.bus.sockets import Outbox
 from zkd.base.bus.txns import ZXID
 from zkd.server.frontend.connections.client import Clients
@@ -58,8 +48,8 @@ class FromPeer:
     ) -> None:
         """Start unsubscribed. `begun` is called after each BEGIN, with the zxid that was applied
         before the BEGIN. `lost` is called when the stream breaks, before the next JOIN."""
-        self.txns: deque[Txn] = deque()
-        self.answers: deque[tuple[int, Answer]] = deque()
+        self.txns: deque[messages.Txn] = deque()
+        self.answers: deque[tuple[int, messages.Answer]] = deque()
         """(zxid, answer) for requests without a transaction, each due once its zxid is applied."""
         self.applying = False
         """Whether transactions are being applied: `deliver_ready` is running."""
@@ -93,14 +83,14 @@ class FromPeer:
         self._writes.forget_unsent()
         sessions = self._clients.sessions.values()
         connections = [(client.number, client.session, client.identities) for client in sessions]
-        peer.send(JoinMessage(self._name, self._launch, connections))
+        peer.send(messages.JoinMessage(self._name, self._launch, connections))
 
-    def is_from_present_peer(self, begin: BeginMessage) -> bool:
+    def is_from_present_peer(self, begin: messages.BeginMessage) -> bool:
         """Return whether a BEGIN comes from the present launch of the peer."""
         peer = self._to_peer.peer
         return peer is not None and begin.peer_launch == peer.launch
 
-    def begin(self, message: BeginMessage, after: int = -1) -> None:
+    def begin(self, message: messages.BeginMessage, after: int = -1) -> None:
         """Handle the peer's BEGIN: update the replica, and restart the transaction stream. `after`
         is the last zxid before the transactions in the message, or -1 if unknown."""
         incarnation, committed = message.incarnation, message.committed
@@ -131,7 +121,7 @@ class FromPeer:
         self._log.debug("frontend.joined", incarnation=incarnation, applied=hex(applied))
         self._begun(before)
 
-    def take_txns(self, message: TxnsMessage) -> None:
+    def take_txns(self, message: messages.TxnsMessage) -> None:
         """Queue a batch of transactions, which may not be committed yet."""
         seq = message.seq
         if message.incarnation != self.incarnation:
@@ -144,7 +134,7 @@ class FromPeer:
         self._writes.multis.note_txns(message.txns)
         failpoints.hit("frontend.after-txns")
 
-    def take_answers(self, message: AnswersMessage) -> None:
+    def take_answers(self, message: messages.AnswersMessage) -> None:
         """Queue the answers to requests that have no transaction."""
         if message.incarnation != self.incarnation:
             return
@@ -154,7 +144,7 @@ class FromPeer:
         for answer in message.answers:
             self._insert_answer(answer)
 
-    def _insert_answer(self, answer: Answer) -> None:
+    def _insert_answer(self, answer: messages.Answer) -> None:
         """Insert an answer into `answers` in zxid order, but never ahead of an earlier answer to
         the same connection. A leader's answer to a sync can arrive out of order."""
         waiting = self.answers
@@ -169,7 +159,7 @@ class FromPeer:
             at -= 1
         waiting.insert(at, (zxid, answer))
 
-    def take_durable(self, message: DurableMessage) -> bool:
+    def take_durable(self, message: messages.DurableMessage) -> bool:
         """Note storage's durable zxid. Return whether a newer tree file version can be read."""
         if message.incarnation != self.incarnation:
             self._announced = {message.incarnation: message.durable}
@@ -179,12 +169,12 @@ class FromPeer:
         self.newest_tree_version = message.tree_version
         return message.tree_version != self.tree_version
 
-    def take_committed(self, message: CommittedMessage) -> None:
+    def take_committed(self, message: messages.CommittedMessage) -> None:
         """Note the zxid up to which an ensemble has committed."""
         if message.incarnation == self.incarnation:
             self.committed = max(self.committed, message.zxid)
 
-    def take_grant(self, message: GrantMessage) -> None:
+    def take_grant(self, message: messages.GrantMessage) -> None:
         """Renew the grant, unless the message is from another incarnation."""
         if message.incarnation == self.incarnation:
             self._grant.deadline = message.deadline
@@ -204,7 +194,10 @@ class FromPeer:
             self.join(self._to_peer.peer)
 
     def deliver_ready(
-        self, apply: Callable[[Txn], None], answer: Callable[[Answer], None], until: float
+        self,
+        apply: Callable[[messages.Txn], None],
+        answer: Callable[[messages.Answer], None],
+        until: float,
     ) -> bool:
         """Call `apply` for each committed transaction and `answer` for each due answer, in order.
         Stop at the monotonic time `until`. Return whether committed transactions remain."""
@@ -212,7 +205,7 @@ class FromPeer:
         self.applying = True
         late = False
         while txns and not late:
-            txn: Txn = txns.popleft()
+            txn: messages.Txn = txns.popleft()
             zxid: int = txn[ZXID]
             if zxid > committed:
                 txns.appendleft(txn)

@@ -16,19 +16,7 @@ import time
 from collections.abc import Callable
 from typing import Any, Final
 
-from zkd.base.bus.messages import (
-    CLIENT_SESSION,
-    IDENTITIES,
-    LOCAL,
-    NO_GRANT,
-    REVALIDATE,
-    REVIVE,
-    SYNCED,
-    UNFENCED,
-    ClaimMessage,
-    SpareMessage,
-    TermMessage,
-)
+from zkd.base.bus import messages
 from zkd.base.bus.txns import BODY, ERR, LAUNCH, ZXID
 from zkd.base.jute.protocol import Op
 from zkd.base.jute.txn import HEADER
@@ -63,7 +51,7 @@ DEPARTED_S: Final = 5.0
 class KeptConnection:
     """A connection that is kept open while it waits for a new role, or reads stale data."""
 
-    def __init__(self, term: TermMessage, *, local: bool) -> None:
+    def __init__(self, term: messages.TermMessage, *, local: bool) -> None:
         self.term = term
         """The role in which the connection's requests were last forwarded."""
         self.local = local
@@ -91,11 +79,11 @@ class Resumption:
         metrics: FrontEndMetrics,
     ) -> None:
         self.kept: dict[ClientConnection, KeptConnection] = {}
-        self.term: TermMessage | None = None
+        self.term: messages.TermMessage | None = None
         """The member's present role; None without a role, and in read-only mode."""
         self._ended_at = 0.0
         """The time at which the last role ended."""
-        self._last_term: TermMessage | None = None
+        self._last_term: messages.TermMessage | None = None
         """Like `term`, but not cleared during an election that connections may wait through."""
         self._config = config
         self._launch = launch
@@ -174,13 +162,13 @@ class Resumption:
             self._timer = self._loop.call_later(self._config.election_wait / 1000, self._give_up)
         self.end_overdue(monotonic())
 
-    def _keep(self, client: ClientConnection, term: TermMessage | None) -> bool:
+    def _keep(self, client: ClientConnection, term: messages.TermMessage | None) -> bool:
         """Let a connection wait for the member's next role, or return False if it cannot."""
         if not client.session:
             return self.waits
         sent = client.forwarded()
         kept = self.kept.get(client)
-        if any(request.op == CLIENT_SESSION for request in sent):
+        if any(request.op == messages.CLIENT_SESSION for request in sent):
             return False
         if kept is None:
             if term is None:
@@ -223,7 +211,7 @@ class Resumption:
                 client.close("the client stopped responding")
         if self.term is None:
             until = stale_at if self._timer is None else min(stale_at, ends_at)
-            self._grant.deadline = until if self.kept else NO_GRANT
+            self._grant.deadline = until if self.kept else messages.NO_GRANT
 
     def reassure(self, now: float) -> None:
         """Send a ping reply to clients whose requests have waited for so long that they would give
@@ -324,12 +312,12 @@ class Resumption:
         taken a lock on another member, its session cannot expire that early."""
         if self._to_peer.peer is not None:
             self._to_peer.peer.send(
-                SpareMessage(client.session, client.heard_at + client.timeout_ms / 1000)
+                messages.SpareMessage(client.session, client.heard_at + client.timeout_ms / 1000)
             )
 
     # -- the next role -------------------------------------------------------------------------
 
-    def begin(self, term: TermMessage | None) -> None:
+    def begin(self, term: messages.TermMessage | None) -> None:
         """Ask a new role to take over the waiting sessions, before any of its transactions is
         applied. `term` is None in read-only mode, which closes the waiting connections."""
         self.term = self._last_term = term
@@ -374,11 +362,13 @@ class Resumption:
             if not self._is_present(client, now):
                 self._drop(client, "the client may have moved to another server")
                 continue
-            how = LOCAL if kept.local else 0
+            how = messages.LOCAL if kept.local else 0
             if client.session_state == states.CUT_OFF:
-                how |= REVALIDATE | REVIVE
+                how |= messages.REVALIDATE | messages.REVIVE
             elif rules.must_revalidate(kept.term.epoch, term.epoch):
-                how |= REVALIDATE | (UNFENCED if kept.local and kept.writes_in_doubt else 0)
+                how |= messages.REVALIDATE | (
+                    messages.UNFENCED if kept.local and kept.writes_in_doubt else 0
+                )
             kept.claimed_as = client.identities
             claimed.append((client, client.session_state))
             claims.append(
@@ -388,7 +378,7 @@ class Resumption:
             self._last_tag += 1
             self._claims[self._last_tag] = (now, claimed)
             self._to_peer.flush()
-            peer.send(ClaimMessage(self._launch, term.serial, self._last_tag, claims))
+            peer.send(messages.ClaimMessage(self._launch, term.serial, self._last_tag, claims))
 
     def addressed(
         self, txn: tuple[Any, ...], answer: Callable[[tuple[Any, ...]], None]
@@ -416,7 +406,7 @@ class Resumption:
         if position == rules.UNKNOWN:
             self._drop(client, "the result of a write is unknown")
         for xid, _ in oldest[: max(position, 0)]:
-            answer((client.number, xid, 0, SYNCED, None))
+            answer((client.number, xid, 0, messages.SYNCED, None))
         return addressed
 
     def claimed(self, tag: int, results: list[int]) -> None:
@@ -445,7 +435,7 @@ class Resumption:
             waited_ms = int((monotonic() - self._since) * 1000)
             self._log.info("role.resumed", connections=resumed, waited_ms=waited_ms)
 
-    def _obstacle(self, client: ClientConnection, term: TermMessage, result: int) -> str:
+    def _obstacle(self, client: ClientConnection, term: messages.TermMessage, result: int) -> str:
         """Return why a connection cannot continue in the new role `term`, or "" if it can."""
         kept = self.kept[client]
         if result < 0:
@@ -474,7 +464,7 @@ class Resumption:
 
     def _resume(self, client: ClientConnection, asked: float, created_with_ms: int) -> None:
         if self.kept.pop(client).claimed_as is not client.identities:
-            self._to_peer.ask(client, 0, IDENTITIES, client.identities)
+            self._to_peer.ask(client, 0, messages.IDENTITIES, client.identities)
         session_state, client.session_state = client.session_state, states.LIVE
         if session_state == states.WAITING:
             self._writes.send_again(client)

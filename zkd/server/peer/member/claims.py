@@ -12,19 +12,7 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from zkd.base.bus.messages import (
-    CLAIMED,
-    LOCAL,
-    REVALIDATE,
-    REVIVE,
-    UNFENCED,
-    ClaimMessage,
-    ConfirmedMessage,
-    ConfirmMessage,
-    RecalledMessage,
-    RecallMessage,
-    SpareMessage,
-)
+from zkd.base.bus import messages
 from zkd.server.peer.member.learner import LearnerRole
 from zkd.server.peer.sessions import VACATED, Conn, FrontEndLink
 from zkd.zab.inputs import ReportSessions
@@ -61,11 +49,11 @@ class SessionClaims:
         self._frontends = frontends
         self._sessions = sessions
 
-    def on_spare(self, message: SpareMessage) -> None:
+    def on_spare(self, message: messages.SpareMessage) -> None:
         """Note that a session cut off by a partition may be recreated if its client returns."""
         self._sessions.spare(message.session, message.until, monotonic())
 
-    def on_recall(self, message: RecallMessage) -> None:
+    def on_recall(self, message: messages.RecallMessage) -> None:
         """Tell a front-end whether a returning client's session is known and its password is right.
         An observer without a leader then lets the client read stale data."""
         session = message.session
@@ -80,9 +68,9 @@ class SessionClaims:
             session, message.password
         )
         if link is not None:
-            link.outbox.send(RecalledMessage(message.conn, known and admitted, local))
+            link.outbox.send(messages.RecalledMessage(message.conn, known and admitted, local))
 
-    def on_claim(self, message: ClaimMessage) -> None:
+    def on_claim(self, message: messages.ClaimMessage) -> None:
         """Answer a front-end's request to keep its connections' sessions in the new role. A request
         for an earlier role is dropped, because the front-end repeats it."""
         service, link = self._service, self._frontends.links.get(message.launch)
@@ -95,7 +83,11 @@ class SessionClaims:
             return
         for claim in claims:
             session = claim.conn.session
-            if claim.valid and claim.how & REVALIDATE and session not in self._sessions.local:
+            if (
+                claim.valid
+                and claim.how & messages.REVALIDATE
+                and session not in self._sessions.local
+            ):
                 role.revalidate(session, claim.timeout_ms, claim.revalidated)
         role.barrier(partial(self._passed, role, message.launch, message.tag, claims))
 
@@ -116,18 +108,18 @@ class SessionClaims:
             conn = link.add(number, session, identities)
         claim = Claim(conn, timeout_ms, how)
         now_ms = int(monotonic() * 1000)
-        if how & UNFENCED:
+        if how & messages.UNFENCED:
             sessions.unfenced.add(session)
-        if how & REVIVE and sessions.fence(session, monotonic()):
-            how &= ~LOCAL
+        if how & messages.REVIVE and sessions.fence(session, monotonic()):
+            how &= ~messages.LOCAL
         if not self._is_free(conn):
             claim.valid = False
-        elif how & LOCAL and session not in sessions.known():
+        elif how & messages.LOCAL and session not in sessions.known():
             sessions.owners[session] = conn
             sessions.local.create(session, timeout_ms, now_ms)
         elif not sessions.leading:
             sessions.own(session, timeout_ms, conn)
-        elif how & REVIVE:
+        elif how & messages.REVIVE:
             claim.valid = False  # its lease would begin without a confirmation
         else:
             claim.valid = sessions.adopt(conn) and sessions.tracker.touch(
@@ -154,8 +146,8 @@ class SessionClaims:
                 claim.valid = False
             elif session in known:
                 sessions.own(session, claim.timeout_ms, conn)
-            elif claim.how & REVIVE and session not in sessions.local:
-                claim.how &= ~REVIVE
+            elif claim.how & messages.REVIVE and session not in sessions.local:
+                claim.how &= ~messages.REVIVE
                 claim.valid = revived = True
                 role.create_session(conn, claim.timeout_ms)
         if revived:
@@ -169,7 +161,7 @@ class SessionClaims:
         for claim in claims:
             session = claim.conn.session
             results.append(known.get(session, 0 if session in local else -1) if claim.valid else -1)
-        return (0, tag, zxid, CLAIMED, results)
+        return (0, tag, zxid, messages.CLAIMED, results)
 
 
 class Confirmations:
@@ -189,7 +181,7 @@ class Confirmations:
         self._launches: deque[int] = deque()
         """The launch of the front-end behind each unanswered request, oldest first."""
 
-    def on_confirm(self, message: ConfirmMessage) -> None:
+    def on_confirm(self, message: messages.ConfirmMessage) -> None:
         """Have the leader confirm a front-end's active sessions. Without a leader, do nothing."""
         service = self._service
         if message.launch not in self._frontends.links or not service.begun:
@@ -206,7 +198,7 @@ class Confirmations:
         """Send the leader's confirmation to the front-end that has waited longest."""
         link = self._frontends.links.get(self._launches.popleft()) if self._launches else None
         if link is not None:
-            link.outbox.send(ConfirmedMessage(output.tag, output.late_ms))
+            link.outbox.send(messages.ConfirmedMessage(output.tag, output.late_ms))
 
     def role_over(self) -> None:
         """Forget the lease renewals that the leader has not answered."""

@@ -12,16 +12,7 @@ from collections.abc import Callable, Iterator
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from zkd.base.bus.messages import (
-    IMPOSSIBLE,
-    DurableMessage,
-    EpochsMessage,
-    InstalledMessage,
-    InstallMessage,
-    SavedMessage,
-    TruncatedMessage,
-    TruncateMessage,
-)
+from zkd.base.bus import messages
 from zkd.server.peer.validator import DIGEST_EVERY
 from zkd.storage.errors import LogCorrupt
 from zkd.storage.files import LOG_NAME, tree_path
@@ -136,16 +127,18 @@ class Disk:
                 self._append(write)
             elif isinstance(write, SaveEpochs):
                 queue.pop(0)
-                storage.send(EpochsMessage(storage.incarnation, write.accepted, write.current))
+                storage.send(
+                    messages.EpochsMessage(storage.incarnation, write.accepted, write.current)
+                )
             else:
                 queue.pop(0)
                 self._under_way = write
                 self._drop()
                 if isinstance(write, Truncate):
-                    storage.send(TruncateMessage(storage.incarnation, write.zxid))
+                    storage.send(messages.TruncateMessage(storage.incarnation, write.zxid))
                 else:
                     storage.send(
-                        InstallMessage(
+                        messages.InstallMessage(
                             storage.incarnation,
                             write.zxid,
                             list(write.txns),
@@ -187,17 +180,19 @@ class Disk:
 
     # -- storage's answers ---------------------------------------------------------------------
 
-    def on_durable(self, message: DurableMessage) -> None:
+    def on_durable(self, message: messages.DurableMessage) -> None:
         if message.incarnation == self._storage.incarnation and self._driver.core is not None:
             self._storage.durable = message.durable
             self.durable(message.durable, message.tree_version)
 
-    def on_done(self, message: SavedMessage | TruncatedMessage | InstalledMessage) -> None:
+    def on_done(
+        self, message: messages.SavedMessage | messages.TruncatedMessage | messages.InstalledMessage
+    ) -> None:
         if message.incarnation != self._storage.incarnation or self._driver.core is None:
             return
-        if isinstance(message, SavedMessage):
+        if isinstance(message, messages.SavedMessage):
             self.saved(message.accepted, message.current)
-        elif isinstance(message, TruncatedMessage):
+        elif isinstance(message, messages.TruncatedMessage):
             self.truncated(message.zxid)
         else:
             self.installed(message.zxid)
@@ -222,7 +217,7 @@ class Disk:
         """Reload the tree after storage truncated the log; get a snapshot if it could not."""
         under_way, self._under_way = self._under_way, None
         assert isinstance(under_way, Truncate)
-        if zxid == IMPOSSIBLE:
+        if zxid == messages.IMPOSSIBLE:
             self._halt(f"the log cannot be truncated at 0x{under_way.zxid:x}")
             return
         self.logged = self.sent = zxid

@@ -13,19 +13,7 @@ from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.bus.messages import (
-    CLIENT_SESSION,
-    DENIED,
-    GONE,
-    IDENTITIES,
-    MOVED,
-    NEW_SESSION,
-    REATTACH,
-    SESSION_CLOSED,
-    SYNCED,
-    THROTTLED,
-    UNREADABLE,
-)
+from zkd.base.bus import messages
 from zkd.base.jute import quorum
 from zkd.base.jute.protocol import Err, Op
 from zkd.server.peer.member import local_clients
@@ -151,7 +139,7 @@ class LearnerRole(PeerRole):
             elif op == Op.SYNC:
                 self._sync(link, conn, xid, payload)
             elif self._screens and (code := self._screen(op, payload, conn)):
-                self._answer_behind(link, session, number, xid, (DENIED, code))
+                self._answer_behind(link, session, number, xid, (messages.DENIED, code))
             else:
                 self._requests.append((quorum.request(session, xid, op, payload), conn.identities))
                 line = forwarded.get(session)
@@ -176,14 +164,14 @@ class LearnerRole(PeerRole):
 
     def _moved(self, link: FrontEndLink, number: int, xid: int) -> None:
         seen = self._service.announced
-        link.answers.append((number, xid, seen, MOVED, "session moved or expired"))
+        link.answers.append((number, xid, seen, messages.MOVED, "session moved or expired"))
 
     def throttle(self, link: FrontEndLink, items: list[Any]) -> None:
         """Answer requests with THROTTLED, each after the forwarded requests of its session."""
         for item in items:
             number, xid, op, _ = item
             if op > 0:
-                self._refuse(link, number, xid, THROTTLED)
+                self._refuse(link, number, xid, messages.THROTTLED)
             else:
                 self.handle(link, [item])
 
@@ -218,7 +206,7 @@ class LearnerRole(PeerRole):
             self._barriers.pop(output.tag)(output.zxid)
             return
         link, conn, waiting = self._syncs.pop(output.tag)
-        answer = (conn.number, waiting.xid, output.zxid, SYNCED, None)
+        answer = (conn.number, waiting.xid, output.zxid, messages.SYNCED, None)
         self.answer_in_order(output.zxid, link.launch, answer)
         line = self._forwarded[conn.session]
         line.remove(waiting)
@@ -238,25 +226,25 @@ class LearnerRole(PeerRole):
         self, link: FrontEndLink, number: int, xid: int, op: int, payload: Any
     ) -> None:
         sessions = self._sessions
-        if op == NEW_SESSION:
+        if op == messages.NEW_SESSION:
             timeout_ms, identities = payload
             session, timeout_ms, password = sessions.new(timeout_ms)
             sessions.own(session, timeout_ms, link.add(number, session, identities))
             results = (session, timeout_ms, password)
             self._ask(link, number, session, 0, timeout_ms.to_bytes(4, "big"), results)
-        elif op == REATTACH:
+        elif op == messages.REATTACH:
             self._reattach(link, number, *payload)
-        elif op == CLIENT_SESSION:
+        elif op == messages.CLIENT_SESSION:
             asking = link.conns.get(number)
             if asking is None or sessions.owners.get(asking.session) is not asking:
                 self._moved(link, number, xid)
             elif len(payload) < 4:
-                self._refuse(link, number, xid, UNREADABLE)
+                self._refuse(link, number, xid, messages.UNREADABLE)
             else:
                 self._ask(link, number, asking.session, xid, payload[:4], None)
-        elif op == IDENTITIES:
+        elif op == messages.IDENTITIES:
             self._frontends.identify(link, number, payload)
-        elif op == GONE:
+        elif op == messages.GONE:
             self._frontends.gone(link, number)
         elif op in local_clients.OWN:
             self._local_item(link, number, xid, op, payload)
@@ -270,10 +258,10 @@ class LearnerRole(PeerRole):
         if op == local_clients.UPGRADE:
             self.create_session(conn, payload)
             return
-        answer: tuple[int, Any] = (DENIED, Err.EPHEMERAL_ON_LOCAL_SESSION)
+        answer: tuple[int, Any] = (messages.DENIED, Err.EPHEMERAL_ON_LOCAL_SESSION)
         if op == local_clients.END:
             sessions.end_local(session)
-            answer = (SESSION_CLOSED, None)
+            answer = (messages.SESSION_CLOSED, None)
         self._answer_behind(link, session, number, xid, answer)
 
     def create_session(self, conn: Conn, timeout_ms: int) -> None:
@@ -384,7 +372,11 @@ class LearnerRole(PeerRole):
         for n in range(at):
             if line[n].state == TXN:
                 line[n].state = ANSWER
-                line[n].answer = (MOVED, "the result is unknown") if late else (UNREADABLE, None)
+                line[n].answer = (
+                    (messages.MOVED, "the result is unknown")
+                    if late
+                    else (messages.UNREADABLE, None)
+                )
         self._settle(line, session, zxid - 1)
         return request
 
@@ -411,7 +403,7 @@ class LearnerRole(PeerRole):
         line = self._forwarded.get(session, [])
         for request in line:
             if request.state == TXN and request.xid == cxid:
-                request.state, request.answer = ANSWER, (MOVED, "session moved or expired")
+                request.state, request.answer = ANSWER, (messages.MOVED, "session moved or expired")
                 self._settle(line, session, self._last_logged())
                 return
 

@@ -10,15 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.bus.messages import (
-    DENIED,
-    GONE,
-    IDENTITIES,
-    NEW_SESSION,
-    REATTACH,
-    SESSION_CLOSED,
-    CloseConnMessage,
-)
+from zkd.base.bus import messages
 from zkd.base.jute.protocol import Err, Op
 from zkd.server.peer.role import PeerRole
 from zkd.server.peer.sessions import FrontEndLink
@@ -65,21 +57,21 @@ class ReadOnlyRole(PeerRole):
         """Handle connections and sessions, and deny every other request."""
         sessions, seen = self._sessions, self._service.announced
         for number, xid, op, payload in items:
-            if op == NEW_SESSION:
+            if op == messages.NEW_SESSION:
                 self._local.new(link, number, *payload)
-            elif op == REATTACH:
+            elif op == messages.REATTACH:
                 self._reattach(link, number, payload)
-            elif op == IDENTITIES:
+            elif op == messages.IDENTITIES:
                 self._frontends.identify(link, number, payload)
-            elif op == GONE:
+            elif op == messages.GONE:
                 self._frontends.gone(link, number)
             elif op == Op.CLOSE_SESSION:
                 conn = link.conns.get(number)
                 if conn is not None:
                     sessions.end_local(conn.session)
-                link.answers.append((number, xid, seen, SESSION_CLOSED, None))
+                link.answers.append((number, xid, seen, messages.SESSION_CLOSED, None))
             else:
-                link.answers.append((number, xid, seen, DENIED, Err.NOT_READONLY))
+                link.answers.append((number, xid, seen, messages.DENIED, Err.NOT_READONLY))
 
     def _reattach(self, link: FrontEndLink, number: int, payload: Any) -> None:
         """Handle a reconnect. A local session is accepted, and an unknown one refused. The client
@@ -90,7 +82,9 @@ class ReadOnlyRole(PeerRole):
             self._local.reattach(link, number, payload)
         elif session in tree.sessions:
             link.outbox.send(
-                CloseConnMessage(number, "an ensemble session is not served in read-only mode")
+                messages.CloseConnMessage(
+                    number, "an ensemble session is not served in read-only mode"
+                )
             )
         else:
             self._frontends.refuse(link.add(number, 0, ()))

@@ -14,18 +14,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
-from zkd.base.bus.messages import (
-    HOLD,
-    NO_GRANT,
-    READ_ONLY,
-    REFUSE,
-    CommittedMessage,
-    ConfiguredMessage,
-    FreshMessage,
-    TermMessage,
-    TxnsMessage,
-    encode,
-)
+from zkd.base.bus import messages
 from zkd.base.bus.txns import BODY, ZXID, are_large, for_storage, without_bodies
 from zkd.config.derived import election_wait_s, staleness_s
 from zkd.config.servers import OBSERVER
@@ -95,7 +84,7 @@ class ClientService:
         self._awaited_until = 0.0
         self._taken_at = 0.0
         """When the current role began."""
-        self.configuration: ConfiguredMessage | None = None
+        self.configuration: messages.ConfiguredMessage | None = None
         """The content of /zookeeper/config, for a configuration that no transaction carries."""
         self.announced = 0
         self.committed = 0
@@ -127,7 +116,7 @@ class ClientService:
 
     def configure(self, text: bytes, version: int, time_ms: int) -> None:
         """Set the content of /zookeeper/config. Front-ends get it with their next BEGIN."""
-        self.configuration = ConfiguredMessage(text, version, time_ms)
+        self.configuration = messages.ConfiguredMessage(text, version, time_ms)
 
     def take(self, role: PeerRole, serving: Serving | None = None) -> None:
         """Serve in this role once the tree is loaded. `serving` is None in read-only mode."""
@@ -163,7 +152,7 @@ class ClientService:
         self.role = None
         self._queue.clear()
         if begun:
-            self._frontends.grant(NO_GRANT, HOLD if keep else REFUSE)
+            self._frontends.grant(messages.NO_GRANT, messages.HOLD if keep else messages.REFUSE)
             if keep:
                 self._await()
         elif not keep:
@@ -186,7 +175,7 @@ class ClientService:
         """Have the front-ends close the connections that wait for the next role."""
         if self.awaited:
             self._awaited_until = 0.0
-            self._frontends.grant(NO_GRANT, REFUSE)
+            self._frontends.grant(messages.NO_GRANT, messages.REFUSE)
 
     def join(self, name: str, launch: int, living: list[Any]) -> None:
         """Register a front-end, and let it serve if this server does. `living`: the client
@@ -213,7 +202,7 @@ class ClientService:
                 link.outbox.send(self.configuration)
             if serving is not None:
                 observes = serving.role is ServerState.OBSERVING
-                term = TermMessage(
+                term = messages.TermMessage(
                     self.serial, serving.epoch, serving.relayed, observes, self.announced
                 )
                 link.outbox.send(term)
@@ -234,7 +223,7 @@ class ClientService:
         if serving is None or core is None or serving.role is not ServerState.OBSERVING:
             return
         fresh_ms = core.state.freshness.fresh_ms(core.state.positions.delivered)
-        message = FreshMessage(self._taken_at if fresh_ms is None else fresh_ms / 1000)
+        message = messages.FreshMessage(self._taken_at if fresh_ms is None else fresh_ms / 1000)
         for link in self._frontends.links.values():
             link.outbox.send(message)
 
@@ -250,12 +239,12 @@ class ClientService:
             return monotonic() + self._frontends.grace_s
         core = self._driver.core
         lease_ms = core.lease_ms if core is not None else None
-        return lease_ms / 1000 + election_wait_s(self._config) if lease_ms else NO_GRANT
+        return lease_ms / 1000 + election_wait_s(self._config) if lease_ms else messages.NO_GRANT
 
     def _writes(self) -> int:
         """Return the grant's rule for writes, such as ACCEPT or HOLD."""
         if self.role is not None and self.role.read_only:
-            return READ_ONLY
+            return messages.READ_ONLY
         return self._validator.writes()
 
     # -- proposals and commits -----------------------------------------------------------------
@@ -337,12 +326,14 @@ class ClientService:
         else:  # storage is woken once for both
             self._storage_knows = self.announced
             storage.outbox.send_frames(
-                [encode(CommittedMessage(incarnation, self.announced)), frame]
+                [messages.encode(messages.CommittedMessage(incarnation, self.announced)), frame]
             )
         failpoints.hit("peer.after-storage")
         if self.begun:
             if large:
-                frame = encode(TxnsMessage(incarnation, seq, without_bodies(batch)))
+                frame = messages.encode(
+                    messages.TxnsMessage(incarnation, seq, without_bodies(batch))
+                )
             self._queue.append(_Queued(batch[0][ZXID], batch[-1][ZXID], frame))
 
     def flush(self) -> None:
@@ -381,7 +372,7 @@ class ClientService:
             self._queued_after = queued.last
             frames.append(queued.frame)
         storage.seq += len(frames)
-        frames.append(encode(CommittedMessage(storage.incarnation, zxid)))
+        frames.append(messages.encode(messages.CommittedMessage(storage.incarnation, zxid)))
         for link in self._frontends.links.values():
             link.outbox.send_frames(frames)
             failpoints.hit("peer.between-frontends")
@@ -397,7 +388,7 @@ class ClientService:
             self._announcing = self._loop.call_later(left_s, self._announce_to_storage)
         else:
             self._storage_knows = self.announced
-            self._storage.send(CommittedMessage(self._storage.incarnation, self.announced))
+            self._storage.send(messages.CommittedMessage(self._storage.incarnation, self.announced))
 
     def _send_answers(self) -> None:
         """Send the queued answers, with their zxids capped at the last transaction's. A new epoch's
