@@ -69,7 +69,7 @@ class DiskFull(OperatorError):
 
 
 class TreeDamaged(OperatorError):
-    """tree-N.db is unreadable, is older than its last sync, or needs log rows that were purged."""
+    """tree-N.db is unreadable, has lost changes that were fsynced, or needs purged log rows."""
 
 
 class RowDamaged(TreeDamaged, ClientRefusal):

@@ -73,7 +73,7 @@ class RollCall:
         self._heard_ms = 0
         """When this learner had last received data from its leader, as of the last `tick`."""
         self._failures = 0
-        """The number of consecutive roles that have ended with a silent or absent server."""
+        """The number of consecutive roles that ended because another server did not answer."""
 
     @property
     def _timeout_ms(self) -> int:

@@ -148,8 +148,9 @@ class Electorate:
     def configured(
         self, committed: Membership, last_seen: Membership | None, lists: tuple[Served, ...]
     ) -> bool:
-        """Use these configurations and earlier member lists for quorums. True if the content of the
-        committed configuration has changed."""
+        """Set the voters: by the committed configuration, a newer proposed one (`last_seen`), and
+        the `lists` that were last served with. Return whether the committed configuration has
+        changed."""
         changed = not same_configuration(committed, self.committed)
         if committed.version != self.committed.version:
             self._reported.forget()

@@ -114,7 +114,8 @@ class MemoryGuard:
         admission: Admission,
         read: Callable[[], Memory | None],
     ) -> None:
-        """`read` returns the cgroup's memory limit and usage, or None if there is no limit."""
+        """Guard the memory of `replica` and `admission`. `read` returns the cgroup's limit and
+        usage."""
         self._config = config
         self._log = log
         self._replica = replica

@@ -100,7 +100,7 @@ class Disk:
         return not self._fenced
 
     def end(self) -> None:
-        """Drop the queued writes and the tree, because the Zab core has ended."""
+        """Drop the queued writes and the tree in memory, when the running Zab core is discarded."""
         self._queue.clear()
         self._under_way = None
         self._drop()

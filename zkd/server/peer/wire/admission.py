@@ -1,7 +1,7 @@
 """Decides which TLS certificates from the trusted CA may connect to the quorum and election ports.
 
 A certificate must be valid for TLS servers, and must name a member's host. A new server is not a
-member yet, so the connection's source address, or a DNS name that resolves to it, also suffices.
+member yet, so it may instead name the source address, or a DNS name that resolves to that address.
 Apache ZooKeeper (ZKTrustManager) uses a reverse lookup instead, which needs a PTR record.
 """
 

@@ -88,7 +88,7 @@ class Talk(Protocol):
 
 
 class ConnectionEvents(Protocol):
-    """The callbacks of a connection to its election port, listed in the order of their calls."""
+    """The methods that a connection calls on the `ElectionPort` that owns it, in their order."""
 
     closed: bool
 

@@ -110,7 +110,7 @@ class Asking:
             self._connect()
 
     def close(self) -> None:
-        """Fail all questions and disconnect: the member has left the configuration or has moved."""
+        """Fail all questions and disconnect: the other member was removed or has a new address."""
         self._closed, self._late = True, None
         self._fail_all(Silence("unreachable", "the configuration has just changed"))
         if self._connection is not None:

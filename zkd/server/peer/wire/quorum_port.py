@@ -220,7 +220,7 @@ def _host(link: Link) -> str:
 
 
 class _Ignored:
-    """Discards the events of a connection that only asks for this member's status (NEIGHBOUR)."""
+    """Discards the events of a connection on which a neighbor only asks for our relay status."""
 
     def on_packets(self, link: Link, packets: list[Packet]) -> None:
         pass
