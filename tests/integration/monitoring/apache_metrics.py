@@ -14,7 +14,7 @@ from tests.harness.waiting import until
 from zkd.telemetry.metrics.table import BY_NAME, SETS, SUMMARIES, MetricType
 from zkd.testing.throwaway import Server
 
-HERE = Path(__file__).parent
+TESTS = Path(__file__).parents[2]
 
 _ONE_THREAD = "a front-end, one thread, does what takes Apache ZooKeeper a queue and a pool"
 _WATCHES = "watches of a closed connection go with it; Apache's default manager has none, too"
@@ -50,20 +50,20 @@ STILL = {
 ELSEWHERE = {
     **dict.fromkeys(
         ("outstanding_tls_handshake", "tls_handshake_exceeded", "unsuccessful_handshake"),
-        "test_tls_port.py",
+        "integration/security/test_tls_port.py",
     ),
-    "outstanding_requests": "test_limits_live.py",
-    "large_requests_rejected": "test_limits_live.py",
-    "connection_drop_probability": "test_limits_live.py",
-    "request_throttle_queue_time_ms": "test_limits_live.py",
-    "pending_syncs": "../unit/server/peer/test_member_status.py",
-    "synced_non_voting_followers": "../unit/server/peer/test_member_status.py",
-    "quit_leading_due_to_disloyal_voter": "../unit/server/peer/test_member_metrics.py",
-    "throttled_ops": "test_limits_live.py",
-    "stale_requests": "test_limits_live.py",
-    "stale_requests_dropped": "test_limits_live.py",
-    "connection_drop_count": "test_limits_live.py",
-    "request_throttle_wait_count": "test_limits_live.py",
+    "outstanding_requests": "integration/requests/test_limits_live.py",
+    "large_requests_rejected": "integration/requests/test_limits_live.py",
+    "connection_drop_probability": "integration/requests/test_limits_live.py",
+    "request_throttle_queue_time_ms": "integration/requests/test_limits_live.py",
+    "pending_syncs": "unit/server/peer/test_member_status.py",
+    "synced_non_voting_followers": "unit/server/peer/test_member_status.py",
+    "quit_leading_due_to_disloyal_voter": "unit/server/peer/test_member_metrics.py",
+    "throttled_ops": "integration/requests/test_limits_live.py",
+    "stale_requests": "integration/requests/test_limits_live.py",
+    "stale_requests_dropped": "integration/requests/test_limits_live.py",
+    "connection_drop_count": "integration/requests/test_limits_live.py",
+    "request_throttle_wait_count": "integration/requests/test_limits_live.py",
 }
 
 

@@ -15,9 +15,9 @@ from tests.harness.wire import Client, watched
 from tests.harness.words import four_letters
 from tests.integration.monitoring.apache_metrics import (
     ELSEWHERE,
-    HERE,
     MOVED_IN_ENSEMBLES,
     STILL,
+    TESTS,
     moves,
     numbers,
 )
@@ -77,7 +77,7 @@ def test_every_name_is_moved_by_a_test_or_has_a_reason() -> None:
     moved |= {f"op_count_{name}" for name in OPS}
     moved |= {name for names in MOVED_IN_ENSEMBLES for name in names.split()}
     for name, file in ELSEWHERE.items():
-        assert name in (HERE / file).read_text()
+        assert name in (TESTS / file).read_text()
     known = {spec.name for spec in TABLE if not spec.own and not spec.hidden}
     assert moved & set(STILL) == set()
     assert known - moved - set(STILL) - set(ELSEWHERE) == set()
