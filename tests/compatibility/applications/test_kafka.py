@@ -12,6 +12,7 @@ from tests.harness.servers import folder_for
 from tests.harness.variants import slow
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(("restarts", "faults"), [(False, 1), slow(True, 4)])
 def test_kafka_keeps_what_it_acknowledged_when_servers_and_its_controller_fail(restarts, faults):
     def play(stage):

@@ -27,6 +27,7 @@ def test_recipe(outcomes: dict[str, str], name: str) -> None:
     assert outcomes[name] == "ok", outcomes[name].replace("\t", "\n\t")
 
 
+@pytest.mark.slow("repetitions")
 def test_a_server_leaves_and_comes_back() -> None:
     """The client follows: it uses the addresses of the members that are left."""
     with Changing(3) as ensemble:

@@ -394,6 +394,7 @@ def test_the_environment_files_configure_a_detached_server(own: Site) -> None:
     assert not any(map(lives, processes))
 
 
+@pytest.mark.slow("repetitions")
 def test_a_failed_start_gives_the_reason_and_keeps_the_pid_file(own: Site) -> None:
     pid = own.start()
     other = own.folder / "other.pid"

@@ -7,6 +7,7 @@ import pytest
 from tests.compatibility.conformance import reconfigs, servers
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.apache
 def test_zkd_reconfigures_as_apache_zookeeper() -> None:
     """An ensemble of one server, 150 requests: each form is both committed and refused."""

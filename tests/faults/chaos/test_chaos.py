@@ -65,6 +65,7 @@ def test_death_of_all_processes_at_once() -> None:
         assert_kept(scenario(server, [KillAll()] * ROUNDS), ROUNDS)
 
 
+@pytest.mark.slow("repetitions")
 def test_death_of_the_supervisor_leaves_no_orphans() -> None:
     with zkd() as server:
         assert_kept(scenario(server, [KillSupervisor()] * ROUNDS), ROUNDS)
@@ -77,6 +78,7 @@ def test_death_with_one_front_end() -> None:
         assert_kept(scenario(server, faults), len(faults))
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("name", ["", slow("storage"), "peer"])
 def test_no_session_expires_by_the_server_s_own_stall(name: str) -> None:
     """Stopped for longer than the session timeout: the time is given back. (That timeout is what
@@ -91,6 +93,7 @@ def test_no_session_expires_by_the_server_s_own_stall(name: str) -> None:
         assert_kept(outcome, 1)
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.alone
 def test_stopped_front_end_holds_up_nobody_else_and_is_not_stale() -> None:
     """Writes over the other one take as long as before. Something else on the machine may hold them

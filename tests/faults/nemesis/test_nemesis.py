@@ -28,6 +28,7 @@ HEALS_WITHIN_S = 300.0
 PACE_S = 0.3
 
 
+@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_faults_break_no_promise(seed: int, tmp_path: Path) -> None:
     if reason := network.missing() or disks.missing() or preloads.missing():

@@ -116,6 +116,7 @@ def is_first_of_its_rules(which: Case) -> bool:
     return which is next(one for one in CASES if one.rules >= which.rules)
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     "which", [one if is_first_of_its_rules(one) else slow(one) for one in CASES], ids=str
 )

@@ -76,6 +76,7 @@ def test_operators_may_edit_the_lists_meanwhile(seeds: int) -> None:
     assert counts["edited lists serve"] > seeds
 
 
+@pytest.mark.slow("repetitions")
 def test_what_is_sent_before_a_connection_is_closed_may_arrive() -> None:
     """Then a leader that hands over is followed by the one that it names."""
     counts: Counter[str] = Counter()
@@ -101,6 +102,7 @@ def test_the_guarantees_hold_while_operators_change_volumes() -> None:
     assert [what for what in met if not counts[what]] == []
 
 
+@pytest.mark.slow("repetitions")
 def test_some_servers_or_all_use_heartbeats() -> None:
     counts: Counter[str] = Counter()
     for seed in range(BEATING, BEATING + 10):
@@ -111,6 +113,7 @@ def test_some_servers_or_all_use_heartbeats() -> None:
     assert [what for what in met if not counts[what]] == []
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("seeds", [6, slow(100)])
 def test_regions_return_to_one_stream(seeds: int) -> None:
     counts: Counter[str] = Counter()
@@ -139,6 +142,7 @@ def test_connections_outlast_roles() -> None:
     assert [what for what in met if not counts[what]] == []
 
 
+@pytest.mark.slow("repetitions")
 def test_observers_serve_old_data() -> None:
     counts: Counter[str] = Counter()
     for seed in (
@@ -229,6 +233,7 @@ def test_a_configuration_whose_transaction_never_came_is_not_activated() -> None
     assert run(43057).failure is None
 
 
+@pytest.mark.slow("repetitions")
 def test_a_server_with_a_new_role_puts_nothing_aside() -> None:
     """It judged its leader by a vote from before the ensemble had an ID."""
     assert run(40975).failure is None
@@ -239,6 +244,7 @@ def test_an_empty_voter_counts_by_the_lists_of_a_candidate_that_keeps_the_same()
     assert run(48080).failure is None
 
 
+@pytest.mark.slow("repetitions")
 def test_a_leader_that_is_elected_again_after_its_retirement_retires_again() -> None:
     """Until then a member did not find it, because all lists called it an observer."""
     assert run(46796).failure is None

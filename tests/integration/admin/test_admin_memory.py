@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.harness.admin import ON, Api, port_of
 from tests.harness.waiting import until
 from zkd.testing import server
@@ -14,6 +16,7 @@ def anonymous_mb(pid: int) -> float:
     return int(status.split("RssAnon:")[1].split()[0]) / 1024
 
 
+@pytest.mark.slow("repetitions")
 def test_the_memory_of_a_search_in_the_history_is_returned() -> None:
     with server(ON) as running:
         client, api = running.client(), Api(port_of(running))

@@ -115,6 +115,7 @@ def report(run_zkd: RunZkd, *arguments: object) -> Any:
     return json.loads(printed)
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     ("kind", "packing", "writes"),
     [

@@ -9,6 +9,8 @@ import shutil
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.harness import wire
 from tests.harness.admin import ON, Api, port_of
 from tests.harness.authors import (
@@ -23,6 +25,7 @@ from tests.harness.ensemble import Ensemble
 from tests.harness.waiting import until
 
 
+@pytest.mark.slow("repetitions")
 def test_every_member_knows_the_authors_also_of_a_member_that_is_gone(
     tmp_path: Path, run_zkd
 ) -> None:

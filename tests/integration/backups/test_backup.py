@@ -375,6 +375,7 @@ def test_a_read_only_destination_names_the_command_that_opens_it_to_the_units(
     assert (status, "Read-only" in printed, "zkd install-service" in printed) == (2, True, True)
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGKILL], ids=["SIGTERM", "SIGKILL"])
 def test_a_backup_that_was_killed_is_finished_by_the_next_one(
     backups: Backups, tmp_path: Path, ending: signal.Signals

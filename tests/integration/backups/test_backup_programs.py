@@ -102,6 +102,7 @@ def whole_life(manual: Manual, server: Server, run_zkd: RunZkd) -> None:
     print(f"\n{manual.version}: {time.monotonic() - begun:.1f} s; {second['seconds']} s a backup")
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     "release", ["debian", pytest.param("current", marks=pytest.mark.slow("backups"))]
 )

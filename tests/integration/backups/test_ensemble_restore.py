@@ -88,6 +88,7 @@ def what_stays(tree: Tree) -> dict[str, Any]:
     }
 
 
+@pytest.mark.slow("repetitions")
 def test_it_is_restored_by_any_member_while_clients_go_on(ensemble: Ensemble) -> None:
     leader = ensemble.leader()
     follower = next(sid for sid in ensemble.servers if sid != leader)
@@ -215,6 +216,7 @@ def creating(client: KazooClient, path: str) -> Iterator[None]:
         thread.join()
 
 
+@pytest.mark.slow("repetitions")
 def test_clients_that_go_on_creating_are_told_of(ensemble: Ensemble) -> None:
     one = ensemble.servers[1]
     client = ensemble.client(2)
@@ -230,6 +232,7 @@ def test_clients_that_go_on_creating_are_told_of(ensemble: Ensemble) -> None:
     assert client.get_children("/busy") == []
 
 
+@pytest.mark.slow("repetitions")
 def test_what_was_interrupted_is_finished_by_doing_it_again(ensemble: Ensemble) -> None:
     one = ensemble.servers[1]
     client = ensemble.client(2)
@@ -259,6 +262,7 @@ def test_what_was_interrupted_is_finished_by_doing_it_again(ensemble: Ensemble) 
     assert after.keys() == before.keys()
 
 
+@pytest.mark.slow("repetitions")
 def test_it_needs_no_login_and_no_place_among_the_clients() -> None:
     settings = SETTINGS | {
         "standaloneEnabled": "false",
@@ -282,6 +286,7 @@ def test_it_needs_no_login_and_no_place_among_the_clients() -> None:
         assert client.get("/a")[0] == b"2"
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.apache
 @pytest.mark.parametrize("leads", [ZKD, APACHE])
 def test_a_member_of_apache_zookeeper(leads: str) -> None:
@@ -310,6 +315,7 @@ def test_a_member_of_apache_zookeeper(leads: str) -> None:
         assert monitor(mixed.servers[2].port).get("zk_digest_mismatches_count", "0") == "0"
 
 
+@pytest.mark.slow("repetitions")
 def test_all_members_are_restored_while_they_are_stopped_and_that_is_undone() -> None:
     """They were killed right after a write, and have elected a leader on the wrong state since."""
     with Ensemble(3) as ensemble:

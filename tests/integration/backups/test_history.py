@@ -186,6 +186,7 @@ def test_mistakes_are_named(arguments: list[str], said: str, run_zkd) -> None:
     assert (status, said in printed) == (2, True), printed
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.zookeeper({"log.retain": 10, "flush.interval": 10})
 def test_nothing_is_lost_with_the_admin_process_or_the_server(zookeeper: Server, run_zkd) -> None:
     with wire.Client(zookeeper.port) as client:
@@ -210,6 +211,7 @@ def test_nothing_is_lost_with_the_admin_process_or_the_server(zookeeper: Server,
     assert [one["identity"] for one in found] == ["", *["digest:ops"] * 601]
 
 
+@pytest.mark.slow("repetitions")
 def test_a_history_that_begins_later_has_a_tree_and_stays_within_its_size(run_zkd) -> None:
     settings = {"log.retain": 10, "flush.interval": 10}
     with zkd.testing.server({**settings, "history.retain": "off"}) as first:

@@ -57,6 +57,7 @@ def succeeds(run_zkd: RunZkd, *arguments: object) -> str:
     return printed
 
 
+@pytest.mark.slow("repetitions")
 def test_a_restore_and_its_undo_fence_the_earlier_holders(
     zookeeper: Server, run_zkd: RunZkd, tmp_path: Path
 ) -> None:
@@ -105,6 +106,7 @@ def test_the_operator_keeps_the_sessions_and_names_a_zxid(
     assert hold(zookeeper.port, "/other").token >> 32 > 5000
 
 
+@pytest.mark.slow("repetitions")
 def test_a_restore_by_http_fences_and_asks_about_another_ensemble(
     run_zkd: RunZkd, tmp_path: Path
 ) -> None:

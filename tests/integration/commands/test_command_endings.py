@@ -138,6 +138,7 @@ def test_silent_work_shows_on_a_terminal_until_ctrl_c(config: Path) -> None:
 # -- output that cannot be written -----------------------------------------------------------------
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     "command",
     [
@@ -209,6 +210,7 @@ def test_a_bad_disk_is_status_2_and_is_named(
 # -- locales and colors ----------------------------------------------------------------------------
 
 
+@pytest.mark.slow("repetitions")
 def test_a_pipe_gets_exact_data_in_any_locale(server: Server, config: Path) -> None:
     def output_of(*words: object, typed: bytes = b"") -> str:
         environment = os.environ | {"PYTHONIOENCODING": "iso-8859-1"}
@@ -236,6 +238,7 @@ def test_a_terminal_gets_escapes_that_are_valid_json(server: Server) -> None:
     assert json.loads(shown.decode("iso-8859-1"))["data"] == PRICE
 
 
+@pytest.mark.slow("repetitions")
 def test_no_color_holds_for_click_and_for_rich(tmp_path: Path) -> None:
     color = re.compile(rb"\x1b\[(\d+;)*[349]\d[;m]")
     (tmp_path / "zoo.cfg").write_text("clientPort=none\n")

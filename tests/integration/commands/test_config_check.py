@@ -105,6 +105,7 @@ def test_the_check_names_the_one_error(name: str, files: Path, run_zkd: RunZkd) 
     assert set(files.rglob("*")) == before
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("name", [name if name in STARTED else slow(name) for name in REFUSED])
 def test_the_start_names_the_same_error(name: str, files: Path) -> None:
     lines, expected = REFUSED[name]

@@ -135,6 +135,7 @@ def test_top_shows_what_is_busy_now(server: testing.Server, run_zkd: RunZkd) -> 
     assert found["clients"][hex(client.client_id[0])].startswith("127.0.0.1:")
 
 
+@pytest.mark.slow("repetitions")
 def test_status_top_doctor_and_the_console_report_the_same_problems(run_zkd: RunZkd) -> None:
     """Of these problems, four-letter words show only the tenant's, and not with this whitelist."""
     settings = {"tenant.my-shop.paths": "/shop", "tenant.my-shop.bytes": 1000}

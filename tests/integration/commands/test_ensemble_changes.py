@@ -32,6 +32,7 @@ KINDS = [
 ]
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("kind", KINDS)
 def test_servers_join_leave_and_change_their_role(
     kind: type[Server], tmp_path: Path, zkd: RunZkd
@@ -57,6 +58,7 @@ def test_servers_join_leave_and_change_their_role(
         assert [one["id"] for one in json.loads(text)["members"]] == [1, 2, 3, 5]
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_leader_leaves_and_another_takes_over(
     kind: type[Server], tmp_path: Path, zkd: RunZkd
@@ -71,6 +73,7 @@ def test_the_leader_leaves_and_another_takes_over(
         assert found.leader() != leader
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("kind", KINDS)
 def test_mistakes_are_refused_and_the_ensemble_stays_as_it_is(
     kind: type[Server], tmp_path: Path, zkd: RunZkd
@@ -137,6 +140,7 @@ def test_why_the_servers_refuse_a_change(
         assert (status, reason in text) == (2, True), text
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_server_with_data_of_a_higher_epoch_is_refused_with_the_way_out(
     kind: type[Server], tmp_path: Path, zkd: RunZkd
@@ -158,6 +162,7 @@ def test_a_server_with_data_of_a_higher_epoch_is_refused_with_the_way_out(
         assert json.loads(after)["version"] == json.loads(before)["version"]
 
 
+@pytest.mark.slow("repetitions")
 def test_the_refusal_is_told_once_and_its_way_out_leads_to_a_member(
     tmp_path: Path, run_zkd: RunZkd
 ) -> None:

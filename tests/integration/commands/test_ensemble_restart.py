@@ -8,6 +8,8 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from tests.harness.commands import COMMAND, by, operator
 from tests.harness.ensemble import Ensemble, Writer, lines, member
 from tests.integration.conftest import RunZkd
@@ -70,6 +72,7 @@ def test_it_stops_at_the_first_that_does_not_return(tmp_path: Path, run_zkd: Run
         assert f"--done {','.join(map(str, sorted(order)))}" in text
 
 
+@pytest.mark.slow("repetitions")
 def test_ctrl_c_names_the_member_that_may_be_down() -> None:
     with Ensemble(3) as ensemble:
         first = min({1, 2, 3} - {ensemble.leader()})
@@ -81,6 +84,7 @@ def test_ctrl_c_names_the_member_that_may_be_down() -> None:
     assert "to resume" in done.stderr
 
 
+@pytest.mark.slow("repetitions")
 def test_a_change_with_which_a_server_does_not_return_is_undone(
     tmp_path: Path, run_zkd: RunZkd
 ) -> None:
@@ -101,6 +105,7 @@ def test_a_change_with_which_a_server_does_not_return_is_undone(
         assert "--done" not in text
 
 
+@pytest.mark.slow("repetitions")
 def test_a_new_server_of_edited_lists_may_lead_meanwhile(tmp_path: Path, run_zkd: RunZkd) -> None:
     """It is not restarted, and the others keep up with it."""
     with Ensemble(3) as ensemble:

@@ -290,6 +290,7 @@ def test_more_than_a_server_puts_into_one_answer(run_zkd: RunZkd, tmp_path: Path
         client.stop()
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("thousands", [3, slow(20)])
 def test_thousands_of_znodes(
     client: KazooClient, server: Server, run_zkd: RunZkd, tmp_path: Path, thousands: int

@@ -52,6 +52,7 @@ def names(server: Server, config: Path) -> Iterator[list[object]]:
         yield ["--profile", profile]
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     ("command", "expected"),
     [

@@ -140,6 +140,7 @@ def test_a_refusal_has_the_question_that_explains_it(ann: Api) -> None:
     assert ann.send("GET", "/sessions").json["why"] == {"path": "/", "operation": "get"}
 
 
+@pytest.mark.slow("console")
 def test_access_denied_leads_to_the_identities_and_the_reason(tab: Tab) -> None:
     tab.open("tree", path="/other")
     denial = tab.page.get_by_role("region", name="Znode")
@@ -189,6 +190,7 @@ def test_a_name_has_a_whole_line_on_a_phone(tab: Tab) -> None:
 # -- undo ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow("console")
 def test_the_first_version_returns_without_its_acl(tab: Tab, root: KazooClient) -> None:
     root.create("/team/key", b"first", [ROOT, TEAM, EVE])
     root.set("/team/key", b"typo")

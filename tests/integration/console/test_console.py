@@ -122,6 +122,7 @@ def session_of(client: KazooClient) -> str:
     return hex(client.client_id[0])
 
 
+@pytest.mark.slow("console")
 def test_the_first_page_shows_the_member_and_leads_to_a_runbook(tab: Tab) -> None:
     tab.press(tab.link("Ensemble"))
     expect(tab.page.get_by_role("table", name="Members")).to_contain_text("Standalone")
@@ -133,6 +134,7 @@ def test_the_first_page_shows_the_member_and_leads_to_a_runbook(tab: Tab) -> Non
     expect(tab.page.get_by_role("cell", name="zkd_log_bytes")).to_be_visible()
 
 
+@pytest.mark.slow("console")
 def test_charts_show_values_and_the_arrow_keys_read_them(tab: Tab) -> None:
     tab.press(tab.link("Charts"))
     expect(tab.page.locator("canvas")).to_have_count(9)
@@ -142,6 +144,7 @@ def test_charts_show_values_and_the_arrow_keys_read_them(tab: Tab) -> None:
     expect(tab.page.locator(".legend-time").first).to_have_text(re.compile(r"\d\d:\d\d:\d\d"))
 
 
+@pytest.mark.slow("console")
 def test_the_tree_is_walked_paged_filtered_and_searched(tab: Tab) -> None:
     entries, focus = tab.page.locator(".entries a"), tab.page.locator(":focus")
     tab.press(tab.link("Tree"))
@@ -163,6 +166,7 @@ def test_the_tree_is_walked_paged_filtered_and_searched(tab: Tab) -> None:
     tab.shows("000000  1f 8b 08")
 
 
+@pytest.mark.slow("console")
 def test_a_znode_shows_its_data_stat_acl_quota_and_history(tab: Tab) -> None:
     tab.open("tree", path="/app/config")
     tab.shows('"pool": 16,\n  "id": 9007199254740993')
@@ -210,6 +214,7 @@ def test_binary_data_are_edited_as_hex(tab: Tab, alice: KazooClient) -> None:
     assert alice.get("/binary")[0] == b"\xfe\x01"
 
 
+@pytest.mark.slow("console")
 def test_a_znode_is_created_and_deleted(tab: Tab, alice: KazooClient) -> None:
     name = "a b+c&d=e#f?%41"
     tab.open("tree", path="/app")
@@ -227,6 +232,7 @@ def test_a_znode_is_created_and_deleted(tab: Tab, alice: KazooClient) -> None:
     assert not alice.exists(f"/app/{name}")
 
 
+@pytest.mark.slow("console")
 def test_a_waiter_for_a_lock_is_found_and_its_session_closed(
     tab: Tab, server: testing.Server, alice: KazooClient
 ) -> None:
@@ -387,6 +393,7 @@ def views(alice: KazooClient) -> list[tuple[str, dict[str, str], str]]:
     ]
 
 
+@pytest.mark.slow("console")
 @pytest.mark.parametrize("first", [0, slow(1, suite="console")])
 def test_each_page_is_accessible_in_both_themes_and_fits_a_phone(
     tab: Tab, alice: KazooClient, modules: Path, visitor: Tab, first: int
@@ -444,6 +451,7 @@ def test_each_page_is_accessible_in_both_themes_and_fits_a_phone(
     check(visitor)
 
 
+@pytest.mark.slow("console")
 def test_a_hidden_tab_asks_nothing(visitor: Tab) -> None:
     """A headless browser hides no tab, so the test sets what the page reads."""
     hide = """(value) => {
@@ -463,6 +471,7 @@ def test_a_hidden_tab_asks_nothing(visitor: Tab) -> None:
         visitor.page.evaluate(hide, False)
 
 
+@pytest.mark.slow("console")
 def test_a_strict_server_shows_nothing_before_a_sign_in_and_offers_no_change(
     browser: Browser,
 ) -> None:

@@ -154,6 +154,7 @@ def test_a_cookie_signs_in_until_the_sign_out(api: Api) -> None:
     )
 
 
+@pytest.mark.slow("console")
 def test_where_clients_log_in_strangers_get_nothing(strict: Server) -> None:
     api = Api(port_of(strict))
     query = {"path": "/zookeeper", "q": "o", "zxid": "0x0", "version": 0}

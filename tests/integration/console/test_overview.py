@@ -93,6 +93,7 @@ def zkd(*arguments: object) -> int:
     return subprocess.run(command, check=False).returncode
 
 
+@pytest.mark.slow("console")
 def test_charts_reach_back_a_day_with_several_times_and_whole_counts(tab: Tab) -> None:
     tab.page.add_init_script(RECORD_LABELS)
     tab.open("charts")
@@ -131,6 +132,7 @@ def test_samples_outlast_a_restart_which_is_a_gap(server: testing.Server) -> Non
     assert api.code("GET", "/series", minutes=1441) == "bad_request"
 
 
+@pytest.mark.slow("console")
 def test_a_tenant_is_shown_against_its_limits(tab: Tab, server: testing.Server) -> None:
     client = server.client()
     client.create("/shop/a/b", b"12345", makepath=True)

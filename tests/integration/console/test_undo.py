@@ -114,6 +114,7 @@ def undo_deletion(tab: Tab, app: str, deleted: str, znodes: int) -> int:
     return clicks
 
 
+@pytest.mark.slow("console")
 def test_a_deleted_subtree_is_found_and_restored_in_ten_clicks(
     browser: Browser, server: testing.Server, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -128,6 +128,7 @@ def check_authors(tab: Tab, port: int) -> None:
     )
 
 
+@pytest.mark.slow("console")
 def test_each_member_shows_every_client_and_every_author(
     scene: Scene, tabs: dict[int, Tab]
 ) -> None:
@@ -136,6 +137,7 @@ def test_each_member_shows_every_client_and_every_author(
         check_authors(tab, scene.apis[sid].port)
 
 
+@pytest.mark.slow("console")
 def test_sessions_are_sorted_and_lead_to_their_server(scene: Scene, tabs: dict[int, Tab]) -> None:
     tab = tabs[1]
     tab.open("sessions")
@@ -151,6 +153,7 @@ def test_sessions_are_sorted_and_lead_to_their_server(scene: Scene, tabs: dict[i
     tab.shows("bob", "/config", "/locks/own-2/lock-")
 
 
+@pytest.mark.slow("console")
 def test_a_session_is_closed_at_any_member(scene: Scene, tabs: dict[int, Tab]) -> None:
     tab, servers = tabs[1], scene.ensemble.servers
     leader = scene.ensemble.leader()
@@ -198,6 +201,7 @@ def test_a_local_session_leads_to_the_console_of_its_member(
         client.ask(wire.PING)
 
 
+@pytest.mark.slow("console")
 def test_the_load_and_the_events_of_all_members_are_shown(tabs: dict[int, Tab]) -> None:
     tab = tabs[2]
     tab.open("top")
@@ -256,6 +260,7 @@ def test_the_commands_show_all_members(scene: Scene, zkd: Callable[..., tuple[st
     shows(r"^{session} +{sid} +{user} *$", "sql", select)
 
 
+@pytest.mark.slow("console")
 def test_a_removed_member_leaves_its_authors(
     scene: Scene, tabs: dict[int, Tab], zkd: Callable[..., tuple[str, str]]
 ) -> None:

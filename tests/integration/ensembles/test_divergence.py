@@ -107,6 +107,7 @@ async def healed(members: AsyncEnsemble, sid: int, before: dict[int, int]) -> No
         assert "snapshot.installed" not in members.log_from(other, end)
 
 
+@pytest.mark.slow("ensembles")
 @cases("ZZZ", "ZAA", slow=["ZAA"])
 async def test_a_follower_whose_tree_differs_is_healed_by_a_snapshot(kinds: str) -> None:
     async with AsyncEnsemble(kinds) as members:
@@ -129,6 +130,7 @@ async def test_a_follower_whose_tree_differs_is_healed_by_a_snapshot(kinds: str)
         assert "the trees are equal" in output
 
 
+@pytest.mark.slow("ensembles")
 @cases("ZZZ")
 async def test_a_leader_whose_tree_differs_steps_down_and_is_healed(kinds: str) -> None:
     """Its followers agree with each other: they take nothing of its tree."""

@@ -73,6 +73,7 @@ def test_a_standalone_server_serves(number: int) -> None:
         assert faults(server) == []
 
 
+@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize(
     "number",
     [

@@ -207,6 +207,7 @@ def test_servers_with_new_numbers_say_why_they_wait_and_serve_after_a_fork():
         assert len(ids(new)) == 1
 
 
+@pytest.mark.slow("ensembles")
 def test_a_member_that_starts_standalone_keeps_its_latest_history():
     with Ensemble(2) as ensemble, closing(Server()) as alone:
         one = ensemble.servers[1]

@@ -27,6 +27,7 @@ async def stop_leader(members: AsyncEnsemble, load: EnsembleLoad, sid: int) -> b
     return took_over
 
 
+@pytest.mark.slow("ensembles")
 @pytest.mark.alone
 @cases("ZZZ")
 async def test_the_leader_moves_within_a_second_for_writers_and_nothing_is_lost(kinds: str) -> None:

@@ -125,6 +125,7 @@ def test_leases_hold_beside_apache_zookeeper(kinds: str) -> None:
         asyncio.run(work(net))
 
 
+@pytest.mark.slow("ensembles")
 def test_a_member_without_a_leader_does_not_restart_the_timer_of_a_lock_holder() -> None:
     """It may freeze after any reply, and the client then waits for 2/3 of its timeout."""
     with wired(far=(1,), syncLimit=100, **{"election.wait": "25s"}) as (ensemble, lines):
@@ -205,6 +206,7 @@ def test_a_connect_request_that_was_given_up_does_not_take_the_session() -> None
                 )
 
 
+@pytest.mark.slow("ensembles")
 def test_members_count_all_sessions_and_keep_local_ones_over_an_election() -> None:
     settings = {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"}
     with wired(**settings, **{"election.wait": 0}) as (ensemble, _):

@@ -26,6 +26,7 @@ def written_to(ensemble: Ensemble) -> set[str]:
     return written
 
 
+@pytest.mark.slow("ensembles")
 def test_a_member_without_its_log_takes_the_data_of_the_leader() -> None:
     with Ensemble(3) as ensemble:
         written = written_to(ensemble)

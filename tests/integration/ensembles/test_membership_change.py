@@ -58,6 +58,7 @@ def test_servers_are_added_and_removed_one_at_a_time_while_clients_write() -> No
         ensemble.alike(written)
 
 
+@pytest.mark.slow("ensembles")
 def test_two_new_servers_and_one_restarted_member_elect_no_second_leader() -> None:
     """An operator edits all files, restarts one member, and starts two empty servers with it."""
     with Ensemble(3) as ensemble:

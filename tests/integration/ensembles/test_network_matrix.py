@@ -211,6 +211,7 @@ def play(kind: type[Server], cell: Cell) -> str:
     return "serves"
 
 
+@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize(
     "cell",
     [cell if str(cell) in DEFAULT else slow(cell, suite="ensembles") for cell in CELLS],
@@ -223,6 +224,7 @@ def test_zkd_serves_wherever_apache_zookeeper_does(cell: Cell) -> None:
     assert ours == "serves"
 
 
+@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize(
     ("kind", "written", "addresses"),
     [

@@ -287,6 +287,7 @@ class ZkCli:
             self._reader.join()
 
 
+@pytest.mark.slow("ensembles")
 @cases("AAA", "ZZZ")
 def test_zkcli_reads_there_and_goes_to_a_server_that_writes(network: Network, kinds: str) -> None:
     """It looks for a server that writes at ever longer intervals."""

@@ -75,6 +75,7 @@ def test_servers_join_change_their_role_and_leave() -> None:
         assert members(client) == dict.fromkeys((1, 2, 3), "participant")
 
 
+@pytest.mark.slow("ensembles")
 def test_the_leader_leaves_and_another_leads() -> None:
     with Changing() as ensemble, writing(ensemble):
         client = ensemble.client(auth_data=SUPER)
@@ -87,6 +88,7 @@ def test_the_leader_leaves_and_another_leads() -> None:
         assert leader not in members(client)
 
 
+@pytest.mark.slow("ensembles")
 def test_from_one_server_to_three_and_back() -> None:
     with Changing(1, standaloneEnabled="false") as ensemble, writing(ensemble):
         client = ensemble.client(auth_data=SUPER)
@@ -107,6 +109,7 @@ def test_from_one_server_to_three_and_back() -> None:
         assert set(members(ensemble.client(1))) == {1}
 
 
+@pytest.mark.slow("ensembles")
 def test_all_members_begin_again_with_the_last_configuration() -> None:
     with Changing() as ensemble:
         client = ensemble.client(auth_data=SUPER)
@@ -120,6 +123,7 @@ def test_all_members_begin_again_with_the_last_configuration() -> None:
         assert set(members(ensemble.client(2))) == {2, 3, 4}
 
 
+@pytest.mark.slow("ensembles")
 @pytest.mark.apache
 def test_apaches_shell_changes_the_members() -> None:
     with Changing() as ensemble:
@@ -152,6 +156,7 @@ def answers(port: int) -> bool:
     return False
 
 
+@pytest.mark.slow("ensembles")
 def test_what_cannot_be_done_is_refused_and_changes_nothing() -> None:
     with Changing() as ensemble:
         client = ensemble.client(auth_data=SUPER)
@@ -209,6 +214,7 @@ async def test_apaches_shell_changes_mixed_ensembles(kinds: str) -> None:
             assert found == set(members.lines()), sid
 
 
+@pytest.mark.slow("ensembles")
 @cases("ZAZA", "ZZAZ", "AZZZ", "AAAA", slow=["ZZAZ", "AZZZ"])
 async def test_ensembles_with_apache_zookeeper_change_as_well(kinds: str) -> None:
     """Under a leader of either kind a server joins, and the leader leaves."""
@@ -235,6 +241,7 @@ async def test_ensembles_with_apache_zookeeper_change_as_well(kinds: str) -> Non
             assert shown(sid) == {members.line(other) for other in rest}, sid
 
 
+@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("size", [3, slow(5, suite="ensembles")])
 async def test_an_ensemble_of_one_grows_and_shrinks_again(size: int) -> None:
     """Under load: what its clients see is checked from the first to the last member."""

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import dataclasses
 
+import pytest
+
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.trees import furnish
 from tests.integration.ensembles.load import SHAPE, clients
@@ -31,6 +33,7 @@ STAYING = dataclasses.replace(SHAPE, timeout_ms=30_000)
 """Clients whose sessions live on while nobody may connect: the end of one is a transaction."""
 
 
+@pytest.mark.slow("ensembles")
 @cases("AAA", "ZAA", "AAZ", "ZAZ", "ZZZ", slow=("ZAA", "ZAZ", "ZZZ"))
 async def test_a_member_that_was_killed_comes_back_by_diff(kinds: str) -> None:
     async with AsyncEnsemble(kinds, settings=LONG) as members:
@@ -48,6 +51,7 @@ async def test_a_member_that_was_killed_comes_back_by_diff(kinds: str) -> None:
             await same_trees(members)
 
 
+@pytest.mark.slow("ensembles")
 @cases("AAA", "ZAA", "AAZ", "ZAZ", "ZZZ", slow=("ZAA", "AAZ", "ZAZ"))
 async def test_a_member_that_is_too_far_behind_comes_back_by_snap(kinds: str) -> None:
     async with AsyncEnsemble(kinds, settings=SHORT) as members:
@@ -72,6 +76,7 @@ async def test_a_member_that_is_too_far_behind_comes_back_by_snap(kinds: str) ->
             await same_trees(members)
 
 
+@pytest.mark.slow("ensembles")
 @cases("AAA", "AAZ", "ZZA", "AZZ", "ZZZ", slow=("AAZ", "ZZA", "AZZ"))
 async def test_an_old_leader_drops_by_trunc_what_it_alone_has_logged(kinds: str) -> None:
     """Its followers die, and what clients still sent it is in its log, acknowledged to nobody.

@@ -166,6 +166,7 @@ def hand_over(server, to):
     return not CliRunner().invoke(leader_command, ["move", str(to), str(server.data_dir)]).exit_code
 
 
+@pytest.mark.slow("ensembles")
 def test_connections_outlast_a_move_of_the_leader(members):
     with writing(ports_of(members), "moved") as go_on:
         for _ in range(3):
@@ -174,6 +175,7 @@ def test_connections_outlast_a_move_of_the_leader(members):
             go_on()
 
 
+@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize(
     ("role", "process"),
     [
@@ -195,6 +197,7 @@ def test_connections_outlast_the_restart_of_a_process(members, role, process):
         until(lambda: metric(port, RESUMED) > resumed)
 
 
+@pytest.mark.slow("ensembles")
 @cases("ZAAA")
 def test_connections_outlast_roles_under_leaders_of_apache_zookeeper(kinds):
     with Ensemble(kinds, started=False) as ensemble:
@@ -235,6 +238,7 @@ def test_writes_in_flight_on_a_broken_link_are_answered_or_sent_again():
         assert children(other, "/a") == names(4)
 
 
+@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize("limit", [slow(1000, suite="ensembles"), 4])
 def test_the_writes_of_a_client_that_has_moved_are_not_sent_again(limit):
     """Beyond the limit its connection is not read, and so its end is not read either."""
@@ -255,6 +259,7 @@ def test_the_writes_of_a_client_that_has_moved_are_not_sent_again(limit):
         assert bystander.ask(wire.GET_DATA, wire.watched("/a")).string() == "new"
 
 
+@pytest.mark.slow("ensembles")
 def test_an_abandoned_write_is_refused_while_its_session_has_no_connection():
     with wired(far=(1,), syncLimit=100) as (ensemble, lines):
         client, bystander = (connect(ensemble.servers[1].port) for _ in range(2))
@@ -289,6 +294,7 @@ def test_handshakes_wait_for_the_next_leader(members):
         client.close()
 
 
+@pytest.mark.slow("ensembles")
 def test_a_member_without_a_majority_answers_reads_and_then_closes():
     with Ensemble(3, **{"election.wait": "3s", "localSessionsEnabled": "true"}) as ensemble:
         leader = ensemble.leader()
@@ -306,6 +312,7 @@ def test_a_member_without_a_majority_answers_reads_and_then_closes():
         assert reader.wait_closed() == b""
 
 
+@pytest.mark.slow("ensembles")
 def test_a_wait_of_0_closes_connections_with_the_role():
     with Ensemble(3, **{"election.wait": 0}) as ensemble:
         leader = ensemble.leader()
@@ -314,6 +321,7 @@ def test_a_wait_of_0_closes_connections_with_the_role():
         assert client.wait_closed() == b""
 
 
+@pytest.mark.slow("ensembles")
 def test_local_sessions_and_their_watches_stay_and_can_be_upgraded():
     local = {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"}
     with Ensemble(3, **local, **PATIENT) as ensemble:
@@ -385,6 +393,7 @@ def read_until(client, done):
     until(read)
 
 
+@pytest.mark.slow("ensembles")
 @pytest.mark.parametrize(
     ("sync_limit", "masters"),
     [(10, False), slow(500, False, suite="ensembles"), slow(10, True, suite="ensembles")],
@@ -485,6 +494,7 @@ def returning(client, port, **options):
     return until(synced)
 
 
+@pytest.mark.slow("ensembles")
 def test_a_write_whose_client_was_told_of_no_result_is_audited():
     with wired(1, (4,), syncLimit=10, **STALE, **{"audit.enable": "true"}) as (ensemble, lines):
         server = ensemble.servers[4]
@@ -504,6 +514,7 @@ def test_a_write_whose_client_was_told_of_no_result_is_audited():
         returning(client, server.port)
 
 
+@pytest.mark.slow("ensembles")
 def test_an_observer_reads_on_no_longer_than_it_may():
     with wired(1, (4,), syncLimit=10, **STALE | {"observer.maxStaleness": "6s"}) as (
         ensemble,
@@ -521,6 +532,7 @@ def test_an_observer_reads_on_no_longer_than_it_may():
             wire.Client(port, session=reader.session.session, password=reader.session.password)
 
 
+@pytest.mark.slow("ensembles")
 def test_an_observer_on_a_slow_line_serves_no_data_older_than_allowed():
     settings = {"observer.maxStaleness": "2s", "admin.enableServer": "true", "admin.serverPort": 0}
     with wired(1, (4,), syncLimit=100, **settings) as (ensemble, lines):

@@ -46,6 +46,7 @@ def test_members_have_their_roles_and_all_serve_one_tree(running: Ensemble) -> N
         assert reader.get("/shared")[0] == b"1"
 
 
+@pytest.mark.slow("ensembles")
 def test_a_client_of_all_members_outlives_the_leader(running: Ensemble) -> None:
     client = running.client(timeout=10.0)
     client.create("/kept", b"0", ephemeral=True)
@@ -58,6 +59,7 @@ def test_a_client_of_all_members_outlives_the_leader(running: Ensemble) -> None:
     assert client.retry(client.get, "/kept")[0] == b"1"
 
 
+@pytest.mark.slow("ensembles")
 def test_all_can_be_stopped_and_started_again(running: Ensemble) -> None:
     client = running.client()
     client.create("/lasting", b"1")
@@ -67,6 +69,7 @@ def test_all_can_be_stopped_and_started_again(running: Ensemble) -> None:
     assert client.retry(client.get, "/lasting")[0] == b"1"
 
 
+@pytest.mark.slow("ensembles")
 def test_nothing_is_left_behind() -> None:
     with zkd.testing.ensemble(2) as ensemble:
         members = list(ensemble.members.values())
@@ -76,12 +79,14 @@ def test_nothing_is_left_behind() -> None:
     assert not any(map(lives, pids))
 
 
+@pytest.mark.slow("ensembles")
 def test_an_ensemble_that_does_not_start_says_why_and_leaves_nothing() -> None:
     ensemble = zkd.testing.ensemble(2, tickTime="not a number")
     with pytest.raises(ServerFailed, match="tickTime"), ensemble:
         pytest.fail("it runs")
 
 
+@pytest.mark.slow("ensembles")
 def test_the_client_ports_can_be_chosen() -> None:
     ports = stable_ports(2)
     with zkd.testing.ensemble(2, ports=ports) as ensemble:
@@ -118,6 +123,7 @@ def test_two_ensembles(zookeeper_ensemble):
 """
 
 
+@pytest.mark.slow("ensembles")
 def test_the_fixture_makes_as_many_as_a_test_wants(tmp_path: Path) -> None:
     (tmp_path / "test_user.py").write_text(TESTS)
     installed = any(point.name == "zkd" for point in entry_points(group="pytest11"))

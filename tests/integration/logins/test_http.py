@@ -236,6 +236,7 @@ LOWEST = {
 }
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(("asked", "lowest"), LOWEST.items())
 def test_a_role_admits_without_permissions_on_the_root(
     port: int, asked: str, lowest: str | None

@@ -241,6 +241,7 @@ def backup(*arguments: object) -> dict:
     return json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
 
 
+@pytest.mark.slow("repetitions")
 def test_a_backup_has_all_values_or_reports_a_gap(run_zkd: RunZkd, tmp_path: Path) -> None:
     store = tmp_path / "backup"
     with testing.server(OMIT | {"log.retain": 40, "flush.interval": 10}) as server:

@@ -191,6 +191,7 @@ def test_a_request_that_outgrows_the_limit_is_refused(server: testing.Server) ->
     until(lambda: "acl.default.length" in server.log.read_text())
 
 
+@pytest.mark.slow("repetitions")
 def test_a_reload_changes_defaults_and_a_restore_ignores_them(run_zkd: RunZkd) -> None:
     with Ensemble("ZZ") as ensemble:
         first = ensemble.servers[1]

@@ -36,6 +36,7 @@ def served(shared: Site) -> Iterator[Site]:
     assert WORD not in shared.log.read_text()
 
 
+@pytest.mark.slow("repetitions")
 def test_every_command_reports_a_misspelt_setting(tmp_path: Path) -> None:
     site = Site(tmp_path)
     site.write(f"{KEY}wrod={WORD}", "plugin.auth.clup.x=1")
@@ -173,6 +174,7 @@ def test_clients_are_served_while_a_reload_hangs(served: Site) -> None:
     until(lambda: refusal.search(served.log.read_text()), 30)
 
 
+@pytest.mark.slow("repetitions")
 def test_every_process_closes_its_provider_and_does_not_wait_long(tmp_path: Path) -> None:
     site = Site(tmp_path)
     for _ in site.serve():

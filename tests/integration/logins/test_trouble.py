@@ -44,6 +44,7 @@ def check(run_zkd, tmp_path):
     return check
 
 
+@pytest.mark.slow("repetitions")
 def test_an_outage_is_a_problem_until_it_ends(run_zkd, check):
     port = free_port()
     with Slapd() as slapd, IdentityProvider() as provider:

@@ -121,6 +121,7 @@ def test_a_client_that_comes_from_another_server(ensemble: Ensemble) -> None:
     assert numbers(by_role["leader"])["revalidate_count"] > leader["revalidate_count"]
 
 
+@pytest.mark.slow("repetitions")
 def test_a_follower_that_stands_still_is_left(ensemble: Ensemble) -> None:
     """And without the other one the leader serves nobody."""
     leader = ensemble.leader()

@@ -81,6 +81,7 @@ def live(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Prometheus,
         yield prometheus, ensemble
 
 
+@pytest.mark.slow("repetitions")
 def test_every_query_of_every_panel_returns_data(live: tuple[Prometheus, Ensemble]) -> None:
     prometheus, ensemble = live
     empty = queries()

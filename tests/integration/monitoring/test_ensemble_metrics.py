@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.harness.ensemble import Ensemble
 from tests.harness.process_tree import still
 from tests.harness.waiting import until
@@ -20,6 +22,7 @@ def number(server: Server, name: str) -> float:
     return float(mntr(server)[name])
 
 
+@pytest.mark.slow("repetitions")
 def test_members_count_their_elections_proposals_and_commits() -> None:
     with Ensemble(3, observers=1, initLimit=100, syncLimit=100) as ensemble:
         leader = ensemble.leader()
@@ -56,6 +59,7 @@ def test_members_count_their_elections_proposals_and_commits() -> None:
         assert int(number(ensemble.servers[second.pop()], "looking_count")) == 1
 
 
+@pytest.mark.slow("repetitions")
 def test_a_follower_that_lags_is_seen_and_told() -> None:
     with Ensemble(3, tickTime=500, syncLimit=20) as ensemble:
         leads = ensemble.leader()

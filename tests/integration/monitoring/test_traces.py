@@ -140,6 +140,7 @@ def test_one_server_configured_by_variables(
     assert not any(b"hunter2" in body or b"private" in body for body in collector.bodies)
 
 
+@pytest.mark.slow("repetitions")
 def test_a_slow_write_through_a_follower(collector: Collector) -> None:
     settings = {
         "trace.rate": 0.001,

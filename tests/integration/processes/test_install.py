@@ -15,6 +15,8 @@ import sys
 import venv
 from pathlib import Path
 
+import pytest
+
 from tests.project.installs import serving
 
 ROOT = Path(__file__).parents[3]
@@ -30,6 +32,7 @@ def run(*command: str | Path, **settings: str) -> str:
     return done.stdout
 
 
+@pytest.mark.slow("repetitions")
 def test_the_sdist_installs_with_the_newest_dependencies_and_serves(tmp_path: Path) -> None:
     run(sys.executable, "-m", "hatchling", "build", "--target", "sdist", "--directory", tmp_path)
     (packed,) = tmp_path.glob("zkd_server-*.tar.gz")

@@ -69,6 +69,7 @@ def test_a_sample_passes_the_check(name: str, tmp_path: Path) -> None:
         assert [one for one in examined.findings if one.level is not Level.NOTE] == []
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("name", ["standalone", "three-voters", slow("regions"), "wan"])
 def test_a_sample_is_a_service(name: str, tmp_path: Path) -> None:
     sample = CONF / f"{name}.cfg"

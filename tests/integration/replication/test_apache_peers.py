@@ -155,6 +155,7 @@ async def joined(
     reader.close()
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     ("my_id", "role"), [(1, "observer"), slow(9, "observer"), (9, "participant")]
 )

@@ -35,6 +35,7 @@ def _ensemble() -> Iterator[Ensemble]:
             yield ensemble
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("leads", [True, slow(False)])
 def test_a_full_disk_takes_one_member_out_until_there_is_room(
     ensemble: Ensemble, leads: bool

@@ -139,10 +139,12 @@ def is_overtaken(run: Run, op: int, body: bytes) -> bool:
     return False
 
 
+@pytest.mark.slow("repetitions")
 def test_fifty_thousand_children(run: Run) -> None:
     fill_read_and_empty(run, 50_000)
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     ("op", "rest"),
     [(wire.GET_CHILDREN, b"\0"), (COUNT, b"")],

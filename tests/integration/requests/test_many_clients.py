@@ -138,6 +138,7 @@ def storm(count: int) -> None:
         assert "process.died" not in text
 
 
+@pytest.mark.slow("repetitions")
 def test_a_thousand_clients_come_back_at_once_and_none_loses_its_session() -> None:
     storm(1_000)
 
@@ -182,6 +183,7 @@ def watches(count: int) -> None:
         maker.close()
 
 
+@pytest.mark.slow("repetitions")
 def test_fifty_thousand_watches_have_their_place() -> None:
     watches(50_000)
 

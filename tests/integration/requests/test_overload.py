@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
+import pytest
+
 from tests.harness import wire
 from tests.harness.process_tree import frontend_bytes, holder, still
 from tests.harness.secured import tls_server
@@ -32,6 +34,7 @@ def test_the_socket_of_a_client_that_never_reads_is_released(zookeeper: Server) 
         until(lambda: not holder(port, zookeeper.port, [frontend]), 10)
 
 
+@pytest.mark.slow("repetitions")
 def test_a_tls_connection_does_not_keep_the_memory_of_its_largest_reply(tmp_path: Path) -> None:
     with tls_server(tmp_path) as tls, contextlib.ExitStack() as stack:
         stack.enter_context(wire.Client(tls.server.port)).ask(wire.CREATE, LARGE)

@@ -174,6 +174,7 @@ def write_while_storage_dies(server: testing.Server, run: Path) -> None:
         one.close()
 
 
+@pytest.mark.slow("repetitions")
 def test_a_session_leaves_a_front_end_that_is_behind_with_a_request_under_way(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -209,6 +210,7 @@ def test_a_session_leaves_a_front_end_that_is_behind_with_a_request_under_way(
         assert "process.failed" not in server.log.read_text()
 
 
+@pytest.mark.slow("repetitions")
 def test_what_happens_during_a_long_listing_is_told_behind_it() -> None:
     """Clients know of their watch when the listing has come; an event before it would be lost."""
     with testing.server() as server:

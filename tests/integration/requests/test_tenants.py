@@ -121,6 +121,7 @@ def test_a_rate_holds_for_all_front_ends_together(server: Server) -> None:
         client.close()
 
 
+@pytest.mark.slow("repetitions")
 def test_usage_is_exact_after_a_reload_among_writes_and_after_a_restart(server: Server) -> None:
     chance = random.Random(7)
     paths = [f"/late/{a}{b}" for a in "abcdef" for b in ("", "/x", "/y", "/x/z")]

@@ -54,6 +54,7 @@ def test_all_that_a_server_writes_is_its_users_alone() -> None:
         assert [path for path in written if path.is_file() and mode(path) & 0o077] == []
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("name", ["tree-1.db", "session.key"])
 def test_a_server_whose_files_everybody_may_read_does_not_start(name: str) -> None:
     with running() as server:

@@ -111,6 +111,7 @@ def test_kazoo_works_below_its_znode_and_nowhere_else(ensemble, monkeypatch):
     until(lambda: any("/app/from-python" in log.read_text() for log in logs if log.exists()))
 
 
+@pytest.mark.slow("repetitions")
 def test_only_the_certificate_of_prometheus_gets_names_without_a_login(ensemble):
     def context(certificate):
         made = ssl.create_default_context(cafile=ensemble.directory / "ca.pem")
@@ -150,6 +151,7 @@ def test_an_application_gets_no_view_of_an_operator(ensemble):
         assert b"not executed" not in words(certificate)
 
 
+@pytest.mark.slow("repetitions")
 def test_the_java_client_connects(ensemble):
     done = subprocess.run(
         ["sh", "-c", example("sh", "java", ensemble)],
@@ -164,6 +166,7 @@ def test_the_java_client_connects(ensemble):
     assert ensemble.run("shell", "get", "/app/from-java", user="app") == "hello\n"
 
 
+@pytest.mark.slow("repetitions")
 def test_a_repeated_installation_adds_users_and_renews_certificates(ensemble):
     pid, config = ensemble.pid(1), ensemble.config(1).read_text()
     zkd("ensemble", "create", ensemble.directory, "--user", "billing")

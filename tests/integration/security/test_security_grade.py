@@ -97,6 +97,7 @@ def planted(kind: Kind, folder: Path) -> Iterator[tuple[Guarded, Leaks]]:
         yield servers, lambda: stranger.probe(ports, servers.context(), urls)
 
 
+@pytest.mark.slow("access")
 @pytest.mark.parametrize(
     "name",
     [*CLOSED, *(pytest.param(name, marks=pytest.mark.slow("access")) for name in MORE_CLOSED)],
@@ -121,6 +122,7 @@ def test_a_stranger_gets_nothing_at_grade_a(tmp_path: Path, name: str) -> None:
             assert b"whitelist" not in answer, "status, ensemble and doctor need these words"
 
 
+@pytest.mark.slow("access")
 def test_the_probe_finds_the_plants_of_an_open_server(tmp_path: Path) -> None:
     with planted(Kind("digest", PLAIN | {"4lw.commands.whitelist": "*"}), tmp_path) as (
         servers,

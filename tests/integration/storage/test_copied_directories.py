@@ -79,6 +79,7 @@ def test_commands_for_the_original_reach_it(original: Server, copy: Path, tmp_pa
     assert "no server is running" in health.fault(configuration.load(copy), live=True)
 
 
+@pytest.mark.slow("repetitions")
 def test_a_server_on_the_copy_leaves_the_original_alone(
     original: Server, copy: Path, tmp_path: Path
 ) -> None:

@@ -65,6 +65,7 @@ def started_s(server: Server, path: str) -> float:
     return took_s
 
 
+@pytest.mark.slow("repetitions")
 def test_two_hundred_thousand_znodes_are_no_reason_to_wait(tmp_path: Path) -> None:
     start(tmp_path, 200_000)
 

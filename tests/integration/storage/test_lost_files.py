@@ -70,6 +70,7 @@ def lines(server: Server, *events: str) -> list[str]:
     ]
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     "act",
     [

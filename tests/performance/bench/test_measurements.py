@@ -31,6 +31,7 @@ def test_members_wait_in_parallel_but_all_use_cpu_time():
     assert floor.path(costs, floor.ROW, 100, 8, members=3) == Cost(1122, 3350, 3350, 3350)
 
 
+@pytest.mark.slow("repetitions")
 def test_a_server_is_weighed_with_and_without_clients(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(idle_memory, "QUIET_S", 0.0)
     with servers.running("zkd", servers.zkd_command(), {"frontends": "1"}) as contender:

@@ -43,6 +43,7 @@ def shares(mix, measure):
     return {op: measure(played[op]) / total if op in played else 0 for op in mixes.PLAYED}
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("application", mixes.WORKLOADS)
 def test_a_lap_has_the_shape_of_the_recorded_mix(application):
     recorded = mixes.recorded(application)
@@ -61,6 +62,7 @@ def test_a_lap_has_the_shape_of_the_recorded_mix(application):
             assert theirs[key]["p10"] <= ours[key]["p50"] <= theirs[key]["p90"], (op, key)
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize("application", mixes.WORKLOADS)
 def test_a_server_gives_the_expected_replies_and_nothing_is_left(server, application):
     result = generator.run(server.hosts, Case(application, 2), Timing(1.0, 0.0))

@@ -22,6 +22,7 @@ def running():
         yield running
 
 
+@pytest.mark.slow("repetitions")
 @pytest.mark.parametrize(
     "name", ["handover", "kill", "remove", slow("leader-storage"), slow("follower-peer")]
 )

@@ -51,6 +51,7 @@ set +e
 """
 
 
+@pytest.mark.slow("runbooks")
 def test_commands_for_one_server(tmp_path: Path) -> None:
     every = steps(ROOT / "docs" / "commands.md")
     chosen = [step for step in every if not step.section.startswith("zkd ensemble")]
@@ -82,6 +83,7 @@ $ zkd ensemble zk1,zk2,zk3
 """
 
 
+@pytest.mark.slow("runbooks")
 @pytest.mark.parametrize("moved", [(3,), slow((1, 2, 3), suite="runbooks")], ids=["one", "each"])
 def test_the_others_find_a_member_at_its_new_address(
     tmp_path: Path, moved: tuple[int, ...]
@@ -129,6 +131,7 @@ DISASTER = "Disaster recovery"
 RESTORE_STEPS = list(steps(ROOT / "docs" / "restore.md"))
 
 
+@pytest.mark.slow("runbooks")
 def test_restore(tmp_path: Path) -> None:
     chosen = [step for step in RESTORE_STEPS if step.section != DISASTER]
     follow_here("restore.md", tmp_path, before=BACKED_UP, chosen=chosen)

@@ -105,6 +105,7 @@ def on(machine: str, text: str) -> str:
     return console("unshare --mount bash --norc", f"machine {machine}") + text + console("exit")
 
 
+@pytest.mark.slow("runbooks")
 def test_one_server(tmp_path: Path) -> None:
     """There and back; the session of a client survives both."""
     page = tmp_path / "migration.md"

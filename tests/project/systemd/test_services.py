@@ -68,6 +68,7 @@ def test_a_reload_changes_a_limit(booted: Machine, zkd: str) -> None:
     assert property_of(booted, zkd, "MainPID") == first
 
 
+@pytest.mark.slow("runbooks")
 def test_a_reload_fails_if_the_file_is_refused(booted: Machine, zkd: str) -> None:
     booted.run(f"echo tickTime=soon >> /etc/zkd/zoo.cfg; ! systemctl reload {zkd}")
     booted.until(f"journalctl -u {zkd}", "the server keeps its current settings: tickTime")
@@ -165,6 +166,7 @@ def test_a_server_that_dies_or_hangs_is_started_anew(booted: Machine, zkd: str) 
     assert "yes" in booted.told("zkd shell get /kept")
 
 
+@pytest.mark.slow("runbooks")
 def test_several_servers_on_one_machine_each_with_its_snapshots(booted: Machine) -> None:
     east = install(booted, "/etc/zkd/east.cfg", "dataDir=/var/lib/zkd/east", "clientPort=2182")
     west = install(booted, "/srv/zk/west.cfg", "dataDir=/srv/zk/data", "clientPort=2183")
