@@ -17,7 +17,7 @@ ZKD_DATA ?= zkd-data
 NAME :=
 ARGS :=
 JOBS ?= $(shell nproc)
-TEST_JOBS ?= $(shell expr $(JOBS) + 1)  # tests wait more than they compute
+TEST_JOBS ?= $(shell expr $(JOBS) + 2)  # tests wait more than they compute
 # zkd's extra of that name, and what kazoo needs for it. Both are built, against libkrb5-dev.
 KERBEROS := gssapi kerberos
 KERBEROS_PACKAGES := gcc libkrb5-dev

@@ -253,7 +253,8 @@ def _parameters(route: Route) -> tuple[dict[str, bool], dict[str, bool]]:
     target = route.target
     if isinstance(target, AdminCommand):
         fields = target.body[1].get("required", ()) if target.body else ()
-        return {one[0]: one[1] for one in target.parameters}, dict.fromkeys(fields, True)
+        query = {parameter.name: parameter.required for parameter in target.parameters}
+        return query, dict.fromkeys(fields, True)
     query, body = (
         {name.rstrip("!"): name.endswith("!") for name in getattr(target, part, "").split()}
         for part in ("query", "body")

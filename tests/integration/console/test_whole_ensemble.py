@@ -189,6 +189,8 @@ def test_a_local_session_leads_to_the_console_of_its_member(
 ) -> None:
     tab = tabs[1]
     with wire.Client(scene.ensemble.servers[2].port, timeout_ms=30_000) as client:
+        route = f"/sessions/{client.session.session:#x}"
+        until(lambda: scene.apis[1].code("GET", route, members="all") == "ok")  # the page asks once
         tab.open("sessions", id=hex(client.session.session))
         tab.press(tab.button("Close session"))
         dialog = tab.page.get_by_role("dialog")

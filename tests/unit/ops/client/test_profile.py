@@ -198,7 +198,7 @@ def test_a_server_on_the_default_port_stays_the_default(
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = other.getsockname()[1]
         monkeypatch.setattr("zkd.ops.client.access.DEFAULT_PORT", port)
-        monkeypatch.setattr("zkd.ops.client.target.DEFAULT_PORT", port)
+        monkeypatch.setattr("zkd.ops.client.addresses.DEFAULT_PORT", port)
         assert default().hosts == f"localhost:{port}"
     assert default().hosts == "localhost:1"
 

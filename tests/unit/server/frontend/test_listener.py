@@ -142,11 +142,11 @@ def test_what_is_written_to_a_client_that_broke_tls_ends_him_alone(
 def test_clients_of_one_address_share_a_lookup(monkeypatch: pytest.MonkeyPatch) -> None:
     asked = []
 
-    def look_up(address: str) -> tuple[str]:
+    def look_up(address: str) -> tuple[str, list[str], list[str]]:
         asked.append(address)
         if address != "127.0.0.2":
             raise socket.herror
-        return ("app.example",)
+        return "app.example", [], [address]
 
     async def names_of(*addresses: str) -> list[str]:
         return await asyncio.gather(*map(names.name_of, addresses))
