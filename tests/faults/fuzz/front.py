@@ -129,6 +129,9 @@ class StandIn:
         self.state = TreeState(self.base, cache_bytes=1 << 20, settings=settings)
         self.preparer = Preparer(self.state, settings, front.frontend.auth)
 
+    def send_frame(self, frame: bytes) -> None:
+        self.send(bus.decode(frame))
+
     def send(self, message: bus.Message) -> None:
         if not isinstance(message, bus.RequestsMessage):
             return

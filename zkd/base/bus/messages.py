@@ -532,3 +532,22 @@ def encode(message: Message) -> bytes:
 def decode(frame: bytes | memoryview) -> Any:
     items: tuple[Any, ...] = _loads(frame)
     return _new_tuple(_TYPES[items[0]], items[1:])
+
+
+# Every write sends these messages, so they are encoded without the constructor of a named tuple.
+
+
+def requests_frame(launch: int, sent_ms: int, items: list[RequestItem]) -> bytes:
+    return _dumps((KINDS[RequestsMessage], launch, sent_ms, items), _VERSION)
+
+
+def txns_frame(incarnation: int, seq: int, txns: list[Txn], data_in_bodies: bool = False) -> bytes:
+    return _dumps((KINDS[TxnsMessage], incarnation, seq, txns, data_in_bodies), _VERSION)
+
+
+def committed_frame(incarnation: int, zxid: int) -> bytes:
+    return _dumps((KINDS[CommittedMessage], incarnation, zxid), _VERSION)
+
+
+def durable_frame(incarnation: int, seq: int, durable: int, tree_zxid: int, version: int) -> bytes:
+    return _dumps((KINDS[DurableMessage], incarnation, seq, durable, tree_zxid, version), _VERSION)

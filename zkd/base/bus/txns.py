@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from zkd.base.bus.messages import Txn, TxnsMessage, encode
+from zkd.base.bus.messages import Txn, TxnsMessage, txns_frame
 
 ZXID: Final = 0
 LAUNCH: Final = 1
@@ -51,8 +51,8 @@ def are_large(batch: list[Txn]) -> bool:
 def for_storage(incarnation: int, seq: int, batch: list[Txn]) -> bytes:
     """Encode a TXNS message for storage. Large transactions omit the znode data from EFFECTS."""
     if are_large(batch):
-        return encode(TxnsMessage(incarnation, seq, without_data(batch), data_in_bodies=True))
-    return encode(TxnsMessage(incarnation, seq, batch))
+        return txns_frame(incarnation, seq, without_data(batch), data_in_bodies=True)
+    return txns_frame(incarnation, seq, batch)
 
 
 def of_message(message: TxnsMessage) -> list[Txn]:

@@ -123,9 +123,7 @@ class Standalone(Primary):
             storage.outbox.send_frame(frame)
             failpoints.hit("peer.after-storage")
             if large:
-                frame = messages.encode(
-                    messages.TxnsMessage(storage.incarnation, storage.seq, without_bodies(batch))
-                )
+                frame = messages.txns_frame(storage.incarnation, storage.seq, without_bodies(batch))
                 self._to_frontends(frame, wake=True)
             storage.seq += 1
             preparer = validator.preparer

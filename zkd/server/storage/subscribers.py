@@ -12,7 +12,7 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from zkd.base import failpoints
-from zkd.base.bus.messages import DurableMessage, encode
+from zkd.base.bus.messages import durable_frame
 
 if TYPE_CHECKING:
     from zkd.base.bus.bus import Bus
@@ -130,12 +130,6 @@ class Subscribers:
 
     def _durable(self, zxid: int) -> bytes:
         engine = self._engine
-        return encode(
-            DurableMessage(
-                engine.incarnation,
-                self._sequence,
-                zxid,
-                engine.tree_zxid,
-                engine.tree_version,
-            )
+        return durable_frame(
+            engine.incarnation, self._sequence, zxid, engine.tree_zxid, engine.tree_version
         )

@@ -7,6 +7,7 @@ from typing import Any, get_args
 
 import pytest
 
+from zkd.base.bus import messages
 from zkd.base.bus import queries as q
 from zkd.base.bus.messages import KINDS, QueryMessage, ReplyMessage, decode, encode
 from zkd.base.bus.txns import BODY, are_large, with_data, without_bodies, without_data
@@ -122,3 +123,13 @@ def test_query_and_reply_have_the_frames_of_all_releases() -> None:
         assert encode(message) == frame
         assert (type(decode(frame)), decode(frame)) == (type(message), message)
     assert len(set(KINDS.values())) == len(KINDS)
+
+
+def test_the_frames_of_a_write_are_those_of_their_messages() -> None:
+    for frame, message in (
+        (messages.requests_frame, messages.RequestsMessage(1, 2, [(3, 4, 5, b"")])),
+        (messages.txns_frame, messages.TxnsMessage(1, 2, [(3,)], True)),
+        (messages.committed_frame, messages.CommittedMessage(1, 2)),
+        (messages.durable_frame, messages.DurableMessage(1, 2, 3, 4, 5)),
+    ):
+        assert frame(*message) == messages.encode(message)

@@ -7,7 +7,7 @@ import time
 from typing import Any, Final
 
 from zkd.base import failpoints
-from zkd.base.bus.messages import NEW_SESSION, RequestItem, RequestsMessage
+from zkd.base.bus.messages import NEW_SESSION, RequestItem, requests_frame
 from zkd.base.bus.sockets import APART_BYTES, Outbox
 from zkd.config import Config
 from zkd.server.frontend.connections.client import ClientConnection
@@ -73,7 +73,7 @@ class ToPeer:
         item = (client.number, xid, op, payload)
         if throttled_at and self._config.throttled_op_wait_time and self.peer is not None:
             self.flush()
-            self.peer.send(RequestsMessage(self._launch, int(throttled_at * 1000), [item]))
+            self.peer.send_frame(requests_frame(self._launch, int(throttled_at * 1000), [item]))
             return
         if not self._batch:
             self._loop.call_soon(self.flush)
@@ -83,7 +83,7 @@ class ToPeer:
         batch, self._batch = self._batch, []
         if self.peer is not None and batch:
             failpoints.hit("frontend.before-requests")
-            self.peer.send(RequestsMessage(self._launch, int(monotonic() * 1000), batch))
+            self.peer.send_frame(requests_frame(self._launch, int(monotonic() * 1000), batch))
             failpoints.hit("frontend.after-requests")
 
     def forget_unsent(self) -> None:

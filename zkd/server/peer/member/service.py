@@ -326,14 +326,12 @@ class ClientService:
         else:  # storage is woken once for both
             self._storage_knows = self.announced
             storage.outbox.send_frames(
-                [messages.encode(messages.CommittedMessage(incarnation, self.announced)), frame]
+                [messages.committed_frame(incarnation, self.announced), frame]
             )
         failpoints.hit("peer.after-storage")
         if self.begun:
             if large:
-                frame = messages.encode(
-                    messages.TxnsMessage(incarnation, seq, without_bodies(batch))
-                )
+                frame = messages.txns_frame(incarnation, seq, without_bodies(batch))
             self._queue.append(_Queued(batch[0][ZXID], batch[-1][ZXID], frame))
 
     def flush(self) -> None:
@@ -372,7 +370,7 @@ class ClientService:
             self._queued_after = queued.last
             frames.append(queued.frame)
         storage.seq += len(frames)
-        frames.append(messages.encode(messages.CommittedMessage(storage.incarnation, zxid)))
+        frames.append(messages.committed_frame(storage.incarnation, zxid))
         for link in self._frontends.links.values():
             link.outbox.send_frames(frames)
             failpoints.hit("peer.between-frontends")
