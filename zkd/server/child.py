@@ -120,12 +120,12 @@ class Child:
     _bus: Bus | None = None
 
     def __post_init__(self) -> None:
-        imports = Imports(self._tell, self.hung_plugins)
+        imports = Imports(self._report, self.hung_plugins)
         self.plugins = RunningPlugins(
-            self.config, self._tell, is_restart=self.served, imports=imports
+            self.config, self._report, is_restart=self.served, imports=imports
         )
 
-    def _tell(self, **message: Any) -> None:
+    def _report(self, **message: Any) -> None:
         with contextlib.suppress(SupervisorGone):  # the main loop finds that out
             self.say(**message)
 
@@ -172,7 +172,7 @@ class Child:
             else:
                 self.say(alive=True, about=about())
 
-    def tell_stacks(self, number: int, frame: FrameType | None) -> None:
+    def report_stacks(self, number: int, frame: FrameType | None) -> None:
         """Handle SIGQUIT: send the stacks of all threads to the supervisor, which logs them. A
         quick repeat is ignored, because the terminal and the supervisor may both send the
         signal."""

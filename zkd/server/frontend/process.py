@@ -414,7 +414,7 @@ class FrontEndProcess:
         return True
 
     def _stop_serving(self) -> None:
-        """Close all connections but those of four-letter words, and refuse new sessions."""
+        """Close all connections except for four-letter words, and refuse new sessions."""
         self.grant.serving = False
         connections = self.clients.connections
         self.metrics.not_serving.value += len(connections)

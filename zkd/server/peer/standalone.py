@@ -321,7 +321,7 @@ class Standalone(Primary):
             self._begin(link, [], forget=True)
 
     def _adopt(self, link: FrontEndLink) -> None:
-        """Register the connections in a front-end's JOIN; close those of unknown sessions."""
+        """Register the connections in a front-end's JOIN; close any with an unknown session."""
         for number, session, identities in link.living:
             if not self.sessions.adopt(link.add(number, session, identities)):
                 link.outbox.send(messages.CloseConnMessage(number, "unknown session"))

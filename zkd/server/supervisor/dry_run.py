@@ -85,7 +85,9 @@ def _is_left_to_systemd(error: OperatorError) -> bool:
     """Return whether the error is a denied access to a directory that systemd will provide."""
     if not error.what.endswith(os.strerror(errno.EACCES)):
         return False
-    made = next((one for one in UNIT_DIRECTORIES if Path(error.where).is_relative_to(one)), None)
+    made = next(
+        (folder for folder in UNIT_DIRECTORIES if Path(error.where).is_relative_to(folder)), None
+    )
     return made is not None and (not made.exists() or made.stat().st_uid == 0)
 
 
@@ -119,7 +121,7 @@ def _ports(config: Config) -> None:
     if config.distributed:
         wanted |= _member_ports(config)
     for (key, places), (other_key, others) in combinations(wanted.items(), 2):
-        if shared := [one for one in places if any(_overlap(one, other) for other in others)]:
+        if shared := [place for place in places if any(_overlap(place, other) for other in others)]:
             what = f"{key} and {other_key} use the same address and port"
             raise OperatorError(what, network.show(shared[0].address), "choose different ports")
 

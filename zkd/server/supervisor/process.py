@@ -248,7 +248,7 @@ class Supervisor:
             hung_plugins=worker.hung_plugins,
         )
         child.reload_refused = self._reloader.refused
-        signal.signal(signal.SIGQUIT, child.tell_stacks)
+        signal.signal(signal.SIGQUIT, child.report_stacks)
         self._stacks.silent.register()
         log = logs.get(worker.name)
         if worker.kind == "admin":
@@ -453,7 +453,7 @@ class Supervisor:
         self.sockets.record()
         if plain := installation.plain():
             self.log.info("server.not_compiled", reason=plain.reason, mend=plain.mend)
-        self.systemd.tell("READY=1")
+        self.systemd.notify("READY=1")
         if self._ready is not None:
             self._ready()
 
@@ -558,7 +558,7 @@ class Supervisor:
     def _report(self) -> None:
         """Feed systemd's watchdog, and show the port, the role and the zxid in its status line."""
         now = time.monotonic()
-        self.systemd.look(now, self.workers, self._patience_s())
+        self.systemd.feed_watchdog(now, self.workers, self._patience_s())
         if self.announced and all(worker.ready for worker in self.workers):
             text = "".join(worker.about for worker in self.workers)
             if text and not text.startswith(NOT_SERVING):
@@ -588,7 +588,7 @@ class Supervisor:
     def _stop_all(self) -> int:
         """Stop front-ends, peer, storage and admin, in that order. Return the exit status."""
         began = time.monotonic()
-        self.systemd.tell("STOPPING=1")
+        self.systemd.notify("STOPPING=1")
         self.log.info("server.stopping")
         self._stop(STOP_ORDER)
         self._give_to_owner()

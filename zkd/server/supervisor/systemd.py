@@ -74,7 +74,7 @@ class Systemd:
         self._status = ""
         self._reload_answer = _reload_answer(environ)
 
-    def tell(self, state: str) -> None:
+    def notify(self, state: str) -> None:
         """Send lines of sd_notify(3). Does nothing without a service manager."""
         if not self._address:
             return
@@ -89,7 +89,7 @@ class Systemd:
         """Set the line that `systemctl status` shows."""
         if text != self._status:
             self._status = text
-            self.tell(f"STATUS={text}")
+            self.notify(f"STATUS={text}")
 
     def reloaded(self, **result: object) -> None:
         """Write a reload's result to the file for which `zkd reload` (ExecReload) waits."""
@@ -102,14 +102,16 @@ class Systemd:
         now = time.monotonic()
         if now >= self._extend_at and not any(worker.quick_deaths for worker in workers):
             self._extend_at = now + EXTENSION_S / 4
-            self.tell(f"EXTEND_TIMEOUT_USEC={EXTENSION_S * 1_000_000}")
+            self.notify(f"EXTEND_TIMEOUT_USEC={EXTENSION_S * 1_000_000}")
 
-    def look(self, now: float, workers: Iterable[Worker], patience_s: Mapping[str, float]) -> None:
+    def feed_watchdog(
+        self, now: float, workers: Iterable[Worker], patience_s: Mapping[str, float]
+    ) -> None:
         """Feed systemd's watchdog if due, unless a child is dead or silent beyond `patience_s`."""
         due = self._every_s and now >= self._feed_at
         if due and all(alive(worker, now, patience_s) for worker in workers):
             self._feed_at = now + self._every_s
-            self.tell("WATCHDOG=1")
+            self.notify("WATCHDOG=1")
 
     def serving(self, now: float, text: str) -> None:
         """Set systemd's status line of a running server, at most every STATUS_EVERY_S seconds."""

@@ -59,12 +59,12 @@ def test_who_is_alive(one: Worker, lives: bool) -> None:
 
 def test_one_that_does_not_live_leaves_the_watchdog_hungry(manager: socket.socket) -> None:
     ours = systemd(manager, WATCHDOG_USEC="30000000")
-    ours.look(100.0, [worker(), worker("storage")], PATIENCE_S)
-    ours.look(105.0, [worker(), worker("storage")], PATIENCE_S)  # not due
+    ours.feed_watchdog(100.0, [worker(), worker("storage")], PATIENCE_S)
+    ours.feed_watchdog(105.0, [worker(), worker("storage")], PATIENCE_S)  # not due
     assert told(manager) == ["WATCHDOG=1"]
-    ours.look(111.0, [worker(), worker("storage", pid=0)], PATIENCE_S)
+    ours.feed_watchdog(111.0, [worker(), worker("storage", pid=0)], PATIENCE_S)
     assert told(manager) == []
-    ours.look(111.5, [worker(), worker("storage")], PATIENCE_S)
+    ours.feed_watchdog(111.5, [worker(), worker("storage")], PATIENCE_S)
     assert told(manager) == ["WATCHDOG=1"]
 
 
@@ -111,5 +111,5 @@ def test_a_status_is_told_once(manager: socket.socket) -> None:
 def test_without_systemd_nothing_is_told() -> None:
     ours = Systemd({})
     ours.starting([worker()])
-    ours.look(100.0, [worker()], PATIENCE_S)
+    ours.feed_watchdog(100.0, [worker()], PATIENCE_S)
     ours.serving(100.0, "standalone")
