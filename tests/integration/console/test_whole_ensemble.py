@@ -86,6 +86,16 @@ def tabs(browser: Browser, scene: Scene) -> Iterator[dict[int, Tab]]:
         assert [error for tab in found.values() for error in tab.errors] == []
 
 
+@pytest.fixture(scope="module")
+def tab(tabs: dict[int, Tab]) -> Tab:
+    """The tab of server 1, signed in."""
+    tab = tabs[1]
+    tab.open("sessions")
+    tab.press(tab.button("Sign in"))
+    tab.sign_in("ops", "secret")
+    return tab
+
+
 @pytest.fixture
 def zkd(scene: Scene, capsys: pytest.CaptureFixture[str]) -> Callable[..., tuple[str, str]]:
     """Runs a command on a member, and returns its standard output and its standard error."""
@@ -138,8 +148,7 @@ def test_each_member_shows_every_client_and_every_author(
 
 
 @pytest.mark.slow("console")
-def test_sessions_are_sorted_and_lead_to_their_server(scene: Scene, tabs: dict[int, Tab]) -> None:
-    tab = tabs[1]
+def test_sessions_are_sorted_and_lead_to_their_server(scene: Scene, tab: Tab) -> None:
     tab.open("sessions")
     expect(cells(tab, "Identity")).to_have_text(["ann", "bob", "cem"])
     tab.press(tab.button("Server"))
@@ -147,15 +156,13 @@ def test_sessions_are_sorted_and_lead_to_their_server(scene: Scene, tabs: dict[i
     expect(cells(tab, "Server")).to_have_text(["3", "2", "1"])
     tab.press(tab.button("This server"))
     expect(cells(tab, "Identity")).to_have_text(["ann"])
-    tab.press(tab.button("Sign in"))
-    tab.sign_in("ops", "secret")
     tab.open("sessions", id=scene.session(2))
     tab.shows("bob", "/config", "/locks/own-2/lock-")
 
 
 @pytest.mark.slow("console")
-def test_a_session_is_closed_at_any_member(scene: Scene, tabs: dict[int, Tab]) -> None:
-    tab, servers = tabs[1], scene.ensemble.servers
+def test_a_session_is_closed_at_any_member(scene: Scene, tab: Tab) -> None:
+    servers = scene.ensemble.servers
     leader = scene.ensemble.leader()
     pairs = (2, 1), (leader, leader % 3 + 1), (leader % 3 + 1, leader)
     for number, (sid, asked) in enumerate(pairs):
@@ -184,13 +191,8 @@ def test_a_session_is_closed_at_any_member(scene: Scene, tabs: dict[int, Tab]) -
         ))  # fmt: skip
 
 
-def test_a_local_session_leads_to_the_console_of_its_member(
-    scene: Scene, tabs: dict[int, Tab]
-) -> None:
-    tab = tabs[1]
+def test_a_local_session_leads_to_the_console_of_its_member(scene: Scene, tab: Tab) -> None:
     with wire.Client(scene.ensemble.servers[2].port, timeout_ms=30_000) as client:
-        route = f"/sessions/{client.session.session:#x}"
-        until(lambda: scene.apis[1].code("GET", route, members="all") == "ok")  # the page asks once
         tab.open("sessions", id=hex(client.session.session))
         tab.press(tab.button("Close session"))
         dialog = tab.page.get_by_role("dialog")
