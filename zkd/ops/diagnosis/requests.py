@@ -122,7 +122,8 @@ def _with_log(
     answer = next(iter(answers.values()), {})
     if "log_dir" not in answer:  # the server runs an older version
         return entries
-    log = newest(Path(answer["log_dir"]), answer["applied"], below)
+    applied = max(frontend["applied"] for frontend in answers.values())
+    log = newest(Path(answer["log_dir"]), applied, below)
     try:
         return _merged(entries, log, session, below, count)
     except (OSError, apsw.Error, LogCorrupt) as error:
