@@ -52,6 +52,8 @@ zkd/telemetry/metrics/loop_stalls.py
 zkd/telemetry/metrics/moments.py
 zkd/telemetry/metrics/namespace_writes.py
 zkd/telemetry/metrics/registry.py
+zkd/telemetry/metrics/shares.py
+zkd/telemetry/metrics/top_keys.py
 zkd/server/frontend/connections/acceptor.py
 zkd/server/frontend/connections/client.py
 zkd/server/frontend/connections/frames.py
@@ -75,6 +77,7 @@ zkd/server/frontend/reading/replica.py
 zkd/server/frontend/reading/tree_view.py
 zkd/server/frontend/reporting/counters.py
 zkd/server/frontend/reporting/reporters.py
+zkd/server/frontend/reporting/request_metrics.py
 zkd/server/frontend/writing/commits.py
 zkd/server/frontend/writing/from_peer.py
 zkd/server/frontend/writing/renewals.py
@@ -154,6 +157,7 @@ zkd/zab/peer.py
 zkd/zab/quorum.py
 zkd/zab/reconfiguration.py
 zkd/zab/learning/reports.py
+zkd/zab/sessions/resumption.py
 zkd/zab/sessions/tracker.py
 zkd/zab/settings.py
 zkd/zab/leading/learners.py

@@ -50,9 +50,9 @@ class TopKeys:
             self._seconds.append((int(now), Counter()))
         second = self._seconds[-1][1]
         if len(second) < KEYS_MAX or key in second:
-            second[key] += count
+            second[key] = second.get(key, 0) + count
         counts = self._counts
-        counts[key] += count
+        counts[key] = counts.get(key, 0) + count
         if len(counts) > KEYS_MAX:
             self._counts = Counter(dict(counts.most_common(KEPT_MAX)))
 
