@@ -134,7 +134,7 @@ downloads: $(VENV)/.dev system
 
 # Tests start hundreds of servers, which start faster from bytecode.
 bytecode: | $(VENV)/.run
-	@$(BIN)/python -m compileall -q -j $(JOBS) zkd plugins tests
+	@$(BIN)/python -m compileall -q -j $(JOBS) -x /test_ zkd plugins tests
 
 site: $(VENV)/.docs
 	@rm -rf build/docs build/doctrees

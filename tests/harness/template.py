@@ -9,9 +9,11 @@ import resource
 import sys
 import traceback
 from collections.abc import Mapping
+from functools import cache
 
 import setproctitle
 
+from zkd.plugins import loader
 from zkd.server.supervisor.workers import preload
 from zkd.testing import child
 
@@ -30,6 +32,10 @@ setproctitle.setproctitle("template of zkd's test servers")
 preload()
 for name in MODULES:
     importlib.import_module(name)
+# Each process searches the metadata of all installed packages for plugins. A server with further
+# plugins has another PYTHONPATH, and is not forked.
+loader.entry_points = cache(loader.entry_points)
+loader.installed({})
 gc.freeze()
 
 

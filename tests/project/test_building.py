@@ -81,7 +81,7 @@ def reason_of_plain_wheel(sources: Path, **settings: str) -> str:
     return reason
 
 
-@pytest.mark.heavy
+@pytest.mark.slow("repetitions")
 def test_a_build_compiles_without_the_dependencies_of_zkd(sources: Path, tmp_path: Path) -> None:
     """pip builds in an environment that has only the requirements of the build."""
     for absent in ("apsw", "cryptography", "zlib_ng", "zmq"):

@@ -11,8 +11,7 @@ from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.variants import slow
 
 pytestmark = pytest.mark.apache
-BETWEEN = ("java-3.6.4", "java-3.8.6")
-"""The releases between the oldest and the newest."""
+NEWEST = "java-3.9.5"
 
 
 @pytest.fixture(scope="module")
@@ -26,7 +25,7 @@ def printed(
 
 
 @pytest.mark.parametrize(
-    "client", [slow(one, suite="clients") if one in BETWEEN else one for one in CLIENTS]
+    "client", [one if one == NEWEST else slow(one, suite="clients") for one in CLIENTS]
 )
 def test_a_client_prints_the_same(printed: dict[str, dict[str, list[str]]], client: str) -> None:
     """`pytest -rP` shows the transcript."""

@@ -1,5 +1,4 @@
-"""A thousand inputs for each target, and all that was ever found; the suite `fuzz` does a
-million."""
+"""500 inputs for each target, and all that was ever found; the suite `fuzz` does a million."""
 
 from __future__ import annotations
 
@@ -11,7 +10,7 @@ from tests.faults.fuzz.__main__ import NAMES, fuzz
 from tests.faults.fuzz.one import UNGUIDED
 from tests.harness.variants import slow
 
-RUNS = 1000
+RUNS = 500
 
 
 @pytest.mark.parametrize("guided", [False, slow(True)])

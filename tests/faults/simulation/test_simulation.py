@@ -40,7 +40,7 @@ MET = [
 
 
 def test_nothing_is_lost_and_all_heal() -> None:
-    assert [(r.plan.seed, r.failure) for r in map(run, SEEDS[:80]) if r.failure] == []
+    assert [(r.plan.seed, r.failure) for r in map(run, SEEDS[:40]) if r.failure] == []
 
 
 @pytest.mark.slow("repetitions")

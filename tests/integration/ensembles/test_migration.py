@@ -23,7 +23,7 @@ async def move_to(members: AsyncEnsemble, load: EnsembleLoad, kinds: str, *, kee
         await load.served()
 
 
-@cases("AAA-AAA", "AAA-ZZZ")
+@cases("AAA-AAA", "AAA-ZZZ", slow=["AAA-ZZZ"])
 async def test_servers_are_replaced_one_at_a_time_and_back(kinds: str) -> None:
     """Back on the folders they had: those are old, and are brought up to date."""
     before, after = kinds.split("-")

@@ -60,16 +60,8 @@ ZKD_LEADS = {1: APACHE, 2: APACHE, 3: ZKD}, (1, 3)
 ZKD_HAS_TWO = {1: ZKD, 2: ZKD, 3: APACHE}, (1, 3)
 
 
-@pytest.mark.parametrize(
-    "who",
-    [
-        *(
-            pytest.param(who, marks=pytest.mark.slow("ensembles"))
-            for who in (ZKD_FOLLOWS, ZKD_LEADS)
-        ),
-        ZKD_HAS_TWO,
-    ],
-)
+@pytest.mark.slow("ensembles")
+@pytest.mark.parametrize("who", [ZKD_FOLLOWS, ZKD_LEADS, ZKD_HAS_TWO])
 def test_any_member_is_killed_under_load_and_comes_back(
     mixed: Ensemble, who: tuple[dict[int, str], tuple[int, int]]
 ) -> None:

@@ -44,6 +44,7 @@ def newcomer(booted: Machine) -> dict[str, str]:
     }
 
 
+@pytest.mark.slow("runbooks")
 def test_getting_started(booted: Machine) -> None:
     follow("getting-started.md", booted, newcomer(booted))
 

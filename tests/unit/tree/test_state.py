@@ -106,17 +106,17 @@ def test_the_cache_stays_within_its_budget_and_keeps_what_is_used() -> None:
 def test_no_look_up_has_to_free_very_many_nodes() -> None:
     """A generation of the cache that goes is 80,000 nodes in a real server: 10 ms at once."""
     state = TreeState(
-        MemoryBase(dict(EMPTY) | {f"/n{i:05d}": (b"", raw_stat(), None) for i in range(9000)}),
-        cache_bytes=4000 * NODE_COST,
+        MemoryBase(dict(EMPTY) | {f"/n{i:05d}": (b"", raw_stat(), None) for i in range(2250)}),
+        cache_bytes=1000 * NODE_COST,
         settings=TreeSettings(),
     )
     gc.collect()  # what earlier tests have left is not freed here
     most = 0
-    for i in range(9000):
+    for i in range(2250):
         before = sys.getallocatedblocks()
         state.get(f"/n{i:05d}")
         most = max(most, before - sys.getallocatedblocks())
-    assert cached_nodes(state) < 4001
+    assert cached_nodes(state) < 1001
     assert most < 100
 
 

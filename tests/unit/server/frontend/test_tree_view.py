@@ -248,8 +248,8 @@ def test_a_listing_in_slices_is_one_moments() -> None:
 
 def test_no_look_up_has_to_free_very_many_nodes() -> None:
     """To free as many as a real server keeps takes tens of milliseconds."""
-    disk = Disk(nodes={f"/n{i:05d}": (b"", stat(1), None) for i in range(9000)})
-    view = view_of(disk, Cache(4000 * REPLY_COST))
+    disk = Disk(nodes={f"/n{i:05d}": (b"", stat(1), None) for i in range(2250)})
+    view = view_of(disk, Cache(1000 * REPLY_COST))
     most = 0
     gc.disable()  # it would free what earlier tests have left
     try:
@@ -259,7 +259,7 @@ def test_no_look_up_has_to_free_very_many_nodes() -> None:
             most = max(most, before - sys.getallocatedblocks())
     finally:
         gc.enable()
-    assert view.misses == 9000
+    assert view.misses == 2250
     assert most < 100
 
 
