@@ -26,6 +26,7 @@ from __future__ import annotations
 import contextlib
 import select
 import socket
+import struct
 from collections import deque
 from pathlib import Path
 from typing import Any, Final
@@ -43,6 +44,8 @@ SEND_BUFFER_BYTES: Final = 1 << 20
 """The SO_SNDBUF of a `StreamOutbox`. It is large, as a full buffer costs the sender wakeups."""
 APART_BYTES: Final = 1 << 16
 """The minimum size of a message that is sent with sendmsg, not copied behind its length prefix."""
+EVENTS_MAX: Final = 32
+"""The number of sockets that one poll reports. By default, each poll allocates room for 1,023."""
 EMPTY: Final = b""
 LENGTH_BYTES: Final = 4
 RING: Final = bytes(LENGTH_BYTES)
@@ -51,20 +54,17 @@ UNHEARD: Final = 0xFFFFFFFF
 """Sent in place of a length prefix: from now on, the sender's wakeups come on a second socket."""
 LEAST_ROOM: Final = 1 << 14
 """The minimum free bytes in the inbox's buffer for a read; with fewer, a new one is allocated."""
-
-
-def _length(data: memoryview, at: int) -> int:
-    """Read the little-endian length that precedes a message."""
-    return data[at] | data[at + 1] << 8 | data[at + 2] << 16 | data[at + 3] << 24
+_LENGTH: Final = struct.Struct("<I")
+_pack_length: Final = _LENGTH.pack
+_unpack_length: Final = _LENGTH.unpack_from
 
 
 class _Stream:
     """The receiving end of one sender's Unix stream socket, with its partly received message."""
 
-    __slots__ = ("have", "long", "rest", "sock")
-
     def __init__(self, sock: socket.socket) -> None:
         self.sock = sock
+        self.recv_into = sock.recv_into
         self.rest = b""
         """The received bytes of an incomplete length prefix."""
         self.long: memoryview | None = None
@@ -94,12 +94,15 @@ class Inbox:
         self._listener = listener
         self._epoll = select.epoll()
         self._epoll.register(self._zmq_fd, select.EPOLLIN)
+        self._poll = self._epoll.poll
         self._streams: dict[int, _Stream] = {}
         self._full: dict[int, StreamOutbox] = {}
         """The outboxes that wait until their sockets are writable, by file descriptor."""
         self._unheard: list[_Stream] = []
         """The streams whose senders use `send_unheard`: not polled, but read at each wakeup."""
-        self._ready: deque[Any] = deque()
+        self._ready: list[Any] = []
+        """The messages that have been read. The first `_taken` of them have been returned."""
+        self._taken = 0
         self._buffer = memoryview(bytearray(READ_BYTES))
         self.unread = False
         """Whether a sender's socket may still hold bytes that the last `recv` did not read."""
@@ -129,10 +132,9 @@ class Inbox:
     def recv(self, timeout_s: float = 0.0) -> Any:
         """Return the next encoded message, or b"" if none arrives within `timeout_s`; other socket
         events can end the wait early. The next call may overwrite the returned buffer."""
-        ready = self._ready
-        while not ready:
+        while not self._ready:
             self.unread = False
-            events = self._epoll.poll(timeout_s)
+            events = self._poll(timeout_s, EVENTS_MAX)
             if not events:
                 return EMPTY
             for fd, _ in events:
@@ -145,12 +147,18 @@ class Inbox:
                 while self._take(stream):
                     pass
             timeout_s = 0.0
-        return ready.popleft()
+        return self.read()
 
     def read(self) -> Any:
         """Return the next encoded message that `recv` has already buffered, or b"". This method
         reads no socket, so the caller must still call `recv` regularly."""
-        return self._ready.popleft() if self._ready else EMPTY
+        if not self._ready:
+            return EMPTY
+        message = self._ready[self._taken]
+        self._taken += 1
+        if self._taken == len(self._ready):
+            self._ready, self._taken = [], 0
+        return message
 
     def _take(self, stream: _Stream) -> bool:
         """Read from a sender's socket, and queue the messages. Return True if more may wait."""
@@ -159,12 +167,12 @@ class Inbox:
             return self._take_long(stream, stream.long)
         if not self._ready:
             self._used = 0
-        data = self._buffer[self._used :]
+        data = self._buffer[self._used :] if self._used else self._buffer
         if len(data) < LEAST_ROOM:
             data = memoryview(bytearray(READ_BYTES))
         room = len(data)
         try:
-            size = stream.sock.recv_into(data)
+            size = stream.recv_into(data)
         except BlockingIOError:
             return False
         except OSError:
@@ -182,7 +190,7 @@ class Inbox:
         pos = 0
         while size - pos >= LENGTH_BYTES:
             start = pos + LENGTH_BYTES
-            length = _length(data, pos)
+            length: int = _unpack_length(data, pos)[0]
             if length == UNHEARD:
                 self._epoll.modify(stream.sock.fileno(), 0)  # epoll still reports a hangup
                 self._unheard.append(stream)
@@ -203,7 +211,7 @@ class Inbox:
     def _take_long(self, stream: _Stream, message: memoryview) -> bool:
         """Read more of an incomplete message; return True if it is now complete."""
         try:
-            size = stream.sock.recv_into(message[stream.have :])
+            size = stream.recv_into(message[stream.have :])
         except BlockingIOError:
             return False
         except OSError:
@@ -330,6 +338,7 @@ class StreamOutbox(Outbox):
         self._may_have_bell = True
         self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
+        self._send_some = self.sock.send
         self._open = True
         try:
             self.sock.connect(self._place)
@@ -360,7 +369,7 @@ class StreamOutbox(Outbox):
             return
         bell.setblocking(False)
         self._bell = bell
-        self._write(UNHEARD.to_bytes(LENGTH_BYTES, "little"))
+        self._write(_pack_length(UNHEARD))
 
     def _ring(self) -> None:
         """Wake the receiver. If the wakeup socket is full, it will wake up anyway."""
@@ -369,7 +378,7 @@ class StreamOutbox(Outbox):
             self._bell.send(RING)
 
     def _send(self, frame: bytes) -> None:
-        length = len(frame).to_bytes(LENGTH_BYTES, "little")
+        length = _pack_length(len(frame))
         if len(frame) < APART_BYTES:
             self._write(length + frame)
         else:
@@ -379,7 +388,7 @@ class StreamOutbox(Outbox):
         """Queue several encoded messages, for which the receiver is woken once."""
         parts: list[bytes] = []
         for frame in frames:
-            parts.append(len(frame).to_bytes(LENGTH_BYTES, "little"))
+            parts.append(_pack_length(len(frame)))
             parts.append(frame)
         self._write(b"".join(parts))
         if self._bell is not None:
@@ -392,7 +401,7 @@ class StreamOutbox(Outbox):
             self._waiting.append(memoryview(data))
             return
         try:
-            sent = self.sock.send(data)
+            sent = self._send_some(data)
         except BlockingIOError:
             sent = 0
         except OSError:
@@ -428,7 +437,7 @@ class StreamOutbox(Outbox):
         waiting = self._waiting
         while waiting:
             try:
-                sent = self.sock.send(waiting[0])
+                sent = self._send_some(waiting[0])
             except BlockingIOError:
                 return
             except OSError:

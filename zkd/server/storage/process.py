@@ -14,8 +14,8 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from dataclasses import replace
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
@@ -71,7 +71,7 @@ class StorageProcess:
         self.log = logs.get(child.name)
         config = child.config
         settings = replace(storage_settings(config), must_exist=child.served)
-        self.began = time.monotonic()
+        self.began = monotonic()
         self._reported_at = 0.0
         """The monotonic time of the last progress report on the tree file's format conversion."""
         self.restored = maintenance.run_pending_restores(config, settings, self.log, child.alive)
@@ -129,7 +129,7 @@ class StorageProcess:
     def _report_replay(self, done: int, total: int) -> None:
         """Report to the supervisor how much of the log has been replayed at startup."""
         self.child.alive()
-        took_s = time.monotonic() - self.began
+        took_s = monotonic() - self.began
         left_s = took_s / done * (total - done) if done else 0.0
         progress = f"Recovering: {done * 100 // total} %, {done} of {total} transactions replayed"
         self.child.say(status=f"{progress}, {left_s:.0f} s left")
@@ -137,7 +137,7 @@ class StorageProcess:
     def _report_migration(self, done: int, total: int) -> None:
         """Report to the supervisor how much of the tree has been copied to the new format."""
         self.child.alive()
-        now = time.monotonic()
+        now = monotonic()
         if now < self._reported_at + REPORT_EVERY_S:
             return
         self._reported_at = now
@@ -184,14 +184,14 @@ class StorageProcess:
         work_at = upkeep_at = 0.0
         more_work = True
         child.ready()
-        now = time.monotonic()
+        now = monotonic()
         while not child.stopping:
             wait_s = PAUSE_S if more_work else UPKEEP_EVERY_S
             frame = self.inbox.recv(wait_s)
             if frame:
                 self._receive(frame)
                 self.engine.fold_recent()
-            before, now = now, time.monotonic()
+            before, now = now, monotonic()
             if not frame:
                 self.metrics.stalls.late(now - before - wait_s)
             if not frame or now >= work_at:
@@ -266,8 +266,8 @@ class StorageProcess:
             # A single read of the socket returns all waiting messages, unless they are large.
             frame = self.inbox.recv() if polls or self.inbox.unread else self.inbox.read()
             if not frame and batch and self.delay_s:  # flushDelay: wait for more
-                deadline = deadline or time.monotonic() + self.delay_s
-                left_s = min(deadline - time.monotonic(), self.poll_s)
+                deadline = deadline or monotonic() + self.delay_s
+                left_s = min(deadline - monotonic(), self.poll_s)
                 if left_s > 0:
                     frame = self.inbox.recv(left_s)
             if not frame:
@@ -282,14 +282,14 @@ class StorageProcess:
         """Write a batch with one commit of the log (one fsync), and announce that it is durable."""
         if not self.accepting:
             return
-        began = time.perf_counter()
+        began = monotonic()
         try:
             self.engine.append(batch)
         except LogFull as e:
             self._refuse(str(e))
             return
         failpoints.hit("storage.after-fsync")
-        took_s = time.perf_counter() - began
+        took_s = monotonic() - began
         self.subscribers.announce()
         self.metrics.appended(batch, took_s)
         if took_s > self.slow_commit_s:

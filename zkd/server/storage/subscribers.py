@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from zkd.base.bus.sockets import Outbox
     from zkd.storage.engine import Engine
 
-PEER_EVERY_S: Final = 0.01
+PEER_EVERY_S: Final = 0.05
 """The minimum interval between DURABLE messages to a standalone server's peer."""
 ADMIN_EVERY_S: Final = 0.1
 """The minimum interval between DURABLE messages to the admin process."""

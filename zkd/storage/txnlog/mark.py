@@ -21,6 +21,8 @@ SLOT: Final = 4096
 MAGIC: Final = b"zkdm"
 _MARK: Final = struct.Struct(">4s4xq16sqqqqqqq")
 _CRC: Final = struct.Struct(">I")
+_pack_mark: Final = _MARK.pack
+_pack_crc: Final = _CRC.pack
 
 
 @dataclass
@@ -65,7 +67,7 @@ class Mark:
     def write(self, claims: MarkClaims) -> None:
         """Write `claims`, the record of what is durable, to the mark file without an fsync."""
         self._seq = seq = self._seq + 1
-        body = _MARK.pack(
+        body = _pack_mark(
             MAGIC,
             seq,
             claims.log_id,
@@ -78,7 +80,7 @@ class Mark:
             claims.tree_synced,
         )
         try:
-            os.pwrite(self._fd, body + _CRC.pack(crc32(body)), (seq & 1) * SLOT)
+            os.pwrite(self._fd, body + _pack_crc(crc32(body)), (seq & 1) * SLOT)
         except OSError as e:
             if e.errno not in (errno.ENOSPC, errno.EDQUOT):
                 raise  # an overwrite can fail on a full disk; an older mark is still true
