@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from pathlib import Path
 
 import pytest
@@ -67,7 +68,7 @@ def test_where_there_is_nothing_nothing_is_made(
     assert "no such directory" in text
     status, text = run(capsys, *command.split(), "--data", tmp_path)
     assert status == 2
-    assert "transactions.db does not exist" in text
+    assert re.search(r"transactions\.db .*not exist", text)
     assert list(tmp_path.iterdir()) == []
 
 
@@ -94,7 +95,7 @@ def test_what_is_no_snapshot_is_refused_and_nothing_is_touched(
     for way in ("--replace", "--keep-log"):
         status, text = run(capsys, "restore", no_snapshot, "--data", data, way)
         assert status == 2
-        assert "this is not a snapshot; it looks like text that starts with 'nothing of" in text
+        assert re.search(r"not a snapshot.* text .*'nothing of", text)
         assert f"where: {no_snapshot}\n" in text
     assert run(capsys, "restore", tmp_path / "none", "--data", data, "--replace")[0] == 2
     assert run(capsys, "restore", no_snapshot, "--data", data, "--replace", "--keep-log")[0] == 2

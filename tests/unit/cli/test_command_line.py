@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -64,7 +65,7 @@ def test_another_users_files_are_no_traceback(
     assert cli.main(["check"]) == 2
     told = capsys.readouterr().err
     assert "where: /var/lib/zkd/transactions.mark\n" in told
-    assert "run the command as the server's user or as root" in told
+    assert cli._NO_PERMISSION[1] in told
 
 
 def test_unknown_parts_of_an_error_are_left_out() -> None:
@@ -97,7 +98,7 @@ def test_the_version_shows_why_zkd_is_not_compiled(
     assert cli.main(["version"]) == 0
     first, why, mend, manual = capsys.readouterr().out.splitlines()
     assert (Path(manual.partition(" is in ")[2]) / "backup.md").is_file()
-    assert first.startswith(f"zkd {zkd.__version__}, compatible with Apache ZooKeeper ")
+    assert re.match(rf"zkd {zkd.__version__}\b.* ZooKeeper \d", first)
     assert why.endswith(": there was no C compiler")
     assert mend == "to compile it: pip install it"
     assert cli.main(["version", "--json"]) == 0
@@ -150,7 +151,7 @@ def test_each_fault_of_a_configuration_has_a_line() -> None:
 
 def test_an_unknown_subcommand_is_status_2(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["bogus"]) == 2
-    assert "No such command 'bogus'" in capsys.readouterr().err
+    assert re.search(r"command 'bogus'", capsys.readouterr().err)
 
 
 def test_every_subcommand_shows_its_help(capsys: pytest.CaptureFixture[str]) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 
@@ -37,7 +38,7 @@ def test_an_ensemble_is_not_renewed_by_default(service, capsys, command):
 @pytest.mark.parametrize("command", CHECKS + RENEWALS)
 def test_a_directory_or_an_address_is_no_config(service, capsys, command, server):
     assert cli.main([*command.split(), server]) == 2
-    assert "requires the server's configuration file" in capsys.readouterr().err
+    assert re.search(r"requires .*configuration file", capsys.readouterr().err)
 
 
 def test_the_plugins_fit_80_columns(monkeypatch, capsys):

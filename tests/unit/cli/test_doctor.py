@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -52,4 +53,4 @@ def test_trees_are_compared_at_the_last_zxid_that_all_know() -> None:
 def test_who_does_not_answer_makes_it_unsaid() -> None:
     done = CliRunner().invoke(doctor, ["digest", "127.0.0.1:1"])
     assert done.exit_code == 2
-    assert "no server reported a digest" in done.output
+    assert re.search(r"no server .*digest", done.output)

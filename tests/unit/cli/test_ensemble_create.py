@@ -6,6 +6,7 @@ import datetime
 import json
 import os
 import pwd
+import re
 import shutil
 from pathlib import Path
 
@@ -105,7 +106,7 @@ def test_mistakes_write_nothing(tmp_path, capsys, words, reason):
 
 def test_an_even_number_and_a_lower_grade_are_warned_of(run):
     said = run("create", "main", "a", "b", "c", "d", "--set", "audit.enable=false")
-    assert "4 voters tolerate no more failures than 3" in said
+    assert re.search(r"4 voters .*failures.* 3\b", said)
     assert "grade B: audit.enable" in said
 
 
@@ -119,7 +120,7 @@ def test_a_later_run_adds_only_the_new_members(run):
     run("create", "main", "zk1", "zk2", "zk3", "--quorum-port", "2999")
     before = contents("main")
     assert "nothing to write" in run("create", "main", "zk1", "zk2", "zk3")
-    assert "only to a new ensemble" in run("create", "main", "zk4", "--set=a=b", status=2)
+    assert re.search(r"--set .*new ensemble", run("create", "main", "zk4", "--set=a=b", status=2))
     assert contents("main") == before
     said = run("create", "main", "zk1", "zk2", "zk3", "zk4", "zk5")
     assert "zkd ensemble add 5=zk5:2999:3888 --profile main/profile" in said
@@ -135,7 +136,7 @@ def test_a_later_run_needs_the_ca_key(run):
     run("create", "main", "zk1")
     Path("main/ca.key").unlink()
     before = contents("main")
-    assert "the CA key is missing" in run("create", "main", "zk2", status=2)
+    assert re.search(r"(?s)missing.*main/ca\.key", run("create", "main", "zk2", status=2))
     assert contents("main") == before
 
 
@@ -204,8 +205,8 @@ def test_an_old_copy_names_the_users_that_it_brings_back(run, member):
     assert cli.main(["users", "remove", "main/users.yaml", "gone"]) == 0
     run("create", "main")
     run("install", member, "--start", "no")
-    assert "can now log in here: gone" in run("install", "old", "--start", "no")
-    assert "can no longer log in here: gone" in run("install", member, "--start", "no")
+    assert re.search(r"can now .*: gone", run("install", "old", "--start", "no"))
+    assert re.search(r"no longer .*: gone", run("install", member, "--start", "no"))
 
 
 def test_a_changed_password_of_the_operator_locks_nobody_out(run, member):
@@ -224,7 +225,7 @@ def test_a_changed_password_of_the_operator_locks_nobody_out(run, member):
 
 
 def test_the_directory_of_the_whole_ensemble_is_not_installed(run, member):
-    assert "not a member's directory" in run("install", member.parent, status=2)
+    assert "DIRECTORY/HOST" in run("install", member.parent, status=2)
 
 
 def test_a_link_of_another_user_is_not_followed(run, member, monkeypatch):
@@ -235,7 +236,7 @@ def test_a_link_of_another_user_is_not_followed(run, member, monkeypatch):
         os.lchown("data", 4321, -1)
     else:
         monkeypatch.setattr(os, "geteuid", lambda: 4321)
-    assert "link is owned by another user" in run("install", member, "--start", "no", status=2)
+    assert re.search("link .*another user", run("install", member, "--start", "no", status=2))
     assert not list(Path("target").iterdir())
 
 
@@ -260,7 +261,7 @@ def test_a_link_that_appears_during_the_installation_is_not_followed(
 
     monkeypatch.setattr(old_data, "refuse_used", after_the_check)
     before = target.stat()
-    assert "link is owned by another user" in run("install", "main/zk1", "--start", "no", status=2)
+    assert re.search("link .*another user", run("install", "main/zk1", "--start", "no", status=2))
     assert target.stat().st_ctime_ns == before.st_ctime_ns
 
 
@@ -301,11 +302,11 @@ def test_only_empty_data_are_moved_aside_unasked(run, member):
     assert "--empty" in run("install", member, "--start", "no", status=2)
     assert not Path("etc").exists()
     assert not Path("data/myid").exists()
-    assert "the old data is in" in run("install", member, "--start", "no", "--empty")
+    assert "data/replaced-" in run("install", member, "--start", "no", "--empty")
     for name in ("etc", "data"):
         shutil.rmtree(name)
     Path("empty").rename("data")
-    assert "the old data is in" in run("install", member, "--start", "no")
+    assert "data/replaced-" in run("install", member, "--start", "no")
     assert not list(Path("data").glob("*.db"))
 
 
@@ -444,7 +445,7 @@ def test_an_option_is_not_overridden_silently(create):
 
 def test_a_missing_plugin_installs_nothing(create, install):
     create()
-    assert "plugin auth.staff, which is not installed" in install(status=2)
+    assert re.search(r"auth\.staff.* not installed", install(status=2))
     assert not list(Path().glob("*1"))
 
 
@@ -501,7 +502,7 @@ def test_new_settings_do_not_move_the_data(create, install, tmp_path):
     create("")
     install()
     create(f"dataLogDir={tmp_path}/log\n")
-    assert "would not find its data" in install("--replace-settings", status=2)
+    assert re.search(r"dataLogDir.* not find", install("--replace-settings", status=2))
     assert "dataLogDir" not in texts.values(Path("etc1/zoo.cfg").read_text())
 
 
@@ -509,8 +510,8 @@ def test_what_new_settings_do_not_reach_is_named(create):
     create()
     shutil.rmtree("main/127.0.0.1")
     said = create("")
-    assert "127.0.0.1 has no directory here" in said
-    assert "no setting names staff-password" in said
+    assert re.search(r"127\.0\.0\.1 .*no directory", said)
+    assert re.search(r"no setting .*staff-password", said)
     assert "install main/127.0.0.1 --replace-settings" in create("", "127.0.0.1")
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import re
 from pathlib import Path
 
 import pytest
@@ -12,6 +14,7 @@ from zkd.config import load, remembered
 from zkd.config.derived import storage_settings
 from zkd.config.loader import examine
 from zkd.config.servers import parse_membership
+from zkd.ops.local.first_directories import _GROWING, _HAS_DATA
 from zkd.storage.engine import Engine
 from zkd.storage.snapshots.restore import locked
 from zkd.storage.txnlog.replay import replayer
@@ -70,7 +73,7 @@ def test_a_folder_with_data_is_refused(
     data.mkdir()
     (data / name).touch()
     assert cli.main(["init", str(config), "--myid", "1"]) == 2
-    assert "already contains server data" in capsys.readouterr().err
+    assert _HAS_DATA in capsys.readouterr().err
     assert (data / name).exists()
     assert not (data / "myid").exists()
 
@@ -105,7 +108,7 @@ def test_data_gets_no_id_beside_new_voters_that_are_a_quorum(
 ) -> None:
     assert cli.main(["init", str(config), "--myid", str(sid)]) == 2
     said = capsys.readouterr().err
-    assert f"the servers {others} could form an empty ensemble" in said
+    assert re.search(rf"servers {others} \D*empty ensemble", said)
     assert ":observer" in said
     assert not (data / "myid").exists()
 
@@ -115,7 +118,7 @@ def test_a_standalone_server_that_has_its_id_is_judged_alike(
 ) -> None:
     (data / "myid").write_text("1\n")
     assert cli.main(["init", str(config), "--myid", "1"]) == 2
-    assert "could form an empty ensemble" in capsys.readouterr().err
+    assert "empty ensemble" in capsys.readouterr().err
     with_observers(config)
     assert cli.main(["init", str(config), "--myid", "1"]) == 0
 
@@ -139,7 +142,7 @@ def test_the_id_of_a_server_with_data_is_not_replaced(
     with_observers(config)
     (data / "myid").write_text("2\n")
     assert cli.main(["init", str(config), "--myid", "1"]) == 2
-    assert "start the server with this data" in capsys.readouterr().err
+    assert re.search(rf"start .* {data / 'myid'}", capsys.readouterr().err)
     assert (data / "myid").read_text() == "2\n"
 
 
@@ -148,7 +151,7 @@ def test_data_gets_no_id_before_the_server_lines_exist(
 ) -> None:
     config.write_text(config.read_text().partition("server.1")[0])
     assert cli.main(["init", str(config), "--myid", "1"]) == 2
-    assert "From one server to three" in capsys.readouterr().err
+    assert _GROWING in capsys.readouterr().err
     assert not (data / "myid").exists()
 
 
@@ -176,8 +179,8 @@ def test_an_emptied_dynamic_file_is_named(tmp_path: Path, port: str) -> None:
     config.write_text(f"dataDir={tmp_path}\ndynamicConfigFile={dynamic}\n{port}")
     examined = examine(config)
     (found,) = (one for one in examined.findings if one.key in ("dynamicConfigFile", "clientPort"))
-    assert f"{dynamic} has no server lines" in found.what
-    assert "restore the server lines" in found.mend
+    assert re.search(rf"{dynamic} .*no server lines", found.what)
+    assert re.search(r"restore .*dynamicConfigFile", found.mend)
     assert (examined.config is not None) == bool(port)
 
 
@@ -195,11 +198,8 @@ def test_old_data_are_put_aside_and_can_come_back(
     (log, data) = sorted(config.parent.glob("*/replaced-*"), reverse=True)
     assert {one.name for one in data.iterdir()} == {"tree-1.db", "diverged.json"}
     assert {one.name for one in log.iterdir()} == {"transactions.db", "transactions.mark"}
-    assert capsys.readouterr().out.splitlines() == [
-        f"the old data is in {log}",
-        f"the old data is in {data}",
-        f"wrote {server.data_dir}/myid",
-    ]
+    named = [line.split()[-1] for line in capsys.readouterr().out.splitlines()]
+    assert named == [str(log), str(data), f"{server.data_dir}/myid"]
     assert not list(server.data_dir.glob("tree-*"))
     assert not (server.data_dir / "diverged.json").exists()
     assert cli.main(["init", str(config), "--myid", "2", "--empty"]) == 0, "nothing is there"
@@ -217,7 +217,7 @@ def test_the_data_of_a_server_that_runs_stay_where_they_are(
     (log / "transactions.db").touch()
     with locked(data, log):
         assert cli.main(["init", str(config), "--myid", "2", "--empty"]) == 2
-    assert "is using this directory" in capsys.readouterr().err
+    assert f"pid {os.getpid()}" in capsys.readouterr().err
     assert (log / "transactions.db").exists()
 
 

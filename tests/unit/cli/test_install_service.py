@@ -90,7 +90,7 @@ def test_the_folder_of_an_apache_zookeeper_is_not_taken_from_it(
     (old / "snapshot.0").touch()
     refused = install(tmp_path, "/etc/zkd/zoo.cfg", "/var/lib/zookeeper", capsys)
     assert isinstance(refused, tuple)
-    assert "contains Apache ZooKeeper data" in refused[1]
+    assert "contains Apache ZooKeeper" in refused[1]
     assert not (tmp_path / UNITS).exists()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import tarfile
 from itertools import pairwise
@@ -18,6 +19,7 @@ from zkd.base.jute import txn
 from zkd.base.jute.protocol import Op
 from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.txnlog.log import LogWriter
+from zkd.storage.txnlog.scan import TORN
 from zkd.tree import acl, stat
 from zkd.tree.ephemeral import CONTAINER_OWNER, ttl_owner
 from zkd.tree.settings import TreeSettings
@@ -195,18 +197,18 @@ def test_wrong_options_are_refused(
 
 
 def test_what_is_no_log_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert "there is no transaction log" in run(capsys, "log", "dump", tmp_path)[2]
+    assert "no transaction log" in run(capsys, "log", "dump", tmp_path)[2]
     status, _, err = run(capsys, "log", "dump", VECTORS / "standalone-snapshot.13")
     assert status == 2
-    assert "this is a snapshot, not a log" in err
+    assert "`zkd snapshot dump " in err
     assert run(capsys, "log", "dump", tmp_path / "none")[0] == 2
     (tmp_path / "binary").write_bytes(b"\x7fELF\0\0")
     err = run(capsys, "log", "dump", tmp_path / "binary")[2]
-    assert "this is neither a transaction log nor a configuration" in err
+    assert re.search(r"neither .*log.* configuration", err)
     (tmp_path / "transactions.db").write_bytes(b"SQLite format 3\0" + b"x" * 5000)
     status, _, err = run(capsys, "log", "dump", tmp_path)
     assert status == 2
-    assert "the log cannot be read" in err
+    assert re.search(r"log cannot .*read", err)
 
 
 def test_names_and_data_of_clients_stay_text(
@@ -290,7 +292,7 @@ def test_a_damaged_transaction_of_apache_zookeeper(
     assert len(found) == 0x12
     assert len(faults) == 1
     assert faults[0].startswith(f"{path}, byte ")
-    assert "the checksum of the transaction after 0x" in faults[0]
+    assert re.search(r"checksum .*after 0x", faults[0])
 
 
 def test_a_torn_tail_of_apache_zookeeper(
@@ -306,7 +308,7 @@ def test_a_torn_tail_of_apache_zookeeper(
         found, faults = damaged(capsys, tmp_path)
         assert len(found) == whole - 1
         assert faults[0].startswith(f"{path}, byte ")
-        assert faults[0].endswith(": the file ends in the middle of a transaction")
+        assert faults[0].endswith(f": {TORN}")
 
 
 # -- stats -----------------------------------------------------------------------------------------
@@ -458,18 +460,18 @@ def test_the_same_length_of_other_data_is_a_difference(
 
 def test_what_cannot_be_read_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(capsys, "snapshot", "dump", tmp_path / "none")[0] == 2
-    assert "no zkd server data found" in run(capsys, "snapshot", "dump", tmp_path)[2]
+    assert re.search(r"no zkd .*data", run(capsys, "snapshot", "dump", tmp_path)[2])
     log = VECTORS / "standalone-log.1"
-    assert "an Apache ZooKeeper transaction log" in run(capsys, "snapshot", "dump", log)[2]
+    assert re.search(r"(?s)ZooKeeper .*log.*\.ZXID", run(capsys, "snapshot", "dump", log)[2])
     status, _, err = run(capsys, "snapshot", "dump", FULL, "--path", "/none")
     assert status == 2
-    assert "there is no such znode" in err
+    assert re.search(r"(?s)no such znode.*/none", err)
     path = tree(tmp_path, ("/x", b"findme" * 10, 0, None))
     path.write_bytes(path.read_bytes().replace(b"findme", b"FINDME", 1))
     for arguments in (("dump", path), ("compare", path, path)):
         status, _, err = run(capsys, "snapshot", *arguments)
         assert status == 2
-        assert "the data of /x does not match its checksum" in err
+        assert re.search(r"data of /x .*checksum", err)
 
 
 @pytest.mark.parametrize("word", ["dump", "compare"])
@@ -483,7 +485,7 @@ def test_a_configuration_of_that_name_is_still_one(
     Path(word).write_text(f"dataDir={tmp_path / 'none'}\nclientPort=2181\n")
     assert cli.main(["snapshot", word]) == 2
     said = capsys.readouterr().err
-    assert "no zkd server data found" in said
+    assert re.search(r"no zkd .*data", said)
     assert str(tmp_path / "none") in said
     assert cli.main(["snapshot", "--json", "other"]) == 2
     assert "other" in capsys.readouterr().err

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -235,7 +236,7 @@ def test_a_snapshot_in_the_format_of_a_plugin_is_restored(
     for damaged in (whole[:-5], json.dumps([3, 0xBAD, *json.loads(whole)[2:]])):
         Path("damaged.lists").write_text(damaged)
         assert zkd("restore", "damaged.lists", "--replace") == 2
-        assert "format lists cannot read this snapshot" in capsys.readouterr().err
+        assert "format lists cannot" in capsys.readouterr().err
     assert identity.read(DATA) == OWN
 
 
@@ -311,7 +312,7 @@ def test_a_backup_is_never_taken_for_a_data_directory(capsys) -> None:
     files = sorted(Path("backup").iterdir())
     assert zkd("backup", "list", "backup") == zkd("backup", "verify", "backup") == 0
     assert zkd("backup", "backup", "--to", "other") == 2
-    assert "SERVER is not a data directory" in capsys.readouterr().err
+    assert re.search(r"SERVER .*data directory.*--to", capsys.readouterr().err)
     assert zkd("restore", DATA, "backup", "--at", "2") == 2
     assert "specify SOURCE first" in capsys.readouterr().err
     assert sorted(Path("backup").iterdir()) == files

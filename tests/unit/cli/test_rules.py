@@ -241,7 +241,7 @@ def test_an_error_of_the_system_is_status_2(name, workstation, monkeypatch, caps
         assert failing(name, OSError(number, os.strerror(number), "/a"), monkeypatch) == 2
         assert capsys.readouterr().err.startswith(f"zkd: {meaning}\n  where: /a\n")
     assert failing(name, UnicodeEncodeError("ascii", "€", 0, 1, "no"), monkeypatch) == 2
-    assert "has the wrong encoding" in capsys.readouterr().err
+    assert "wrong encoding" in capsys.readouterr().err
 
 
 # -- options ---------------------------------------------------------------------------------------
@@ -302,7 +302,7 @@ def test_a_duration(text, seconds) -> None:
 
 @pytest.mark.parametrize("text", ["0", "-1", "-1s", "nan", "", "soon", "5 parsecs"])
 def test_what_is_not_a_duration(text) -> None:
-    with pytest.raises(click.BadParameter, match="is not a duration above 0"):
+    with pytest.raises(click.BadParameter, match=re.escape(options.DURATION.expected)):
         options.DURATION(text)
 
 
@@ -349,7 +349,7 @@ def test_a_typing_error_suggests_the_command(workstation, capsys, monkeypatch) -
     typed |= {name + name[-1]: name for name in EVERYTHING}
     for text, meant in typed.items():
         assert cli.main(text.split()) == 2, text
-        assert f"Did you mean '{meant}'" in capsys.readouterr().err, text
+        assert f"mean '{meant}'" in capsys.readouterr().err, text
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -94,13 +95,9 @@ def test_surplus_words_are_an_error_for_persons_and_before_a_deletion(
 ) -> None:
     """A program gets what it gets from zkCli, with a warning."""
     assert run_lines(shell, ["deleteall / big"]) == 1
-    assert capsys.readouterr().err.startswith(
-        "too many arguments, starting at 'big': deleteall path"
-    )
+    assert re.match(r"too many .*'big': deleteall path", capsys.readouterr().err)
     run_lines(shell, ["set /b hello world"])
-    assert capsys.readouterr().err.startswith(
-        "ignored: too many arguments, starting at 'world': set"
-    )
+    assert re.match(r"ignored: too many .*'world': set", capsys.readouterr().err)
     shell.person = Typist()
     run_lines(shell, ["set /b hello world"])
     told = capsys.readouterr().err
@@ -136,7 +133,7 @@ def test_an_option_is_no_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["shell", "--typo"]) == 2
     assert "--typo" in capsys.readouterr().err
     assert cli.main(["shell", "ls", "/", "--json"]) == 2
-    assert "--json must come before the command" in capsys.readouterr().err
+    assert "zkd shell --json ls" in capsys.readouterr().err
 
 
 def test_a_password_comes_from_a_file_the_environment_or_the_terminal(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import json
+import re
 import stat
 from pathlib import Path
 
@@ -77,7 +78,7 @@ def test_the_hosts_of_a_configuration(tmp_path: Path) -> None:
     assert "server.3.pem for zk3.example" in run("init", folder, "--config", path)
     assert "ssl.quorum.*: no problems found" in run("check", path)
     path.write_text(path.read_text().replace("server.2.pem", "server.3.pem"))
-    assert "is not valid for zk2.example, only for zk3.example" in run("check", path, status=1)
+    assert re.search(r"not valid .*zk2\.example.* zk3\.example", run("check", path, status=1))
     report = json.loads(run("check", path, "--json", status=1))
     assert report["sets"]["ssl.quorum."][0]["wrong"] is True
 
@@ -108,10 +109,10 @@ def found(key_store: Path, trust_store: Path, *hosts: str, mutual: bool = True) 
 
 
 def test_a_good_set_has_no_faults(ca: Authority) -> None:
-    assert [f.what for f in found(ca.issue("server", days=29), ca.trusted, "localhost")] == [
-        f"CN=server,O=zkd expires in 28 days, on {ca.now + datetime.timedelta(days=29):%Y-%m-%d}",
-        f"CN=Test CA expires in 29 days, on {ca.now + datetime.timedelta(days=30):%Y-%m-%d}",
-    ]
+    server, authority = found(ca.issue("server", days=29), ca.trusted, "localhost")
+    for one, name, days in ((server, "CN=server,O=zkd", 28), (authority, "CN=Test CA", 29)):
+        end = ca.now + datetime.timedelta(days=days + 1)
+        assert re.match(rf"{name} expires .*\b{days} days.* {end:%Y-%m-%d}", one.what)
 
 
 @pytest.mark.heavy
@@ -127,10 +128,10 @@ def test_faults_are_found(ca: Authority, tmp_path: Path) -> None:
         return finding.what
 
     assert "expired on" in first(ca.issue("old", days=-2), ca.trusted)
-    assert "is not valid for zk7" in first(good, ca.trusted, "zk7")
+    assert re.search(r"not valid .*zk7", first(good, ca.trusted, "zk7"))
     assert "reject each other: " in first(good, other.trusted)
     assert "No such file" in first(tmp_path / "nowhere.pem", ca.trusted)
-    assert "the password does not decrypt the key" in first(to_jks(good), ca.trusted)
+    assert re.search(r"password .*decrypt", first(to_jks(good), ca.trusted))
     assert not [f for f in found(good, other.trusted, mutual=False) if f.wrong]
 
 

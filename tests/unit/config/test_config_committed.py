@@ -99,7 +99,7 @@ def test_a_member_that_release_0_2_has_left_without_a_client_port_uses_its_last_
     path.write_text("".join(line for line in lines if not line.startswith("clientPort")))
     config = load(path)
     assert config.listen_port == 2191
-    assert "no client port is set" in warnings(config)
+    assert (Level.WARNING, "clientPort") in [(one.level, one.key) for one in config.warnings]
 
 
 def test_a_committed_client_port_wins_over_the_command_line(tmp_path: Path) -> None:
@@ -155,10 +155,8 @@ def test_the_same_template_does_not_take_back_a_reconfiguration(tmp_path: Path) 
     assert start(tmp_path / "zoo.cfg") == [1, 2, 4]
     for later in (1, 2):
         assert start(template(tmp_path)) == [1, 2, 4]
-        assert any(
-            "committed a different membership" in one.what
-            for one in load(template(tmp_path)).warnings
-        )
+        notes = [one.what for one in load(template(tmp_path)).warnings if one.key == "server"]
+        assert any("committed" in what for what in notes)
         commit(load(template(tmp_path)), REPLACED, VERSION + later)
 
 

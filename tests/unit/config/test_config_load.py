@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import re
 from operator import attrgetter
 from pathlib import Path
 
@@ -11,6 +12,8 @@ import pytest
 from zkd.base.errors import OperatorError
 from zkd.config import Config, ConfigError, Finding, Level, examine, load
 from zkd.config.derived import storage_settings
+from zkd.config.needs import NO_EFFECT
+from zkd.config.reader import _NO_COMMENT
 from zkd.server.frontend.reading.replica import cache_share
 
 BASE = "dataDir=/var/lib/zkd\nclientPort=2181\n"
@@ -125,7 +128,7 @@ def test_a_single_fault_reads_as_what_where_mend(tmp_path: Path) -> None:
     path = write(tmp_path, BASE + "tickTime=0\n")
     with pytest.raises(ConfigError) as caught:
         load(path)
-    assert caught.value.what.startswith("tickTime: '0' is not at least 1")
+    assert re.match(r"tickTime: '0' .*least 1", caught.value.what)
     assert caught.value.where == f"{path}:3"
     assert caught.value.mend
 
@@ -187,11 +190,12 @@ def test_a_configuration_that_cannot_be_used(tmp_path: Path, text: str, fault: s
 def test_an_unknown_key_warns_with_the_nearest_name_and_strict_refuses(tmp_path: Path) -> None:
     path = write(tmp_path, BASE + "maxClientCnxs=5\nclientport=2\nqqq.zzz=1\n")
     config = load(path)
-    assert [(w.level, w.key, w.mend) for w in config.warnings] == [
-        (Level.WARNING, "maxClientCnxs", "did you mean maxClientCnxns?"),
-        (Level.WARNING, "clientport", "did you mean clientPort?"),
-        (Level.WARNING, "qqq.zzz", "remove it"),
+    assert [(w.level, w.key, w.mend.split()[-1]) for w in config.warnings[:2]] == [
+        (Level.WARNING, "maxClientCnxs", "maxClientCnxns?"),
+        (Level.WARNING, "clientport", "clientPort?"),
     ]
+    [far] = config.warnings[2:]
+    assert (far.level, far.key, far.mend) == (Level.WARNING, "qqq.zzz", "remove it")
     with pytest.raises(ConfigError) as caught:
         load(path, strict=True)
     assert len(caught.value.findings) == 3
@@ -244,7 +248,7 @@ def test_two_servers_at_one_address_are_a_danger(tmp_path: Path) -> None:
 @pytest.mark.parametrize("line", ["tickTime=2000 # a tick", "server.1=a:2888:3888 #first"])
 def test_a_comment_behind_a_value_that_is_none_is_told_as_such(tmp_path: Path, line: str) -> None:
     [error] = [one for one in findings(tmp_path, line + "\n") if one.level is Level.ERROR]
-    assert error.mend == "put the comment on a line of its own"
+    assert error.mend == _NO_COMMENT
 
 
 def test_a_comment_behind_a_text_is_part_of_it_and_warned_of(tmp_path: Path) -> None:
@@ -253,7 +257,7 @@ def test_a_comment_behind_a_text_is_part_of_it_and_warned_of(tmp_path: Path) -> 
     config = loaded(tmp_path, lines)
     assert config.data_log_dir.name == "log # on the fast disk"
     [warning] = config.warnings
-    assert (warning.key, warning.mend) == ("dataLogDir", "put the comment on a line of its own")
+    assert (warning.key, warning.mend) == ("dataLogDir", _NO_COMMENT)
 
 
 def test_the_last_duplicate_wins_whatever_its_spelling(tmp_path: Path) -> None:
@@ -279,7 +283,7 @@ def test_an_empty_address_is_loopback_as_in_java(tmp_path: Path, key: str, attri
     config = loaded(tmp_path, f"{key}=\n")
     assert getattr(config, attribute) == "127.0.0.1"
     [warning] = config.warnings
-    assert "the address is empty, so 127.0.0.1 is used" in warning.what
+    assert re.search(r"empty.* 127\.0\.0\.1", warning.what)
 
 
 @pytest.mark.parametrize(
@@ -297,7 +301,7 @@ def test_a_prefixed_line_takes_no_protection_away(tmp_path: Path, line: str) -> 
     """Apache ZooKeeper makes it the property zookeeper.zookeeper.skipACL, which it never reads."""
     config = loaded(tmp_path, f"zookeeper.{line}\n")
     [warning] = config.warnings
-    assert "has no effect in a file" in warning.what
+    assert re.search(r"no effect .*file", warning.what)
     assert dataclasses.replace(config, warnings=()) == dataclasses.replace(
         loaded(tmp_path, ""), warnings=()
     )
@@ -493,8 +497,8 @@ def test_myid_must_fit(tmp_path: Path, my_id: str | None, fault: str) -> None:
 def test_limits_are_required_in_an_ensemble(tmp_path: Path) -> None:
     path = ensemble(tmp_path)
     path.write_text(path.read_text().replace("initLimit=10\nsyncLimit=5\n", ""))
-    assert "initLimit is not set" in told(path)
-    assert "syncLimit is not set" in told(path)
+    errors = {one.key for one in examine(path).findings if one.level is Level.ERROR}
+    assert errors == {"initLimit", "syncLimit"}
 
 
 @pytest.mark.parametrize(
@@ -552,8 +556,8 @@ def test_a_dynamic_file_and_its_version(tmp_path: Path) -> None:
 def test_a_dynamic_file_excludes_server_lines_beside_it(tmp_path: Path) -> None:
     dynamic = write(tmp_path, "server.1=a:1:2;2181\ntickTime=5\n", "zoo.cfg.dynamic")
     words = told(ensemble(tmp_path, f"dynamicConfigFile={dynamic}\n"))
-    assert "server.1 must be in the file specified by dynamicConfigFile" in words
-    assert "tickTime is not allowed in a dynamic configuration file" in words
+    assert re.search(r"error: .*server\.1 .*dynamicConfigFile", words)
+    assert re.search(r"error: .*tickTime .*not allowed", words)
 
 
 @pytest.mark.parametrize(
@@ -632,12 +636,10 @@ def test_a_value_counts_as_what_apache_zookeeper_takes_it_for(
 def test_a_value_that_is_replaced_warns_and_does_not_reach_plugins(tmp_path: Path) -> None:
     lines = "snapshot.compression.method=none\nflushDelay=-1\nsnapCount=abc\n"
     config = loaded(tmp_path, lines)
-    assert [warning.what for warning in config.warnings] == [
-        "snapshot.compression.method: 'none' is not one of (empty), gz, snappy; "
-        "the default is used, as in Apache ZooKeeper",
-        "flushDelay: '-1' is not at least 0, so 0 is used",
-        "snapCount: 'abc' is not an integer; the default is used, as in Apache ZooKeeper",
-    ]
+    method, delay, count = (warning.what for warning in config.warnings)
+    assert re.match(r"snapshot.compression.method: 'none' .*empty.*gz, snappy.* default", method)
+    assert re.match(r"flushDelay: '-1' .*least 0.* 0 ", delay)
+    assert re.match(r"snapCount: 'abc' .*integer.* default", count)
     assert "snapshot.compression.method" not in config.raw
     assert config.raw["flushDelay"] == "0"
 
@@ -658,7 +660,7 @@ def test_a_fault_matters_only_if_something_reads_the_key(
     tmp_path: Path, line: str, needed: str
 ) -> None:
     [warning] = loaded(tmp_path, line + "\n").warnings
-    assert "this has no effect without" in warning.what
+    assert NO_EFFECT in warning.what
     assert faults(tmp_path, f"{BASE}{line}\n{needed}\n")
 
 
@@ -667,13 +669,13 @@ def test_the_numbers_of_an_ensemble_matter_in_an_ensemble(tmp_path: Path) -> Non
     assert loaded(tmp_path, lines).cnx_timeout == 5000
     found = told(ensemble(tmp_path, lines))
     assert "error: " in found
-    assert "leader.maxConcurrentSnapSyncs: '0' is not at least 1" in found
+    assert re.search(r"leader\.maxConcurrentSnapSyncs: '0' .*least 1", found)
 
 
 def test_a_provider_that_apache_zookeeper_lacks_has_no_effect(tmp_path: Path) -> None:
     """It starts without the provider, with a message in its log."""
     config = loaded(tmp_path, "authProvider.1=org.apache.zookeeper.server.auth.Nope\n")
-    assert "the line has no effect" in config.warnings[0].what
+    assert re.match(r"authProvider\.1: .*Nope.* no effect", config.warnings[0].what)
     assert "authProvider.1" not in config.raw
 
 
@@ -681,18 +683,18 @@ def test_a_server_may_have_the_id_0_with_ttl_nodes(tmp_path: Path) -> None:
     extra = "server.0=d:1:2\nserver.4=e:1:2\nextendedTypesEnabled=true\n"
     config = load(ensemble(tmp_path, extra, my_id="0"))
     assert config.my_id == 0
-    assert any("session IDs may collide" in warning.what for warning in config.warnings)
+    assert any(re.search(r"ID 0 .*collide", warning.what) for warning in config.warnings)
 
 
 def test_a_port_for_tls_in_a_server_line_warns_of_older_members(tmp_path: Path) -> None:
     found = told(ensemble(tmp_path, "server.4=d:1:2;2181;2281\nserver.5=e:1:2;2181\n"))
-    assert "server.4: Apache ZooKeeper before 3.10 rejects a server line with a TLS port" in found
+    assert re.search(r"server\.4: .*3\.10 .*TLS port", found)
 
 
 def test_a_check_of_revocation_that_zkd_does_not_make_is_a_warning(tmp_path: Path) -> None:
     [finding] = findings(tmp_path, "ssl.ocsp=true\n")
     assert finding.level is Level.WARNING
-    assert "Only revocation lists are supported" in finding.what
+    assert re.search(r"ssl\.ocsp.* crl\b", finding.what)
     [finding] = findings(tmp_path, "ssl.ocsp=false\n")
     assert finding.level is Level.NOTE
 

@@ -15,6 +15,7 @@ from zkd.base.bus.places import SOCKET_PATH_MAX, direct_place, listen, short_eno
 from zkd.base.errors import OperatorError
 from zkd.config import holder
 from zkd.config.runtime import (
+    InUse,
     default_runtime_dir,
     make_runtime_dir,
     of_a_running_server,
@@ -92,7 +93,7 @@ def test_a_copy_neither_finds_nor_takes_the_sockets_of_the_original(tmp_path: Pa
         assert of_a_running_server(tmp_path / "link", sockets) == sockets
         assert of_a_running_server(copy, sockets) is None
         assert make_runtime_dir([sockets, tmp_path / "other"], copy) == tmp_path / "other"
-        with pytest.raises(OperatorError, match="a server with a different dataDir"):
+        with pytest.raises(InUse):
             make_runtime_dir([sockets], copy)
 
 
@@ -125,7 +126,7 @@ def test_the_first_folder_that_takes_sockets_is_used(
     monkeypatch.setattr("zkd.config.runtime.listen", bind)
     assert make_runtime_dir([tmp_path / "fat", tmp_path / "run"], DATA) == tmp_path / "run"
     assert [path.name for path in tmp_path.iterdir()] == ["run"]
-    with pytest.raises(OperatorError, match="cannot create a Unix socket"):
+    with pytest.raises(OperatorError, match=r"fat: .*Unix socket"):
         make_runtime_dir([tmp_path / "fat"], DATA)
 
 

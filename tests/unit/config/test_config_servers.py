@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from zkd.config.servers import (
@@ -82,9 +84,8 @@ def test_a_server_line_that_is_none_is_refused(text: str, reason: str) -> None:
 def test_several_addresses_need_the_switch() -> None:
     membership = Membership({1: parse_server(1, "a:2888:3888|b:2889:3889")})
     assert list(faults(membership, standalone_enabled=False, multi_address=True)) == []
-    assert list(faults(membership, standalone_enabled=False, multi_address=False)) == [
-        "server.1: multiple addresses require multiAddress.enabled=true"
-    ]
+    [fault] = faults(membership, standalone_enabled=False, multi_address=False)
+    assert re.match(r"server\.1: .*multiAddress\.enabled=true", fault)
 
 
 @pytest.mark.parametrize(
@@ -111,7 +112,7 @@ def test_hosts_and_ports_are_split() -> None:
 
 def test_groups_are_lists_of_ids() -> None:
     assert parse_group("1:2:3") == (1, 2, 3)
-    with pytest.raises(ValueError, match="list of server IDs"):
+    with pytest.raises(ValueError, match=r"'1,2' .*1:2:3"):
         parse_group("1,2")
 
 

@@ -48,7 +48,7 @@ def test_a_property_is_expanded_and_stays_secret(tmp_path: Path, name: str, sour
 def test_a_line_that_the_file_does_not_use_stays_unknown(tmp_path: Path) -> None:
     found = loaded(tmp_path, 'a.B required user_ann="x${part}"', "other=1\n", {})
     assert [one.what for one in found.warnings] == ["unknown key other"]
-    with pytest.raises(OperatorError, match="user_ann is not set") as refused:
+    with pytest.raises(OperatorError, match=r"property .*user_ann") as refused:
         SaslLogins(found.raw, "clients", "Server")
     assert refused.value.where.endswith("jaas:2")
     assert "part" not in refused.value.what + refused.value.mend

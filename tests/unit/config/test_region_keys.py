@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from zkd.config import load
@@ -48,9 +50,8 @@ def test_a_mistyped_server_id_is_noticed(tmp_path, east: str, warned: bool) -> N
     lines = [f"server.{sid}=zk{sid}:2888:3888{role}" for sid, role in roles.items()]
     config = loaded(tmp_path, "initLimit=5", "syncLimit=5", *lines, f"region.east={east}")
     found = [one for one in warnings(config) if "region" in one]
-    assert (
-        found == ["region.east: server 55 is not a member, and observer 5 has no region"] * warned
-    )
+    assert len(found) == warned
+    assert all(re.match(r"region\.east: server 55 .*observer 5 ", one) for one in found)
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -63,7 +64,6 @@ def test_a_pushing_exporter_goes_on_after_a_failure(caplog: pytest.LogCaptureFix
     exporter.stop()
     exporter.stop()
     assert sent == [families, families]
-    assert [record.getMessage() for record in caplog.records] == [
-        "mine: metrics cannot be sent: nobody listens",
-        "mine: metrics are being sent again",
-    ]
+    failed, recovered = (record.getMessage() for record in caplog.records)
+    assert re.match(r"mine: .*: nobody listens", failed)
+    assert re.match(r"mine: .*again", recovered)

@@ -133,7 +133,7 @@ def test_a_planted_fault_is_caught(
 
 
 def test_a_plugin_that_is_not_installed_is_named() -> None:
-    with pytest.raises(AssertionError, match=r"no entry point auth\.club"):
+    with pytest.raises(AssertionError, match=r"entry point auth\.club"):
         AuthProviderContract().test_loads_by_its_entry_point(CASE)
 
 

@@ -57,9 +57,7 @@ def test_the_algorithm_can_be_chosen_by_javas_name(java: str, python: str) -> No
 
 
 def test_an_unknown_algorithm_is_an_error_that_names_the_known_ones() -> None:
-    with pytest.raises(
-        ValueError, match="digestAlg=CRC32 is unknown; valid values are MD5, SHA, SHA-1"
-    ):
+    with pytest.raises(ValueError, match=r"digestAlg=CRC32 .*MD5, SHA, SHA-1"):
         provider(digestAlg="CRC32")
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -132,11 +133,11 @@ def test_bad_secret_file(tmp_path: Path, content: bytes, message: str) -> None:
 
 def test_a_named_pipe_is_refused_without_waiting(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
-    assert "not a regular file" in refusal({"bind.file": tmp_path / "pipe"})
+    assert re.search(r"pipe .*regular file", refusal({"bind.file": tmp_path / "pipe"}))
 
 
 def test_a_secret_is_given_once_and_is_concealed_even_as_a_plain_word() -> None:
-    assert "remove one of the two" in refusal({"bind": "swordfish", "bind.file": __file__})
+    assert re.search(r"bind.* set too", refusal({"bind": "swordfish", "bind.file": __file__}))
     assert CONCEALED.text("tried swordfish") == "tried ***"
 
 

@@ -224,7 +224,7 @@ def test_an_observer_is_told_what_the_purge_has_taken_from_it(run: Run) -> None:
     observer = Recorder()
     run(log, observer).committed(8)
     await_(lambda: observer.seen == [7, 8])
-    assert observer.gaps == [(0, 6, "the log was purged")]
+    assert [(*span, "purged" in why) for *span, why in observer.gaps] == [(0, 6, True)]
 
 
 def test_a_lagging_observer_is_logged_once_with_a_remedy(run: Run, caplog) -> None:
@@ -251,7 +251,7 @@ def test_a_snapshot_is_not_called_a_purge(run: Run, caplog) -> None:
     log.fail = LogPurged(6, by_snapshot=True)
     run(log, observer, upto=7)
     await_(lambda: observer.seen == [7])
-    assert observer.gaps == [(0, 6, "the server received them as part of a snapshot")]
+    assert [(*span, "snapshot" in why) for *span, why in observer.gaps] == [(0, 6, True)]
     assert [record.levelname for record in caplog.records] == ["WARNING"]
 
 
@@ -261,7 +261,7 @@ def test_a_cursor_of_another_history_is_not_used(run: Run, tmp_path: Path) -> No
     again = Recorder()
     run(Log(1, 2), again, upto=2, history="b")
     await_(lambda: again.seen == [1, 2])
-    assert again.gaps == [(3, 0, "the server's history was replaced")]
+    assert [(*span, "replaced" in why) for *span, why in again.gaps] == [(3, 0, True)]
     await_(lambda: cursor(tmp_path) == LogCursor(2, "b"))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -202,10 +203,7 @@ def test_a_call_that_never_ends_is_cut_off_and_the_third_puts_the_provider_off(
     forever.set()
     assert took < 5
     assert faults(schemes) == {"late": LATE_MAX, "off": 1}
-    assert (
-        "is suspended for a minute; until then, requests that need an uncached result"
-        in caplog.text
-    )
+    assert re.search(r"suspended .*minute.* scheme token .*OPERATIONTIMEOUT", caplog.text)
     assert undecided(schemes.is_valid, "token", "ann")
     assert schemes.on_connect(ORIGIN) == (("undecided", "token"),)
     assert (schemes.user_name("token", "a:b"), schemes.redact("token", "a:b")) == ("", "x")

@@ -33,7 +33,7 @@ def test_a_fault_that_is_the_operators_is_told_in_its_own_words() -> None:
 def test_a_late_call_is_given_up_and_the_next_one_runs() -> None:
     limited = Limited("x")
     forever = threading.Event()
-    with pytest.raises(Late, match=r"did not return within 0\.02 s"):
+    with pytest.raises(Late, match=r" 0\.02 s"):
         limited.run(lambda: forever.wait(30), 0.02)
     assert limited.run(lambda: 7, 5.0) == 7
     forever.set()

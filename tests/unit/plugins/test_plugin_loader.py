@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 import sys
 from importlib.metadata import EntryPoint
 from pathlib import Path
@@ -154,9 +155,8 @@ def test_a_hook_that_is_wrong_raises_or_returns_rubbish_is_refused(
 def test_a_plugin_that_blocks_is_given_up(make_plugin: Any, where: str) -> None:
     block = "import time\nwhile True: time.sleep(0.01)"
     code = block if where == "at import" else hook("import time\n    while True: time.sleep(0.01)")
-    assert refusal(make_plugin("auth.token", code), limit_s=0.1) == (
-        "import and hook did not return within 0.1 s"
-    )
+    reason = refusal(make_plugin("auth.token", code), limit_s=0.1)
+    assert re.match(r"import and hook .* 0\.1 s", reason)
 
 
 def test_one_bad_plugin_leaves_the_others_alone(make_plugin: Any) -> None:
@@ -169,19 +169,19 @@ def test_one_bad_plugin_leaves_the_others_alone(make_plugin: Any) -> None:
 
 @pytest.mark.parametrize("name", ["token", "colour.token", "auth.", "auth.a b"])
 def test_an_entry_point_with_a_name_of_no_kind_is_refused(make_plugin: Any, name: str) -> None:
-    assert "not KIND.NAME with KIND one of auth, observer" in refusal(make_plugin(name, GOOD_AUTH))
+    assert re.search(r"KIND\.NAME .*auth, observer", refusal(make_plugin(name, GOOD_AUTH)))
 
 
 def test_of_two_plugins_with_one_name_the_second_is_refused(make_plugin: Any) -> None:
     make_plugin("auth.token", GOOD_AUTH, dist="acme-a")
     plugins = loader.load({}, "frontend", make_plugin("auth.token", GOOD_AUTH, dist="acme-b"))
     assert [loaded.source.distribution for loaded in plugins.auth] == ["acme-a"]
-    assert plugins.refused[0].reason == "the name is taken by plugin auth.token (acme-a 1.2)"
+    assert re.search(r"taken .*auth\.token \(acme-a 1\.2\)", plugins.refused[0].reason)
 
 
 @pytest.mark.parametrize("value", ["plugin:token", "plugin:auth.token", " plugin:token "])
 def test_a_named_auth_plugin_that_is_missing_stops_the_start(value: str) -> None:
-    with pytest.raises(OperatorError, match=r"auth plugin auth\.token cannot be used") as caught:
+    with pytest.raises(OperatorError, match=r"authProvider\.1: .*plugin auth\.token") as caught:
         loader.load({"authProvider.1": value}, "peer", [])
     assert caught.value.where == "authProvider.1"
     assert "not installed" in caught.value.what
@@ -204,9 +204,7 @@ def test_apaches_classes_name_plugins_and_other_classes_are_refused() -> None:
     package = "org.apache.zookeeper.server.auth."
     config = {"authProvider.1": package + "SASLAuthenticationProvider"}
     assert loader.required_auth(config) == {"auth.sasl": "authProvider.1"}
-    with pytest.raises(
-        OperatorError, match=r"com\.acme\.Auth is not a known authentication provider"
-    ):
+    with pytest.raises(OperatorError, match=r"(?s)com\.acme\.Auth .*=plugin:NAME"):
         loader.required_auth({"authProvider.2": "com.acme.Auth"})
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import re
 import threading
 from collections.abc import Callable
 from typing import Any
@@ -44,9 +45,9 @@ def test_a_time_must_be_a_finite_number(
     third_party: Make, field: str, value: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     registry = AuthRegistry(third_party(Scripted(lambda: Login(ANN, **{field: value}))))
-    with pytest.raises(AuthFailed, match="the provider of scheme t failed"):
+    with pytest.raises(AuthFailed, match="scheme t failed"):
         registry.login("t", b"", ORIGIN)
-    assert f"{field} is not a finite number" in caplog.text
+    assert re.search(rf"{field} .*finite", caplog.text)
 
 
 @pytest.mark.parametrize(

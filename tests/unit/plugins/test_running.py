@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import tempfile
 import threading
 from collections.abc import Callable, Sequence
@@ -51,7 +52,7 @@ def test_a_wrong_setting_of_an_observer_is_reported_and_stops_nothing(
     points = make_plugin("observer.tick", OBSERVER)
     config = {"plugin.observer.tick.every": "often"}
     (refusal,) = loader.load(config, "admin", points).refused
-    assert refusal.reason.startswith("plugin.observer.tick.every: 'often' is not valid (specify")
+    assert re.match(r"plugin\.observer\.tick\.every: 'often' .*\(specify", refusal.reason)
     assert [one.level for one in check_plugins(config).findings] == ["error"]
     assert [one.plugin for one in loader.load({}, "admin", points).off] == ["observer.tick"]
 

@@ -67,7 +67,7 @@ def test_a_process_that_hangs_outside_of_python_has_a_stack_too() -> None:
             assert re.match(r"unit/server/test_stacks.py:\d+ count_for_ever < ", stacks.of(pid))
         os.kill(pid, signal.SIGSTOP)
         os.waitpid(pid, os.WUNTRACED)
-        assert stacks.of(pid) == "unknown: the process is in state T"
+        assert re.fullmatch(r"unknown: .*state T", stacks.of(pid))
     finally:
         os.kill(pid, signal.SIGKILL)
         os.waitpid(pid, 0)

@@ -206,7 +206,7 @@ def test_a_transaction_log_is_read(name: str, count: int, last: int) -> None:
     with pytest.raises(FormatError, match="checksum"):
         list(read_txn_log(io.BytesIO(bytes(damaged))))
     assert list(read_txn_log(io.BytesIO(b""))) == []
-    with pytest.raises(FormatError, match="not an Apache ZooKeeper transaction log"):
+    with pytest.raises(FormatError, match=r"not an? .*log"):
         list(read_txn_log(io.BytesIO(b"x" * 100)))
 
 
@@ -297,7 +297,7 @@ def test_the_rows_above_the_snapshot(tmp_path: Path) -> None:
 
 def test_a_log_in_another_folder_is_asked_for(tmp_path: Path) -> None:
     """dataLogDir: without this the server would begin with an old tree and say nothing."""
-    with pytest.raises(OperatorError, match="are not in the same directory"):
+    with pytest.raises(OperatorError, match=r"zkd import .* DATALOGDIR"):
         list(rows_above(folder_of(tmp_path) / "snapshot.0", 0))
 
 

@@ -210,7 +210,7 @@ def test_a_log_that_ends_before_the_tree_is_refused(image: Image) -> None:
     copy = image.copy()
     missing_rows(copy, "zxid > 20")
     (copy / MARK).unlink()
-    with pytest.raises(LogBehind, match="before its own tree"):
+    with pytest.raises(LogBehind, match=r"0x14\b.* tree \(0x"):
         open_engine(copy, NO_RESERVE)
     engine = open_engine(copy, replace(NO_RESERVE, accept_log_end=True))
     assert (engine.durable, engine.log.meta.purged_to) == (30, 30)
@@ -298,7 +298,7 @@ def test_a_missing_tree_is_refused_whoever_trusts_it_if_the_log_has_been_purged(
     engine.close()
     for name in (TREE, TREE_WAL):
         (copy / name).unlink(missing_ok=True)
-    with pytest.raises(TreeDamaged, match="no longer starts with the first transaction"):
+    with pytest.raises(TreeDamaged, match="first transaction"):
         open_engine(copy, replace(NO_RESERVE, trust_empty=True))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from collections.abc import Iterator
 from contextlib import closing
@@ -102,9 +103,9 @@ def test_an_older_log_is_refused_where_it_may_be_a_real_loss(live: Live, tmp_pat
     log_volume = shutil.copytree(live.copy, tmp_path / "volume")
     live.write()
     live.take(TREE)
-    with pytest.raises(LogBehind, match="before its own tree"):
+    with pytest.raises(LogBehind, match=r"ends .* tree \(0x"):
         started(live.copy, replace(EAGER, force_sync=False))
-    with pytest.raises(LogBehind, match="before its own tree"):
+    with pytest.raises(LogBehind, match=r"ends .* tree \(0x"):
         Engine(live.copy, log_volume, EAGER, effects_of=effects_of)
 
 
@@ -156,7 +157,7 @@ def test_an_old_copy_of_the_tree_does_not_take_the_log_of_the_original(tmp_path:
         engine.append([Model().create("/a")])
     with pytest.raises(TreeDamaged) as refusal:
         Engine(copy, tmp_path / "log", EAGER, effects_of=effects_of)
-    assert "the log of the original" in refusal.value.mend
+    assert re.search(r"dataLogDir .*original", refusal.value.mend)
 
 
 # -- members ---------------------------------------------------------------------------------------

@@ -101,7 +101,7 @@ def test_a_renaming_that_ends_anywhere_is_finished_by_the_next_start(
 
 def test_of_two_logs_none_is_chosen(folder: Path) -> None:
     (folder / LOG_NAME).write_bytes((folder / OLD_LOG_NAME).read_bytes())
-    with pytest.raises(OperatorError, match="there are two logs") as told:
+    with pytest.raises(OperatorError, match=rf"two logs.*{OLD_LOG_NAME}.* {LOG_NAME}") as told:
         rename_old_files(folder)
     assert OLD_MARK_NAME in told.value.mend
 

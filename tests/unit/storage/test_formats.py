@@ -34,8 +34,6 @@ def test_a_later_format_is_refused_with_the_version_that_is_needed(
     db.execute("UPDATE meta SET value = 3 WHERE key = 'format'")
     db.execute("UPDATE meta SET value = 'feed5ee' WHERE key = 'since'")
     db.close()
-    with pytest.raises(
-        OperatorError, match=f"storage format 3, but this version of zkd {read}"
-    ) as e:
+    with pytest.raises(OperatorError, match=f"format 3, .*{read}") as e:
         open_engine(tmp_path)
-    assert "use zkd at commit feed5ee or later" in e.value.mend
+    assert "commit feed5ee" in e.value.mend

@@ -190,7 +190,7 @@ def test_an_abandoned_or_unfinished_tree_is_removed(tmp_path: Path) -> None:
     writer = new_generation(engine)
     write_tree(writer, other_tree(), random.Random(2))
     writer.finish(7)
-    with pytest.raises(TreeDamaged, match="not the expected tree"):
+    with pytest.raises(TreeDamaged, match="expected tree"):
         engine.switch_generation(8)
     engine.close()
     data = tmp_path / "data"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -66,4 +67,4 @@ def test_what_the_server_removes_meanwhile_is_named_and_no_damage(writer: LogWri
     writer.purge(400, 400)
     assert list(found) == [*range(2, 257), *range(401, 601)]
     assert [fault.harmless for fault in faults] == [True]
-    assert "the server has removed the transactions up to 0x190" in faults[0].what
+    assert re.search(r"removed .* 0x190", faults[0].what)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import re
 import shutil
 import signal
 import subprocess
@@ -169,7 +170,7 @@ def test_without_room_it_goes_on_in_the_old_format(
         assert engine.migration is not None
         refusal = engine.migration.refusal
         assert refusal is not None
-        assert "takes up to 1 MB in addition to the current file" in refusal.what
+        assert re.search(r"space .* 1 MB.* MB .*free", refusal.what)
         assert refusal.where == str(tmp_path / "data")
         assert "free disk space" in refusal.mend
         engine.open_incarnation()
@@ -226,7 +227,7 @@ def test_a_copy_that_differs_is_not_taken(
     engine = open_engine(tmp_path)
     assert engine.migration is not None
     assert engine.migration.refusal is not None
-    assert "differs from the original" in engine.migration.refusal.what
+    assert re.search(r"copy .*differs", engine.migration.refusal.what)
     engine.close()
     assert format_of(tree_file(tmp_path)) == 1
     assert dump(tmp_path) == expected(model)

@@ -70,7 +70,7 @@ def test_what_is_no_snapshot_is_named(content: bytes, what: str) -> None:
 
 def test_damaged_packing() -> None:
     for packed in (b"\x1f\x8b" + b"x" * 100, by_snappy(b"x" * 100)[:-5], MAGIC):
-        with pytest.raises(NoSnapshot, match=r"damaged gzip|snappy file is incomplete"):
+        with pytest.raises(NoSnapshot, match=r"damaged gzip|snappy .*incomplete"):
             recognize(packed, "")
 
 

@@ -183,12 +183,11 @@ def test_changed_sessions_and_meta_values_are_refused(tree: Path) -> None:
     with pytest.raises(RowDamaged, match="session 0x77 does not match"):
         reader.sessions()
     reader.close()
-    assert (
-        "checksum: the data of session 0x77" in check_tree_file(tree, None, TreeSettings())[0].what
-    )
+    first = check_tree_file(tree, None, TreeSettings())[0]
+    assert re.search(r"checksum: .*session 0x77", first.what)
     for key in ("zxid", "digest", "node_count", "data_bytes", "generation"):
         change("UPDATE meta SET value = value + 1 WHERE key = ?", key)
-        with pytest.raises(OperatorError, match="meta table is damaged"):
+        with pytest.raises(OperatorError, match=r"meta table .*damaged"):
             TreeReader(tree)
 
 

@@ -93,10 +93,10 @@ def test_it_brings_back_what_was_acknowledged_last(tmp_path: Path) -> None:
         done = undone(tmp_path)
         assert (done.refusal, done.zxid) == (None, model.zxid)
         assert dump(tmp_path) == expected(model)
-    with pytest.raises(OperatorError, match="no restore to undo") as raised:
+    with pytest.raises(OperatorError, match="no restore") as raised:
         undone(tmp_path)
     (first, second) = sorted((tmp_path / "log").glob("undone-*"))
-    assert raised.value.mend == f"specify one of these directories: {second}, {first}"
+    assert raised.value.mend.endswith(f": {second}, {first}")
     assert undone(tmp_path, second).folder == second
     assert dump(tmp_path) == expected(between)
     assert not list(tmp_path.rglob("replaced-*"))
@@ -237,7 +237,7 @@ def test_a_member_keeps_the_promises_that_it_made_since(tmp_path: Path) -> None:
 def test_a_folder_that_is_none_of_these(tmp_path: Path) -> None:
     killed(tmp_path, Model(), "/a")
     for folder in (tmp_path / "data", tmp_path / "replaced-20260101-000000"):
-        with pytest.raises(OperatorError, match="log saved by a restore of this server"):
+        with pytest.raises(OperatorError, match=rf"{folder}: .*log saved"):
             undone(tmp_path, folder)
     with pytest.raises(OperatorError, match="no such directory"):
         undone(tmp_path / "none")

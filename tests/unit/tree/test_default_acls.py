@@ -1,5 +1,7 @@
 """Default ACLs: their keys, and the rewriting of requests."""
 
+import re
+
 import pytest
 
 from tests.harness import wire
@@ -114,4 +116,4 @@ def test_mistakes_are_found(settings, problem):
 
 def test_a_scheme_without_a_plugin_is_found():
     (finding,) = check_plugins(load(None, keys("auth::a,ip:10.0.0.1:r,sasl:app:r")).raw).findings
-    assert "no plugin accepts entry 3" in finding.what
+    assert re.search(r"no plugin .*entry 3", finding.what)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import permutations
@@ -236,7 +237,7 @@ def test_another_list_is_reported_once() -> None:
     group.nodes[3].start()
     assert goes_on(group, *OLD)
     (said,) = warnings(group, 1, "server 2 requires")
-    assert "majority of the servers 1 2 3, but this server (1) requires a majority of 1 2:" in said
+    assert re.search(r"servers 1 2 3, .*\(1\)\D* 1 2:", said)
 
 
 def test_lists_that_differ_in_addresses_alone_are_not_reported() -> None:
@@ -257,10 +258,7 @@ def test_servers_that_wait_for_a_majority_of_the_old_list_say_so() -> None:
     group.start(*OLD)
     assert not group.run(10_000, lambda: group.all_serve(1))
     (said,) = warnings(group, 3, "start more of them")
-    assert said.startswith(
-        "servers 1 2 3 agree on a leader, but the last active member list had the servers 1 2 3 4 "
-        "5 6 7;"
-    )
+    assert re.match(r"servers 1 2 3 \D* 1 2 3 4 5 6 7;", said)
     group.start(4)
     assert goes_on(group, *OLD)
 

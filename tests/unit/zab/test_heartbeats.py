@@ -108,7 +108,7 @@ def test_a_short_beat_is_refused():
 
 @pytest.mark.parametrize("sent_ms", [-1, -(1 << 63), (1 << 63) - 1])
 def test_a_time_that_could_not_be_echoed_is_refused(sent_ms):
-    with pytest.raises(Malformed, match="BEAT with the time"):
+    with pytest.raises(Malformed, match=rf"BEAT .*time {sent_ms}"):
         Heartbeats(SETTINGS, 0).received((Kind.BEAT, sent_ms, beat(-1, False), None), 0)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from functools import partial
 
@@ -293,7 +294,7 @@ def test_a_successor_whose_quorum_port_is_blocked_gets_no_handover(voters):
     group.run(BOUND_MS)
     assert roles(group) == before
     (reason,) = refusals(group)
-    assert "no majority can connect to the quorum port of server 1" in reason
+    assert re.search(r"quorum port .*server 1\b", reason)
 
 
 @pytest.mark.parametrize(("apart", "leader"), [((2, 3), 1), ((2, 3, 4), 5)])
@@ -337,7 +338,7 @@ def test_a_learner_whose_side_connection_alone_is_silent_connects_again(sid, see
     (side,) = (conn for conn in node.conns.values() if conn.side)
     side.open = False
     assert group.run(2 * BOUND_MS, lambda: not node.serving)
-    assert "side connection is silent" in leaves(group, sid)[-1]
+    assert re.search(r"side .*silent", leaves(group, sid)[-1])
     assert group.run(500, group.all_serve)
     assert roles(group, 2, 3) == others
 

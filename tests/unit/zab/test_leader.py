@@ -5,6 +5,8 @@ docs/development/quorum-protocol.md 5, 6, 8 and 17.
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.faults.zab.group import membership
@@ -108,7 +110,7 @@ def test_a_follower_ahead_of_the_leader_is_refused(last: str, epoch: int) -> Non
     hand.join(1, 1, accepted=2)
     hand.disk()
     outputs = hand.packets(1, ack_epoch(z(last), epoch))
-    assert "ahead of the leader" in of(outputs, o.Close)[0].reason
+    assert re.search(rf"ahead .*epoch {epoch}\b", of(outputs, o.Close)[0].reason)
     assert of(outputs, o.SaveEpochs) == []
     assert hand.peer.server_state is ServerState.LEADING
 

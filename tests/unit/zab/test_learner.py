@@ -6,6 +6,7 @@ docs/development/quorum-protocol.md 7 and 17.
 from __future__ import annotations
 
 import dataclasses
+import re
 
 import pytest
 
@@ -109,7 +110,7 @@ def test_a_log_that_cannot_be_trusted_says_so_and_takes_no_diff() -> None:
     hand.learn(3)
     hand.packets(1, leader_info(2))
     assert sent(hand.disk(), 1) == [(Kind.ACK_EPOCH, -1)]
-    assert "a snapshot is required" in closed(hand.packets(1, bare(Kind.DIFF, z("1:5"))))
+    assert re.search(r"DIFF .*snapshot", closed(hand.packets(1, bare(Kind.DIFF, z("1:5")))))
 
 
 def test_an_installed_snapshot_can_be_trusted_before_uptodate() -> None:
@@ -255,7 +256,7 @@ def test_trunc_below_what_is_committed_halts() -> None:
 def test_trunc_to_a_zxid_that_is_not_in_the_log_halts() -> None:
     hand = discovered(Hand(1, rows("1:1-2", "2:1-2"), accepted=2, current=2, tree=z("1:1")), 3)
     outputs = hand.packets(1, bare(Kind.TRUNC, z("1:9")))
-    assert "not in the log" in of(outputs, o.Halt)[0].reason
+    assert re.search(r"TRUNC .*not in", of(outputs, o.Halt)[0].reason)
 
 
 def test_a_snapshot_takes_its_place_with_what_follows_and_the_epoch_in_one_step() -> None:
@@ -428,7 +429,7 @@ def test_a_silent_leader_is_left_after_synclimit() -> None:
     hand = following()
     assert hand.peer.lease_ms == hand.now + 5000
     assert not of(hand.tick(5000), o.Close)
-    assert "the leader is silent" in closed(hand.tick(1))
+    assert re.search(r"leader .*silent", closed(hand.tick(1)))
     assert hand.peer.lease_ms is None
 
 
@@ -440,7 +441,7 @@ def test_a_learner_waits_initlimit_for_a_leader_that_synchronises_others() -> No
     hand.packets(1, bare(Kind.DIFF, 0), new_leader(1))
     assert sent(hand.disk(), 1) == [(Kind.ACK, z("1:0"))]
     assert not of(hand.tick(10_000), o.Close)
-    assert "the leader is silent" in closed(hand.tick(1))
+    assert re.search(r"leader .*silent", closed(hand.tick(1)))
 
 
 def test_a_vote_waits_until_the_disk_has_answered() -> None:

@@ -179,7 +179,7 @@ def test_a_record_is_a_value() -> None:
 def test_a_record_has_all_its_fields_and_no_other(
     values: tuple[Any, ...], named: dict[str, Any]
 ) -> None:
-    with pytest.raises(TypeError, match="DeleteRequest takes path, version"):
+    with pytest.raises(TypeError, match=r"DeleteRequest .*path, version"):
         records.DeleteRequest(*values, **named)
 
 

@@ -68,7 +68,7 @@ def test_a_service_that_the_realm_does_not_know(ann: KerberosLogin) -> None:
 
 
 def test_a_key_table_without_the_key_is_told(realm: Realm, ann: KerberosLogin) -> None:
-    with pytest.raises(OperatorError, match="no Kerberos credentials for eve"):
+    with pytest.raises(OperatorError, match=r"credentials .*\beve\b"):
         GssServer(KerberosLogin(ann.keytab, "eve"))
     with pytest.raises(OperatorError, match="any principal"):
         GssServer(KerberosLogin(Path(realm.folder / "missing")))

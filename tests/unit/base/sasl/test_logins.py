@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
@@ -101,7 +102,7 @@ def test_users_are_added_listed_and_removed(tmp_path: Path) -> None:
         "jörg": keys("jörg", CLIENTS.realm, "größer"),
     }
     assert found.login == "member"
-    assert "this server's own login" in run("users", "list", path)
+    assert re.search(r"member .*own login", run("users", "list", path))
     assert "changed ann" in run("users", "add", path, "ann", said="other\n")
     run("users", "remove", path, "ann")
     run("users", "remove", "--server", path, "member")

@@ -20,7 +20,7 @@ def test_the_parts_of_a_principal() -> None:
     assert parse("ann@R") == Principal("ann", None, "R")
     assert parse("ann/host@R") == Principal("ann", "host", "R")
     for wrong in ("a@b@c", "a/b/c@d"):
-        with pytest.raises(ValueError, match="not a Kerberos principal"):
+        with pytest.raises(ValueError, match=rf"{wrong} .*principal"):
             parse(wrong)
 
 

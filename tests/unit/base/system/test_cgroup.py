@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -154,8 +155,9 @@ def test_swap_of_all_processes_is_logged_when_it_has_doubled(tmp_path: Path) -> 
 def test_caches_that_do_not_fit_are_found_with_values_that_do(tmp_path: Path) -> None:
     def found(cache: str, limit: int) -> list[str]:
         config = load(None, {"dataDir": str(tmp_path), "frontends": "1", "cache.bytes": cache})
-        return [one.mend for one in memory.findings(config, Memory(limit * MIB, 0))]
+        mends = [one.mend for one in memory.findings(config, Memory(limit * MIB, 0))]
+        return [" ".join(re.findall(r"\S+MB|limit", mend)) for mend in mends]
 
-    assert found("256MB", 200) == ["set cache.bytes=80MB, or raise the limit to 421MB"]
+    assert found("256MB", 200) == ["cache.bytes=80MB limit 421MB"]
     assert found("80MB", 200) == found("256MB", 421) == []
-    assert found("8MB", 64) == ["raise the limit to 111MB"]
+    assert found("8MB", 64) == ["limit 111MB"]

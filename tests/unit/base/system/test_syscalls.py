@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import errno
 import os
 import resource
 from collections.abc import Iterator
@@ -53,7 +54,7 @@ def test_a_refused_call_raises_its_error() -> None:
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
     try:
-        with pytest.raises(OSError, match="Too many open files"):
+        with pytest.raises(OSError, match=rf"\[Errno {errno.EMFILE}\]"):
             syscalls.memory_file("one too many")
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)

@@ -6,6 +6,7 @@ import codecs
 import io
 import json
 import logging
+import re
 
 import pytest
 
@@ -52,13 +53,13 @@ def test_a_password(saved):
 
 @pytest.mark.parametrize("text", ["", "\n", "\nlate\n"])
 def test_an_empty_password_file_is_an_error(saved, text):
-    with pytest.raises(OperatorError, match="file: the password file contains no password"):
+    with pytest.raises(OperatorError, match=r"file: .*no password"):
         textfiles.password(saved(text))
 
 
 def test_a_code_page_is_not_guessed_for_a_password(tmp_path):
     (tmp_path / "file").write_bytes("one\r\nZoë".encode("cp1252"))
-    with pytest.raises(OperatorError, match="file:2: the password file is not UTF-8"):
+    with pytest.raises(OperatorError, match=r"file:2: .*UTF-8"):
         textfiles.password(tmp_path / "file")
 
 
@@ -70,11 +71,11 @@ def test_a_jaas_file_without_the_section_is_reported(tmp_path, caplog):
     (tmp_path / "jaas").write_text(JAAS.replace("Server", "server"))
     with caplog.at_level(logging.WARNING, "zkd.sasl"):
         assert not SaslLogins({JAAS_FILE: str(tmp_path / "jaas")}, "clients", "Server").get()
-    assert "has no section Server; its sections are: server" in caplog.text
+    assert re.search(r"no section Server\b.* server$", caplog.text, re.MULTILINE)
 
 
 def test_a_comment_of_another_syntax_in_a_jaas_file():
-    with pytest.raises(OperatorError, match=r"jaas:1: .* a comment starts with //"):
+    with pytest.raises(OperatorError, match=r"jaas:1: .*comment.* //"):
         jaas.parse("# users\n" + JAAS, "jaas")
 
 
@@ -129,7 +130,7 @@ def test_an_empty_password_file_is_named_if_the_store_needs_a_password(tmp_path)
         "ssl.keyStore.passwordPath": str(tmp_path / "empty"),
     }
     store = stores.key_store(config.load(None, settings).client_tls, "ssl.")
-    with pytest.raises(OperatorError, match="empty contains no password"):
+    with pytest.raises(OperatorError, match=r"empty .*no password"):
         stores.read_identity(store)
 
 
@@ -168,7 +169,7 @@ def test_keys_of_etcd(saved, lease, kind):
 
 
 def test_a_lease_that_is_no_number_is_refused():
-    with pytest.raises(OperatorError, match="the lease 'none' is not a number"):
+    with pytest.raises(OperatorError, match="lease 'none'"):
         key_values.parse(b'{"kvs": [{"key": "YQ==", "lease": "none"}]}', "etcd", "file")
 
 

@@ -96,7 +96,7 @@ def test_client_auth(ca: Authority, client_auth: str, shows: bool, accepted: boo
     if accepted:
         assert bool(handshake(server, client).getpeercert()) == (shows and client_auth != "none")
     else:
-        with pytest.raises(ssl.SSLError, match="peer did not return a certificate"):
+        with pytest.raises(ssl.SSLError, match="PEER_DID_NOT_RETURN_A_CERTIFICATE"):
             handshake(server, client)
 
 

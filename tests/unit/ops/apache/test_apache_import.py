@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -125,7 +126,7 @@ def test_epochs_and_myid_go_there_and_back(zkd: RunZkd) -> None:
     assert written.keys() == {"snapshot.300000010", "acceptedEpoch", "currentEpoch"}
     assert (written["acceptedEpoch"].read_text(), written["currentEpoch"].read_text()) == ("7", "5")
     (OLD / "currentEpoch").write_text("five")
-    assert "'five', not a number" in refused(zkd, "import", "old", "--replace")
+    assert re.search(r"'five'.* number", refused(zkd, "import", "old", "--replace"))
 
 
 def test_a_damaged_snapshot_a_torn_tail_and_an_empty_log_file(zkd: RunZkd) -> None:
@@ -173,7 +174,7 @@ def test_missing_transactions_need_consent(zkd: RunZkd, damage: str, message: st
 def test_a_log_of_another_tree_is_noticed_by_its_digest(zkd: RunZkd) -> None:
     made("snapshot.0", [("/foreign", b"", stat.of_new(0, 0, 0, 0), None)])
     recorded("standalone-log.1")
-    assert "does not match the digest" in refused(zkd, "import", "old")
+    assert "--accept-digest" in refused(zkd, "import", "old")
     assert report(zkd, "import", "old", "--accept-digest")["digest_equal"] is False
 
 
@@ -247,27 +248,25 @@ def test_a_wrong_result_never_becomes_valid(zkd: RunZkd, monkeypatch: pytest.Mon
     monkeypatch.setattr(
         apache_import, "write_tree_file", lambda *a, **k: write(*a, **k | {"watched": changed})
     )
-    assert "/a differs in data" in refused(zkd, "import", "old", "--accept-log-end")
+    assert re.search(r"/a differs .*data", refused(zkd, "import", "old", "--accept-log-end"))
     assert no_data()
 
 
 def test_what_an_import_refuses(zkd: RunZkd) -> None:
-    assert "no Apache ZooKeeper snapshot or transaction log" in refused(zkd, "import", "old")
+    assert re.search(r"no .*snapshot or .*log", refused(zkd, "import", "old"))
     recorded("standalone-snapshot.0")
-    assert "dataLogDir as the second directory" in refused(zkd, "import", "old")
+    assert re.search(r"(?s)no log files.*dataLogDir", refused(zkd, "import", "old"))
     Path("log/version-2").mkdir(parents=True)
     shutil.copy(VECTORS / "standalone-log.1", "log/version-2/log.1")
-    assert "snapshots are in the second directory" in refused(zkd, "import", "log", "old")
+    assert "dataDir first" in refused(zkd, "import", "log", "old")
     Path("app.jsonl").write_text("{}\n")
     assert "zkd subtree import app.jsonl" in refused(zkd, "import", "app.jsonl")
     assert "zkd restore" in refused(zkd, "import", OLD / "snapshot.0")
     assert "--server app.jsonl" in refused(zkd, "import", "old", "app.jsonl")
     for inside in ("old", "log/zkd"):
-        assert "cannot store its data in an Apache ZooKeeper directory" in refused(
-            zkd, "import", "old", "log", "--data", inside
-        )
+        assert "cannot store" in refused(zkd, "import", "old", "log", "--data", inside)
     with Path("log/version-2/log.1").open("ab"):
-        assert "still writing to this file" in refused(zkd, "import", "old", "log")
+        assert f"process {os.getpid()}" in refused(zkd, "import", "old", "log")
     assert not Path("zkd-data").exists()
     assert [*names("old"), *names("log")] == ["version-2", "version-2"]
     report(zkd, "import", "old", "log")
@@ -294,8 +293,8 @@ def test_what_an_export_refuses(zkd: RunZkd) -> None:
     report(zkd, "import", "old", "--accept-log-end")
     for arguments in (["/no-app"], ["/no-app/a"], ["/tmp"], ["new", "localhost:2181"]):
         assert f"zkd subtree export {arguments[0]}" in refused(zkd, "export", *arguments)
-    assert "already contains Apache ZooKeeper data" in refused(zkd, "export", "old")
-    assert "already contains Apache ZooKeeper data" in refused(zkd, "export", "new", "old")
+    assert re.search("contains .*ZooKeeper", refused(zkd, "export", "old"))
+    assert re.search("contains .*ZooKeeper", refused(zkd, "export", "new", "old"))
     assert "contains zkd data" in refused(zkd, "export", "zkd-data")
     assert names(".") == ["old", "zkd-data"]
     Path("new").mkdir()

@@ -163,7 +163,7 @@ def test_a_time_that_the_clock_has_skipped_and_then_shown_is_refused(
     with closing(ServerTimeline(machine.data, machine.data)) as server:
         history = history_of(site.to) if source == "backup" else ArchiveHistory([server], "")
         for time_ms in asked:
-            with pytest.raises(OperatorError, match=r"clock was set back.* 0x3 .* 0x6 "):
+            with pytest.raises(OperatorError, match=r"ambiguous .*clock.* 0x3 .* 0x6 "):
                 history.find(Moment(time_ms=time_ms))
         for version in (before, after):
             assert history.find(Moment(time_ms=version.time_ms + 1)).zxid == version.zxid
@@ -205,7 +205,7 @@ def test_another_ensemble_at_the_same_place_is_refused_until_it_takes_over(
     machine.backup(take_over=True)
     assert not machine.backup().contenders
     assert restored(site.to) == machine.version.names()
-    with pytest.raises(OperatorError, match="has taken over the destination"):
+    with pytest.raises(OperatorError, match="taken over"):
         original.backup()
     original.backup(take_over=True)
     assert restored(site.to) == original.version.names()
@@ -238,7 +238,7 @@ def test_a_plain_copy_gets_its_own_timeline_and_both_are_warned(site: Site, firs
         assert restored(site.to, done.timeline) == machine.version.names()
     assert not original.backup(take_over=True).contenders
     assert restored(site.to) == original.version.names()
-    with pytest.raises(OperatorError, match="has taken over the destination"):
+    with pytest.raises(OperatorError, match="taken over"):
         copy.backup()
 
 
@@ -262,7 +262,7 @@ def test_a_take_over_locks_out_the_copy_and_no_other_member(
     if before == "copy takes over":
         taker.backup()
         copy.backup(take_over=True)
-        with pytest.raises(OperatorError, match="has taken over the destination"):
+        with pytest.raises(OperatorError, match="taken over"):
             fellow.backup()
     taker.write(site.clock)
     taker.flush()
@@ -272,7 +272,7 @@ def test_a_take_over_locks_out_the_copy_and_no_other_member(
         fellow.write(site.clock, lead)
     for _ in range(2):
         assert not fellow.backup().contenders
-        with pytest.raises(OperatorError, match="has taken over the destination"):
+        with pytest.raises(OperatorError, match="taken over"):
             copy.backup()
         last = max(taker.version, fellow.version, key=lambda one: one.zxid)
         assert restored(site.to) == last.names()
@@ -287,7 +287,7 @@ def test_a_copy_that_has_all_transactions_of_the_taker_is_locked_out(site: Site)
     copy.write(site.clock)
     copy.backup()
     original.backup(take_over=True)
-    with pytest.raises(OperatorError, match="has taken over the destination"):
+    with pytest.raises(OperatorError, match="taken over"):
         copy.backup()
     assert restored(site.to) == original.version.names()
 
@@ -328,7 +328,7 @@ def test_a_restored_server_continues_the_backup_unless_the_original_lives_on(
     assert restored(site.to) == restored(site.to, time_ms=site.clock.ms) == new.version.names()
     original.write(site.clock)
     assert original.backup().contenders
-    with pytest.raises(OperatorError, match="which of these timelines has the latest state"):
+    with pytest.raises(OperatorError, match=r"(?s)latest state.*--timeline"):
         restored(site.to)
     original.backup(take_over=True)
     assert restored(site.to) == original.version.names()

@@ -128,7 +128,7 @@ def test_no_beginning_takes_the_last_disk_space(machine, clock, monkeypatch, res
     nearly_full = shutil.disk_usage(machine.data)._replace(free=1 << 20)
     with monkeypatch.context() as patch:
         patch.setattr(shutil, "disk_usage", lambda _: nearly_full)
-        with pytest.raises(OperatorError, match="a copy of the tree needs"):
+        with pytest.raises(OperatorError, match=r"copy .*\d+ MB.* 1 MB"):
             machine.backup()
     assert sum(len(one.snapshots) for one in history_of(machine.to).timelines) == 1
     assert not machine.backup().gap

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import socket
 from dataclasses import replace
 from pathlib import Path
@@ -90,7 +91,7 @@ def test_a_profiles_login_goes_in_the_clear_only_to_its_servers() -> None:
     assert plain.for_session("A:2181/app") == ("A:2181/app", login)
     assert plain.for_session("c:1,b:2/app") == ("b:2/app", login)
     assert plain.for_session("a:1") == ("a:1", ())
-    assert "are not sent to a:1" in said[0]
+    assert re.search(r"not sent .*a:1", said[0])
     secure = Access(named=Profile(Path("p"), "a:1", ca="ca.pem", auth="digest:ann:x"))
     assert secure.for_session("c:1") == ("c:1", login)
     of_another_ca = replace(secure, ca="other.pem")
@@ -187,7 +188,7 @@ def test_a_profile_of_other_servers_never_means_the_service(
     assert default().files.source == service
     for servers in ("127.0.0.1:2", "192.0.2.1:1"):  # no connection is made
         written(service.with_name("p"), f"servers={servers}")
-        with pytest.raises(OperatorError, match="does not list the server"):
+        with pytest.raises(OperatorError, match=rf"not list .*{service}"):
             _ = default().files
 
 
@@ -213,7 +214,7 @@ def test_a_workstation_has_no_files_of_a_server(
     monkeypatch.setattr("zkd.ops.client.target.SERVICE_CONFIG", tmp_path / "none")
     monkeypatch.setenv("ZKD_PROFILE", str(written(tmp_path / "p", "servers=127.0.0.1:1")))
     assert cli.main(words.split()) == 2
-    assert "the profile contains only addresses" in " ".join(capsys.readouterr().err.split())
+    assert "only addresses" in " ".join(capsys.readouterr().err.split())
     assert [path.name for path in tmp_path.iterdir()] == ["p"]
 
 

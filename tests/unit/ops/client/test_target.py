@@ -22,7 +22,7 @@ def test_an_empty_argument_does_not_name_the_default_files(tmp_path, monkeypatch
     """It is usually a shell variable that is not set."""
     monkeypatch.chdir(tmp_path)
     assert cli.main(["leader", "move", "1", ""]) == 2
-    assert "there is no such file" in capsys.readouterr().err
+    assert "no such file" in capsys.readouterr().err
 
 
 def test_an_address_works_in_a_directory_that_is_closed(tmp_path, monkeypatch) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -45,7 +46,7 @@ def test_a_lost_server_leaves_before_another_host_gets_its_number() -> None:
     made = changes.vacate(THREE, 3, new, Grouping())
     assert made.request() == (None, "3", None)
     assert made.successor == (new, Grouping())
-    assert "does not reduce fault tolerance" in next(changes.remarks(made))
+    assert re.search(r"server 3 .*already down", next(changes.remarks(made)))
     grouped = changes.vacate(GROUPS, 6, changes.read_line("h9:1:2", 2181, 6), Grouping())
     assert grouped.successor is not None
     assert grouped.successor[1] == Grouping(2, 2), "that of the lost one"
@@ -187,9 +188,8 @@ def test_what_would_lose_the_quorum_is_refused(
 
 def test_a_fourth_voter_helps_nobody() -> None:
     made = changes.add(THREE, [line("4=h4:2888:3888")], Grouping())
-    assert list(changes.remarks(made)) == [
-        "4 voters tolerate no more failures than 3; add one more"
-    ]
+    (remark,) = changes.remarks(made)
+    assert re.match(r"4 voters .*failures.* 3\b.* add", remark)
     assert "fault tolerance drops" in next(iter(changes.remarks(changes.remove(THREE, [3]))))
 
 
@@ -216,9 +216,8 @@ def test_a_server_that_is_not_ready_cannot_join(
     assert fault in found
     assert bool(found) == bool(fault)
     unknown = replace(reached, unknown="Name or service not known")
-    assert list(faults(Joiner(wanted, member, [unknown]))) == [
-        "cannot resolve h4: Name or service not known"
-    ]
+    (found,) = faults(Joiner(wanted, member, [unknown]))
+    assert re.search(rf"resolve h4: {unknown.unknown}", found)
 
 
 @pytest.mark.parametrize(
@@ -234,7 +233,7 @@ def test_a_server_that_runs_and_does_not_serve_is_told_apart(reason: str, messag
     wanted = parse_server(4, "h4:2888:3888;2181")
     member = MemberInfo(wanted, ServerStatus("h4:2181", waits=True, hindrance=reason))
     (found,) = faults(Joiner(wanted, member, [Reached(wanted.addresses[0], OPEN, CLOSED)]))
-    assert found.startswith("server 4 is running at h4:2181, but is not serving")
+    assert re.match(r"server 4 .*running .*h4:2181.* not serving", found)
     assert message in found
 
 
@@ -258,4 +257,4 @@ def test_a_member_that_was_not_asked_is_not_called_down() -> None:
     (unknown,) = changes.refusals(made, {1}, unasked={2, 3})
     assert "are unknown: 2. Specify the addresses" in unknown
     (down,) = changes.refusals(made, {3}, unasked={2})
-    assert "not up to date: 1. Start" in down
+    assert re.search(r"not serving.*: 1\. Start", down)

@@ -8,7 +8,15 @@ from types import SimpleNamespace
 import pytest
 
 from zkd.base.errors import OperatorError
-from zkd.cli.ensemble.command import TITLES, as_object, print_table, remarks, row, short_size
+from zkd.cli.ensemble.command import (
+    TITLES,
+    TWO_LEADERS,
+    as_object,
+    print_table,
+    remarks,
+    row,
+    short_size,
+)
 from zkd.config.servers import parse_membership, parse_server
 from zkd.ops.client.access import Access
 from zkd.ops.client.server_status import ServerStatus, parse_mntr
@@ -93,10 +101,9 @@ def test_a_member_that_does_not_answer_has_a_line_and_a_reason() -> None:
     shown = [dict(zip(TITLES, row(one), strict=True)) for one in found.members]
     assert shown[0] | {"Role": "leader", "Server": "a", "Version": "zkd 0.2.0"} == shown[0]
     assert (shown[2][""], shown[2]["Role"], shown[2]["Zxid"]) == ("3", "no response", "")
-    assert remarks(found) == [
-        "server 3 (c:2181): Connection refused",
-        "2 of 3 voters are serving: can tolerate no failure",
-    ]
+    silent, strength = remarks(found)
+    assert silent == "server 3 (c:2181): Connection refused"
+    assert re.match(r"2 of 3 .*no failure", strength)
     assert as_object(found)["may_be_lost"] == 0
     assert [one["serving"] for one in as_object(found)["members"]] == [True, True, False]
 
@@ -114,9 +121,7 @@ def test_a_member_that_serves_proves_a_quorum() -> None:
 
 def test_two_leaders_are_named() -> None:
     found = ensemble(*(answered(f"{host}:2181", "leader") for host in "abc"))
-    assert any(
-        "there are several leaders" in text and "server 3" in text for text in remarks(found)
-    )
+    assert any(TWO_LEADERS in text and "server 3" in text for text in remarks(found))
 
 
 def test_apaches_folder_is_counted_once() -> None:
@@ -238,18 +243,16 @@ def test_nothing_hinders_when_all_serve_and_keep_up() -> None:
 def test_what_hinders_a_restart_is_said_with_the_name_of_the_server() -> None:
     found = all_well(THREE, "follower", "leader", "leader")
     found.members[0].lag = 7
-    assert list(hindrances(found)) == [
-        "server 2 (leader:2181) and server 3 (leader:2181) are leaders at the same time",
-        "server 1 (follower:2181) is 7 transactions behind the leader",
-    ]
+    leaders, behind = hindrances(found)
+    assert re.match(r"server 2 \(leader:2181\) .*server 3 \(leader:2181\) .*leaders", leaders)
+    assert re.match(r"server 1 \(follower:2181\) .*7 transactions", behind)
     found = ensemble(
         answered("a", "leader"), answered("b", "follower"), ServerStatus("c", error="x")
     )
     found.members[0].lag = 0
-    assert list(hindrances(found)) == [
-        "server 2 (b) is not following a reachable leader",
-        "server 3 (c) is not serving: x",
-    ]
+    astray, down = hindrances(found)
+    assert re.match(r"server 2 \(b\) .*not following", astray)
+    assert re.match(r"server 3 \(c\) .*not serving: x", down)
     assert [one.id for one in irreplaceable(found, found.members)] == [1, 2]
 
 
@@ -288,5 +291,5 @@ def test_the_member_of_this_machine_needs_no_ssh() -> None:
 
 def test_a_command_that_is_the_same_for_all_is_refused() -> None:
     check("ssh {host} x", "--run")
-    with pytest.raises(OperatorError, match="same for every server"):
+    with pytest.raises(OperatorError, match=r"(?s)--run .*same.*\{host\}"):
         check("ssh {hots} x", "--run")

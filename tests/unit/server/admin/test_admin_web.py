@@ -126,7 +126,7 @@ def test_pages_of_other_sites_are_refused_and_programs_are_not(
 def test_the_refusal_names_the_header_and_the_key() -> None:
     found = refusal(GuardedRequest("GET", {"Host": "other.example\u202e"}), (), ())
     assert found is not None
-    assert found.text.startswith("Host: other.example\\u202e is not a name")
+    assert found.text.startswith("Host: other.example\\u202e ")
     assert "admin.hosts" in found.text
     found = refusal(GuardedRequest("GET", {"Host": "localhost", "Origin": EVIL}), (), ())
     assert found is not None

@@ -83,5 +83,5 @@ def test_failures_are_counted_and_logged_once(
 
 
 def test_an_endpoint_without_a_scheme_is_refused_by_its_key() -> None:
-    with pytest.raises(ValueError, match=r"plugin\.traces\.otlp\.endpoint is not a URL"):
+    with pytest.raises(ValueError, match=r"plugin\.traces\.otlp\.endpoint .*URL"):
         OtlpExporter({"plugin.traces.otlp.endpoint": "127.0.0.1:4318"})

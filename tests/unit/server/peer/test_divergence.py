@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from pathlib import Path
 from typing import Any
 
@@ -61,7 +62,7 @@ def test_a_learner_whose_tree_differs_leaves_and_remembers_it(tmp_path: Path) ->
     assert divergence.fences(applied)
     assert not left, "not within a step of the core"
     member.loop.run()
-    assert left == ["the tree differs from the tree of server 3"]
+    assert [bool(re.search(r"differs .*server 3", why)) for why in left] == [True]
     kept = json.loads((member.config.data_dir / OPEN_NAME).read_text())
     assert (kept["leader"], kept["sound"], kept["paths"]) == (3, True, ["/", "/a"])
     again = divergence_of(member, left)
@@ -94,7 +95,7 @@ def test_a_learner_whose_role_ends_with_the_difference_begins_anew(tmp_path: Pat
     assert divergence_of(member, left).fences(wrong(member))
     member.driver.feed(Disconnected(1, "closed"))
     member.loop.run()
-    assert left == ["the tree differs from the tree of server 3"]
+    assert [bool(re.search(r"differs .*server 3", why)) for why in left] == [True]
 
 
 def test_a_failed_write_leaves_the_earlier_evidence_whole(

@@ -58,14 +58,14 @@ def test_the_end_of_a_role_alone_stops_nobody() -> None:
 def test_why_a_wish_comes_to_nothing() -> None:
     place = Place(leads=True)
     place.move.request(2)
-    assert place.move.refused == "this server is still starting"
+    assert "still starting" in place.move.refused
     hand = Hand(3)
     hand.now = now_ms()
     hand.serve()
     place.driver.begin(hand.peer)
     place.move.request(9)
     assert place.move.refused
-    assert place.move.refused != "this server is still starting"
+    assert "still starting" not in place.move.refused
 
 
 def looks(*times: tuple[float, Collection[int]], leader: int = 1) -> list[int | None]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from time import monotonic
@@ -16,6 +17,7 @@ from peer_support import FRONT_END, LAUNCH, Child, configured
 from tests.unit.server.peer.peer_support import Exactly, only
 from zkd.base.bus import messages as bus
 from zkd.server.peer.member.process import MemberProcess
+from zkd.server.peer.storage_link import DISK_FULL
 from zkd.server.peer.wire.link import Link
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree.state import TreeState
@@ -62,10 +64,10 @@ def opened(incarnation: int) -> tuple[Any, ...]:
 
 
 def test_before_storage_is_there_nobody_is_served(server: Server) -> None:
-    assert server.asked(move_leader=2)["move_refused"] == "this server is still starting"
+    assert "still starting" in server.asked(move_leader=2)["move_refused"]
     found = server.asked(parts=["ensemble"])
     assert (found["mode"], found["serving"], found["server_id"]) == ("looking", False, 1)
-    assert found["move_refused"] == "this server is still starting"
+    assert "still starting" in found["move_refused"]
     assert found["observers"] == []
 
 
@@ -84,7 +86,7 @@ def test_a_server_whose_disk_is_full_takes_no_part(server: Server) -> None:
     server.hears(opened(1))
     server.loop.run()
     server.hears(bus.FailedMessage(LAUNCH, 1, 0, "no space"))
-    assert server.asked()["hindrance"] == "the disk is full"
+    assert server.asked()["hindrance"] == DISK_FULL
     assert server.peer.driver.core is None
     server.hears(opened(2))
     assert server.asked()["hindrance"] == ""
@@ -112,12 +114,12 @@ def test_a_refusal_is_logged_once_for_each_leader_and_epoch(
         assert refusal.role_changed(looks)
         assert refusal.role_changed(follows)
         assert not refusal.repeats, "what happens now is not known yet"
-    assert "server 1 has data from epoch 5, but server 3 is the leader in epoch 1" in refusal.reason
+    assert re.search(r"server 1 .*epoch 5\b.* server 3 .*epoch 1\b", refusal.reason)
     assert "`zkd init CONFIG --myid 1 --empty`" in refusal.reason
     assert not refusal.role_changed(looks), "for another reason"
     assert refusal.reason == ""
     refusal.report(o.LeaderBelow(3, 4, accepted=5, current=4))
-    assert "after the next leader change" in refusal.reason
+    assert "zkd leader move" in refusal.reason
     assert not refusal.role_changed(o.RoleChanged(ServerState.FOLLOWING, 2))
     assert capfd.readouterr().err.count("member.cannot_follow") == 2
 
@@ -148,7 +150,7 @@ def test_a_role_ends_when_storage_begins_another_incarnation(server: Server) -> 
     link = Link(server.loop, server.peer.links, where="a learner")
     server.peer.links.add(link)
     server.hears(opened(2))
-    assert (link.closed, link.reason) == (True, "the role has ended")
+    assert (link.closed, "role has ended" in link.reason) == (True, True)
     assert server.peer.driver.core is not None
 
 

@@ -148,7 +148,7 @@ def test_connections_end_with_the_role(leading: Leading) -> None:
     network.links.close(o.Close(first, "too slow"))
     assert (two.link.reason, three.link.reason) == ("too slow", "")
     network.role_over()
-    assert three.link.reason == "the role has ended"
+    assert "role has ended" in three.link.reason
     assert not network.links.by_number
     assert not leading.failures
 

@@ -88,7 +88,7 @@ def test_a_stream_that_is_none_leaves_no_file(tmp_path: Path) -> None:
 
 def test_a_connection_on_which_nothing_moves_is_given_up() -> None:
     one, other = os.pipe()
-    with pytest.raises(OperatorError, match="no data was transferred"):
+    with pytest.raises(OperatorError, match=r"no data .* 0\.01 s"):
         Descriptor(one, 0.01).read(1)
     assert Descriptor(one, 0.01, b"before").read(1) == b"before"
     os.write(other, b"x")

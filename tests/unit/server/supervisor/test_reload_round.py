@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from zkd.base.errors import OperatorError
@@ -43,10 +45,10 @@ def test_silence_refuses_the_reload_and_an_earlier_rounds_answer_does_not_count(
     for worker, number in zip(reload.asked, (7, 6), strict=True):
         reload.hear(worker, {"plugins_answer": number, "outcomes": {"auth.a": "reloaded"}})
     assert reload.is_over(ANSWERS_WITHIN_S + 1)
-    assert "the plugins of admin did not reload within 25 s" in str(reload.refusal)
+    assert re.search(rf"plugins of admin .* {ANSWERS_WITHIN_S:.0f} s", str(reload.refusal))
     assert reload.in_force == OLD
 
 
 def test_keys_that_do_not_fit_in_a_message_are_refused() -> None:
-    with pytest.raises(OperatorError, match="too large for a reload"):
+    with pytest.raises(OperatorError, match=r"plugin\.\* .*too large"):
         begun({"plugin.auth.a.x": "x" * 70_000})

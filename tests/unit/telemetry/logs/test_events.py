@@ -15,7 +15,7 @@ from zkd.telemetry.logs import event_file
 from zkd.telemetry.logs.event_feed import KINDS, Feed
 from zkd.telemetry.logs.event_file import FILE_NAME, EventFileWriter, Queue
 from zkd.telemetry.status import events as timeline
-from zkd.telemetry.status.events import parse_events, read_events, text_without_paths
+from zkd.telemetry.status.events import _UNCLEAN, parse_events, read_events, text_without_paths
 
 INFO = 20
 GONE = "is gone or has closed the connection"
@@ -132,10 +132,8 @@ def test_entries_wait_for_the_start_and_for_the_folder(tmp_path: Path) -> None:
     folder.mkdir()
     (folder / FILE_NAME).write_bytes(b'[1]\n\xff\n{"time_ms":1e999}\n{"time_ms":5,"ev')
     writer.add(lines_of((2, "server.ready", {"port": 1})))
-    assert ["did not shut down gracefully" in one.text for one in read_events(folder)] == [
-        False,
-        True,
-    ]
+    assert [bool(one.fields.get("unclean")) for one in read_events(folder)] == [False, True]
+    assert [_UNCLEAN in one.text for one in read_events(folder)] == [False, True]
 
 
 def test_a_full_queue_loses_entries_and_does_not_wait() -> None:

@@ -189,7 +189,7 @@ def test_levels_change_at_run_time(tmp_path: Path) -> None:
     logs.setup(path)
     log.debug("a.two")
     path.write_text("level: loud\n")
-    with pytest.raises(OperatorError, match="loud is not a level"):
+    with pytest.raises(OperatorError, match=r"loud .*level"):
         logs.setup(path)
     log.debug("a.three")
     path.write_text(before)
@@ -554,9 +554,9 @@ def test_a_file_that_is_wrong_is_refused(content: Any, fault: str) -> None:
 def test_files_that_cannot_be_used(tmp_path: Path) -> None:
     with pytest.raises(OperatorError, match="cannot be read"):
         logs.setup(tmp_path / "none.yaml")
-    with pytest.raises(OperatorError, match="is not valid YAML"):
+    with pytest.raises(OperatorError, match="valid YAML"):
         configure(tmp_path, "a: [\n")
-    with pytest.raises(OperatorError, match="the log file cannot be opened"):
+    with pytest.raises(OperatorError, match=r"/dev/null/x: .*log file"):
         configure(tmp_path, "outputs: [{to: file, path: /dev/null/x}]\n")
     configure(tmp_path, "")
 

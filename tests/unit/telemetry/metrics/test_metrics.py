@@ -128,9 +128,9 @@ def test_asking_twice_gives_the_same_object_and_a_wrong_name_or_kind_is_refused(
     assert metrics.counter("commit_count") is metrics.counter("commit_count")
     with pytest.raises(ValueError, match="unknown metric: 'nonsense'"):
         metrics.counter("nonsense")
-    with pytest.raises(ValueError, match="readlatency is a advanced"):
+    with pytest.raises(ValueError, match=r"readlatency .*advanced"):
         metrics.counter("readlatency")
-    with pytest.raises(ValueError, match="uptime is a gauge"):
+    with pytest.raises(ValueError, match=r"uptime .*gauge"):
         metrics.summary("uptime")
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -19,10 +20,9 @@ REPLIES = Replies(1, {sid: {"time_ms": NOW_MS + ms} for sid, ms in AHEAD_MS.item
 
 
 def test_commands_warn_of_clocks_but_not_of_late_answers() -> None:
-    assert REPLIES.warnings() == [
-        "warning: the clock of server 3 is 5 h 0 m ahead of this server's clock",
-        "warning: the clock of server 4 is 1 m 0 s behind this server's clock",
-    ]
+    ahead, behind = REPLIES.warnings()
+    assert re.match(r"warning: .*server 3 .*5 h 0 m ahead", ahead)
+    assert re.match(r"warning: .*server 4 .*1 m 0 s behind", behind)
     assert Replies(5, REPLIES.answers).warnings() == Replies(1, {1: 1, 2: {}}).warnings() == []
 
 

@@ -39,7 +39,7 @@ def test_packets_travel_both_ways_in_order_and_in_one_write_a_turn(on_loop: OnLo
             pair.leader.close("enough")
             await until(lambda: pair.at_learner.closed and pair.at_leader.closed)
             assert pair.at_leader.closed == ["enough"]
-            assert pair.at_learner.closed == ["the peer has closed the connection"]
+            assert ["peer has closed" in why for why in pair.at_learner.closed] == [True]
             pair.leader.send(b"nobody reads it")
             assert pair.leader.writer.queued_bytes == 0
             assert not pair.listener.links

@@ -121,7 +121,7 @@ def test_a_stranger_is_told_and_then_kept_out(config: MakeConfig) -> None:
     async def work(loop: asyncio.AbstractEventLoop) -> None:
         server = QuorumLogins(config(), loop).server()
         client = QuorumLogins(config("guessed"), loop).client("zk2.example.com")
-        with pytest.raises(Malformed, match="rejected this server's credentials"):
+        with pytest.raises(Malformed, match=r"rejected .*credentials"):
             await meet(client, server)
         with pytest.raises(Malformed, match="wrong password"):
             server.feed(b"")
@@ -254,7 +254,7 @@ def test_what_is_missing_is_told_at_the_start(config: MakeConfig, tmp_path: Path
     async def work(loop: asyncio.AbstractEventLoop) -> None:
         empty = tmp_path / "empty.yaml"
         users.write(empty, {})
-        with pytest.raises(OperatorError, match="no other server would be able to authenticate"):
+        with pytest.raises(OperatorError, match="no other server"):
             QuorumLogins(config(**{"sasl.users": str(empty)}), loop)
         with pytest.raises(OperatorError, match="fips-mode"):
             QuorumLogins(config(**{"fips-mode": "true"}), loop)

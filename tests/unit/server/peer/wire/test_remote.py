@@ -321,6 +321,6 @@ def test_the_seal_covers_the_whole_snapshot(fault: str | None) -> None:
         frames = frames.replace(stored(b"first"), stored(b"other"))
     reader = FrameReader(io.BytesIO(frames), ZXID + (fault == "another zxid"))
     assert len(reader.read(11)) == 11
-    refused = pytest.raises(OperatorError, match="checksum of the whole snapshot")
+    refused = pytest.raises(OperatorError, match=r"checksum .*whole")
     with refused if fault else contextlib.nullcontext():
         reader.verify(b"")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import io
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -224,7 +225,7 @@ def test_a_learner_that_does_not_read_is_given_up(on_loop: OnLoop, tmp_path: Pat
             pair.learner.pause_reading()
             await send_snapshot(pair.leader, SnapshotSettings(leader, leader, stall_s=0.2))
             await until(lambda: pair.at_leader.closed)
-            assert "no data was transferred" in pair.at_leader.closed[0]
+            assert re.search(r"no data .* 0\.2 s", pair.at_leader.closed[0])
 
     on_loop(work())
 
