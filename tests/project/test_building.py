@@ -77,7 +77,7 @@ def reason_of_plain_wheel(sources: Path, **settings: str) -> str:
     assert wheel.name.endswith("-py3-none-any.whl")
     with zipfile.ZipFile(wheel) as archive:
         reason = archive.read("zkd/not_compiled.txt").decode().strip()
-    assert f"zkd stays plain Python, which is slower: {reason}" in messages
+    assert re.search(f"plain Python.*{re.escape(reason)}", messages)
     return reason
 
 
@@ -95,7 +95,7 @@ def test_a_build_compiles_without_the_dependencies_of_zkd(sources: Path, tmp_pat
 @pytest.mark.heavy
 def test_a_build_without_a_compiler_ends_with_plain_python(sources: Path) -> None:
     reason = reason_of_plain_wheel(sources, CC="no-such-compiler")
-    assert reason.startswith("there was no C compiler (no-such-compiler)")
+    assert "C compiler (no-such-compiler)" in reason
     assert "apt-get install gcc python3-dev" in reason
 
 

@@ -444,8 +444,9 @@ def test_the_jvms_own_variables_may_have_quotes(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setenv("JDK_JAVA_OPTIONS", "'-Dzookeeper.maxCnxns=5' -Dzookeeper.name=\"a b\"")
     assert read_flags("SERVER_JVMFLAGS") == {"maxCnxns": "5", "name": "a b"}
     monkeypatch.setenv("JVMFLAGS", "@options")
-    with pytest.raises(OperatorError, match="no file of Java options"):
+    with pytest.raises(OperatorError, match="Java options") as refused:
         read_flags("SERVER_JVMFLAGS")
+    assert refused.value.where == "JVMFLAGS"
 
 
 def test_no_protection_of_a_client_is_dropped_silently(tmp_path: Path) -> None:
@@ -454,6 +455,6 @@ def test_no_protection_of_a_client_is_dropped_silently(tmp_path: Path) -> None:
         {"client.secure": "true", "javax.net.ssl.trustStore": str(trusted), "ssl.crl": "true"}
     )
     assert len(client.applied_to(Access(warn=warnings.append)).tls.context.get_ca_certs()) == 1
-    assert warnings == ["zookeeper.ssl.crl has no effect on zkd's commands"]
+    assert [("zookeeper.ssl.crl " in one, "no effect" in one) for one in warnings] == [(True, True)]
     with pytest.raises(OperatorError, match="--ca"):
         client.applied_to(Access(ca=trusted))

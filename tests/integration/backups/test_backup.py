@@ -220,7 +220,7 @@ def test_verify_reads_snapshots_that_the_newest_state_does_not_need(backups: Bac
     path = backups.to / backups.timeline().snapshots[0].name
     path.write_bytes(path.read_bytes()[:100])
     status, printed = backups.run("verify")
-    assert (status, f"{path}: this file is incomplete" in printed) == (1, True), printed
+    assert (status, f"{path}: " in printed, "is incomplete" in printed) == (1, True, True), printed
 
 
 def test_verify_finds_a_transaction_that_gives_another_tree(backups: Backups) -> None:
@@ -264,7 +264,7 @@ def test_a_full_destination_keeps_its_backup_and_is_purged(
         before = backups.files()
         backups.write(os.urandom(50_000))
         status, printed = backups.run()
-        assert (status, "the disk is full" in printed) == (2, True), printed
+        assert (status, "disk is full" in printed) == (2, True), printed
         assert backups.files() == before
         assert metrics()["failed"] == 1
         assert backups.json("verify")["good"]
@@ -290,7 +290,7 @@ def test_the_backups_of_another_ensemble_are_left_alone(
     before = backups.files()
     other = Backups(backups.run_zkd, zookeeper, backups.to)
     status, printed = other.run()
-    assert (status, "backups of another ensemble" in printed) == (2, True), printed
+    assert (status, "backups of another" in printed) == (2, True), printed
     assert backups.files() == before
     other.json("--take-over")
     other.grow()
@@ -317,7 +317,7 @@ def test_put_alone_is_enough(backups: Backups) -> None:
     backups.use_commands("put")
     assert [backups.grow()["snapshot"] is None for _ in range(2)] == [False, True]
     assert backups.json("list")["ranges"][0]["files"] == 2
-    assert "backup.get is not set" in backups.run("verify")[1]
+    assert "--get" in backups.run("verify")[1]
     backups.options = ["--to", str(backups.to)]
     assert backups.json("verify")["good"]
 

@@ -22,6 +22,7 @@ from tests.harness.waiting import until
 from tests.harness.words import monitor
 from zkd.base.jute.protocol import Err, Op
 from zkd.cli import main
+from zkd.ops.local.rewriting import AGAIN
 from zkd.plugins.formats import ZkdFormat
 from zkd.testing.throwaway import Server
 
@@ -252,7 +253,7 @@ def test_what_was_interrupted_is_finished_by_doing_it_again(ensemble: Ensemble) 
 
     answer = until(interrupted)
     assert answer.status == 500
-    assert "send the snapshot again" in answer.json["error"]
+    assert AGAIN in answer.json["error"]
     until(lambda: ask_all(port_of(one), "/readyz").status == 200)
     assert restore(one, taken).status == 200
     client.sync("/")

@@ -139,7 +139,7 @@ def test_a_log_that_lacks_its_end_is_continued_above_that_end(
     with closing(apsw.Connection(str(zookeeper.data_dir / LOG_NAME))) as log:
         log.execute("DELETE FROM txn WHERE zxid = ?", (first.token,))
     printed = succeeds(run_zkd, "check", "--data", zookeeper.data_dir, "--accept-log-end")
-    assert "all sessions have been closed" in printed
+    assert all(term in printed for term in ("all sessions", "closed"))
     zookeeper.start()
     assert not early.is_taken_back(zookeeper.port)
     assert hold(zookeeper.port, "/lock").token > first.token

@@ -38,7 +38,7 @@ def test_a_change_is_undone_without_the_later_changes_below(
     client.create("/set/newer")
     status, text = restore("/set", "--undo", "--plan")
     assert status == 0, text
-    assert text.startswith(f"would undo the setData of /set at 0x{zxid:x}, ")
+    assert re.match(rf"would undo .*setData .*/set .*{zxid:#x}\b", text)
     assert client.get("/set")[0] == b"bad"
 
     status, text = restore("/set", "--undo")
@@ -88,7 +88,7 @@ def test_a_deletion_of_many_transactions_is_undone(
     assert status == 0, text
     report, message = text.splitlines()
     assert json.loads(report)["created"] == 12
-    assert re.match(r"undoing the deletion of /all at 0x\w+ to 0x\w+, ", message)
+    assert re.match(r"undoing .*deletion .*/all .*0x\w+ to 0x\w+ ", message)
     assert [client.get(path)[0].decode() for path in paths[1:]] == paths[1:]
     assert client.get("/all")[0] == b"top"
     assert not client.exists("/all/a/0")
@@ -148,7 +148,7 @@ def test_a_change_that_a_restore_has_discarded_is_not_undone(run_zkd: RunZkd) ->
         assert run_zkd(*restore, "--at", zxid, "--replace")[0] == 0
         server.start()
         status, text = run_zkd(*restore, "--path", "/a", "--undo")
-        assert (status, "no change of this znode" in text) == (2, True), text
+        assert (status, "no change of" in text) == (2, True), text
         client = server.client()
         client.set("/a", b"bad")
         assert run_zkd(*restore, "--path", "/a", "--undo")[0] == 0

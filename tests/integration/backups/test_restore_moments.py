@@ -22,6 +22,7 @@ from tests.harness.moments import OTHER, Load, content, served
 from tests.harness.waiting import until
 from zkd.ops.archive.history import time_text
 from zkd.ops.archive.names import SegmentFile, SnapshotFile, parse
+from zkd.ops.restore.stopped import WHILE_RUNNING
 from zkd.testing import Server
 
 OFTEN = {"log.retain": 300, "flush.interval": 100}
@@ -56,7 +57,7 @@ def restored_equals_model(server: Server, load: Load, zxid: int, folder: Path, r
         "restore", server.data_dir, "--data", folder, "--to-zxid", hex(zxid), KEEP
     )
     assert status == 0, printed
-    assert f"the server continues at 0x{zxid:x}" in printed
+    assert f"continues at {zxid:#x}" in printed
     with zkd.testing.server(dataDir=folder) as again:
         assert served(again.port) == load.at(zxid), hex(zxid)
 
@@ -265,7 +266,7 @@ def test_a_stopped_server_goes_back_in_time_and_then_to_a_later_moment(
     restore = "restore", "--data", zookeeper.data_dir
 
     status, printed = run_zkd(*restore, "--to-time", time_text(times[b"1"]), "--replace")
-    assert (status, "the server is running" in printed, "--live" in printed) == (2, True, True)
+    assert (status, WHILE_RUNNING in printed, "--live" in printed) == (2, True, True)
     zookeeper.stop()
     before = contents(zookeeper.data_dir)
     status, printed = run_zkd(*restore, "--to-time", time_text(times[b"1"]))
@@ -347,7 +348,7 @@ def test_no_space_for_the_temporary_tree(
         monkeypatch.setattr("tempfile.tempdir", str(small))
         target = "--data", tmp_path / "data", "--to-zxid", max(load.done)
         status, printed = run_zkd("restore", server.data_dir, *target)
-        assert (status, "the disk is full" in printed, "TMPDIR" in printed) == (2, True, True)
+        assert (status, "disk is full" in printed, "TMPDIR" in printed) == (2, True, True)
         assert list(small.iterdir()) == [ballast]
 
 

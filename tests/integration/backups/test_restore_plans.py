@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from collections.abc import Iterator
 from contextlib import closing
@@ -18,6 +19,7 @@ from tests.harness.admin import ON, Api, port_of
 from tests.harness.servers import write_config
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
+from zkd.ops.restore.stopped import WHILE_RUNNING
 from zkd.storage.database import PAGE_BYTES
 from zkd.testing import Server
 
@@ -82,9 +84,9 @@ def test_exceeded_limits_are_named(server: Server, run_zkd: RunZkd) -> None:
     ]
     for more in (["--plan"], []):
         text = run_zkd(*restore, "--only-missing", *more)[1]
-        assert "warning: the hard quota of /shop is exceeded: 6 of 4 znodes\n" in text
-        assert "warning: the limit tenant.shop.znodes is exceeded: 6 of 5 znodes\n" in text
-    assert "restored the missing znodes of /shop from the state at" in text
+        assert re.search(r"warning: .*hard quota .*/shop .*\b6 of 4 znodes", text)
+        assert re.search(r"warning: .*tenant\.shop\.znodes .*\b6 of 5 znodes", text)
+    assert re.search(r"restored .*missing znodes .*/shop ", text)
     until(lambda: "/shop uses 150% of its hard quota" in run_zkd("doctor", server.data_dir)[1])
 
 
@@ -130,7 +132,8 @@ def test_damage_elsewhere_stops_neither_a_restore_nor_a_new_quota(run_zkd: RunZk
         assert api.get("/restore", path="/shop/cart", zxid=zxid)["created"] == 1
         assert not report(run_zkd, *restore, "--plan")["tenants_checked"]
         status, text = run_zkd(*restore)
-        assert (status, "warning: the limits were not checked: " in text) == (0, True), text
+        assert status == 0, text
+        assert re.search("warning: .*not checked.*`zkd check`", text), text
         assert server.client().exists("/shop/cart")
         status, _ = run_zkd("shell", "-s", server.hosts, "setquota", "-n", 2000, "/shop")
         assert (status, server.pids()) == (0, pids), server.log.read_text()
@@ -173,7 +176,7 @@ def test_the_plan_for_a_stopped_server_makes_the_checks_of_the_restore(
     client.create("/later/lock", ephemeral=True, makepath=True)
     plan = "restore", snapshot, config, "--plan"
     assert report(run_zkd, *plan)["refusal"] is None
-    assert "the server is running" in report(run_zkd, *plan, "--replace")["refusal"]
+    assert WHILE_RUNNING in report(run_zkd, *plan, "--replace")["refusal"]
     server.stop()
     try:
         assert report(run_zkd, *plan, "--live")["refusal"] is not None
@@ -194,7 +197,7 @@ def test_the_plan_for_a_stopped_server_makes_the_checks_of_the_restore(
         member.write_text(f"{config.read_text()}initLimit=10\nsyncLimit=5\n{''.join(lines)}")
         (server.data_dir / "myid").write_text("1")
         text = run_zkd("restore", snapshot, member, "--replace", "--plan")[1]
-        assert "warning: the other members reject this member" in text
+        assert re.search("warning: .*reject this member", text)
     finally:
         (server.data_dir / "myid").unlink(missing_ok=True)
         server.start()

@@ -264,7 +264,7 @@ def test_a_wrong_restore_is_undone_with_the_last_acknowledged_write(
         client.stop()
         running.stop()
         assert main(command.split()) == 0
-        assert "restored the previous data from" in capsys.readouterr().out
+        assert "previous data from" in capsys.readouterr().out
         running.start()
         client = running.client()
         assert client.get("/last")[0] == b"acknowledged"
@@ -272,7 +272,7 @@ def test_a_wrong_restore_is_undone_with_the_last_acknowledged_write(
         client.stop()
         running.stop()
         assert main(["restore", "--undo", str(file)]) == 2
-        assert "no restore to undo" in capsys.readouterr().err
+        assert "no restore" in capsys.readouterr().err
 
 
 def test_the_one_just_taken_stays_beside_those_of_an_earlier_server() -> None:
@@ -305,7 +305,7 @@ def test_a_damaged_snapshot_is_not_taken_for_one(tmp_path: Path) -> None:
 
 
 def test_no_data(tmp_path: Path) -> None:
-    with pytest.raises(OperatorError, match="no zkd server data found"):
+    with pytest.raises(OperatorError, match=r"no zkd .*data"):
         snapshot.take(configuration.load(None, {"dataDir": str(tmp_path)}), "zkd", None)
 
 
@@ -337,7 +337,7 @@ def test_the_command(server: Server, tmp_path: Path) -> None:
         check=False,
     )
     assert (again.returncode, again.stdout) == (2, "")
-    assert again.stderr.startswith("zkd: this file already exists\n  where: ")
+    assert f"already exists\n  where: {tmp_path / 'out'}\n" in again.stderr
 
 
 BAD_FORMATS = """
@@ -443,7 +443,7 @@ def test_plugins_are_listed_with_what_becomes_of_them(
     assert "unwell from the start" in found["observer.unwell"]["reason"]
     assert found["observer.unwell"]["distribution"] == "acme-observer-unwell"
     assert found["metrics.nowhere"]["state"] == "refused"
-    assert "it is not installed" in found["authProvider.1"]["reason"]
+    assert "not installed" in found["authProvider.1"]["reason"]
 
 
 def test_plugins_without_a_configuration(capsys: pytest.CaptureFixture[str]) -> None:

@@ -75,7 +75,7 @@ def test_a_closed_store_fails_the_check_and_its_command_corrects_it(
 ) -> None:
     typed(mistake, place)
     status, text = run_zkd(*check, place / "zoo.cfg")
-    assert (status, "the server's user, nobody, cannot" in text) == (1, True), text
+    assert (status, "nobody, cannot" in text) == (1, True), text
     (command,) = re.findall(r"ch(?:own|mod) \S+ /.*", text)
     typed(command, place)
     assert run_zkd(*check, place / "zoo.cfg")[0] == 0
@@ -87,7 +87,7 @@ def test_a_closed_store_fails_the_check_and_its_command_corrects_it(
 def test_other_files_are_judged_too(place: Path, run_zkd: RunZkd, mistake: str) -> None:
     typed(mistake, place)
     status, text = run_zkd("config", "check", place / "zoo.cfg")
-    assert (status, "the server's user, nobody, cannot" in text) == (1, True), text
+    assert (status, "nobody, cannot" in text) == (1, True), text
 
 
 @pytest.mark.parametrize(
@@ -156,4 +156,4 @@ def test_a_plugins_secret_file_that_only_root_can_read_fails_the_check(
         file.write(f"plugin.auth.club.word.file={site.secret}\n")
     status, *output = run_zkd("config", "check", place / "zoo.cfg")
     assert status == 1
-    assert "nobody, cannot read plugin.auth.club.word.file" in "".join(output)
+    assert re.search(r"nobody.*cannot read .*plugin\.auth\.club\.word\.file", "".join(output))

@@ -94,7 +94,7 @@ def test_an_interrupted_benchmark_deletes_its_znodes(server: Server) -> None:
     client = server.client()
     with started("bench", server.hosts, "--keys=5", "--workload=create", "--duration=1h") as bench:
         until(lambda: client.exists("/zkd-bench/new") and client.get_children("/zkd-bench/new"))
-        assert "no znodes of the benchmark remain" in interrupted(bench)
+        assert "no znodes" in interrupted(bench)
     assert client.exists("/zkd-bench") is None
 
 

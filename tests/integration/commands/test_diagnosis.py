@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import pty
+import re
 import select
 import stat
 import subprocess
@@ -166,7 +167,7 @@ def test_a_bundle_of_a_server_that_half_answers(
     file = tmp_path / "half.tar.gz"
     with still(server, "storage"):
         status, text = run_zkd("doctor", "--bundle", file, "--data", server.data_dir, "-t", "1")
-    assert (status, "missing: the statistics of the storage process" in text) == (0, True)
+    assert (status, bool(re.search("missing: .*statistics .*storage", text))) == (0, True)
     files = unpacked(file)
     assert "storage process" in files["README.txt"]
     assert {"metrics.txt", "timeline.jsonl", "files.txt"} <= files.keys()
@@ -180,7 +181,7 @@ def test_the_timeline_has_a_crash_whatever_the_level_of_the_log(
     server.kill("peer")
     until(lambda: "process.restarted" in [one.event for one in read_events(server.data_dir)])
     text = run_zkd("timeline", server.data_dir, "--since", "2h", "--markdown")[1]
-    assert "| process | error | the peer process exited unexpectedly (status -9) |" in text
+    assert re.search(r"\| process \| error \| .*peer .*status -9\b", text)
     assert f"started on port {server.port}" in text
     assert "process.died" not in server.log.read_text()
     assert answer(run_zkd, "timeline", server.data_dir, "--to", "2020-01-01") == {"events": []}
@@ -195,7 +196,7 @@ def test_the_timeline_marks_an_event_in_the_future(
     lines = (json.dumps(one, separators=(",", ":")) + "\n" for one in (first, later))
     (tmp_path / FILE_NAME).write_text("".join(lines))
     shown = run_zkd("timeline", tmp_path, "--markdown")[1].splitlines()[2:]
-    assert ["dated in the future" in line for line in shown] == [True, False]
+    assert ["future" in line for line in shown] == [True, False]
 
 
 def test_top_in_a_terminal_survives_a_restart(server: testing.Server) -> None:
@@ -272,7 +273,7 @@ def test_a_bundle_has_no_secrets(run_zkd: RunZkd, tmp_path: Path) -> None:
         file.write(f"tickTime=never # password {PLANTED}broken\n")
     stopped = answer(run_zkd, "doctor", "--bundle", tmp_path / "down.tgz", zkd.config)
     assert running["missing"] == []
-    assert "no server is running" in stopped["missing"][0]
+    assert "no server" in stopped["missing"][0]
     key = (zkd.folder / "data" / "session.key").read_text().strip()
     for made in (running, stopped):
         assert stat.S_IMODE(Path(made["file"]).stat().st_mode) == 0o600

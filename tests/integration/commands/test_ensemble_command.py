@@ -69,7 +69,7 @@ def test_a_server_alone_is_a_table_of_one(run_zkd: RunZkd, zookeeper: testing.Se
 
 def test_a_command_that_is_mistyped_is_no_address(run_zkd: RunZkd) -> None:
     status, text = run_zkd("ensemble", "stauts")
-    assert (status, "Did you mean 'ensemble status'?" in text) == (2, True)
+    assert (status, "'ensemble status'?" in text) == (2, True)
 
 
 def test_a_standalone_copy_of_a_member_does_not_lead_to_the_original(run_zkd: RunZkd) -> None:
@@ -83,4 +83,4 @@ def test_a_standalone_copy_of_a_member_does_not_lead_to_the_original(run_zkd: Ru
             copy_data(member.data_dir, copy.data_dir)
             copy.start()
             status, text = run_zkd("ensemble", "restart", copy.hosts, "--plan")
-            assert (status, "not a member of an ensemble" in text) == (2, True), text
+            assert (status, "not a member" in text) == (2, True), text

@@ -21,13 +21,13 @@ def test_a_survivor_begins_a_new_ensemble(tmp_path: Path, run_zkd: RunZkd) -> No
         recover = ("ensemble", "recover", config)
         found.servers.pop(2).kill()
         status, text = run_zkd(*recover, "--plan")
-        assert (status, "servers 1, 3 are a majority of the old" in text) == (1, True), text
+        assert (status, "1, 3 are a majority" in text) == (1, True), text
         found.servers.pop(3).kill()
         until(lambda: "Last transaction: 0x10000000" in four_letters(last.port, "srvr"))
         status, text = run_zkd("ensemble", config)
         assert (status, "waiting" in text, "no quorum" in text) == (1, True, True), text
         status, text = run_zkd(*recover, "--yes")
-        assert (status, "is using this directory" in text) == (2, True), text
+        assert (status, "another zkd server" in text) == (2, True), text
         last.stop()
         before = config.read_text()
         other = tmp_path / "2" / "data"

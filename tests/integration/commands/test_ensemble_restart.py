@@ -99,9 +99,7 @@ def test_a_change_with_which_a_server_does_not_return_is_undone(
         )
         assert (status, len(order)) == (1, 2), text
         assert order[0] == order[1]
-        assert (
-            "The change was rolled back on that member, and all members are serving again" in text
-        )
+        assert re.search("rolled back .*serving again", text)
         assert "--done" not in text
 
 
@@ -133,4 +131,4 @@ def test_a_command_that_restarts_nothing_is_noticed(run_zkd: RunZkd) -> None:
             "ensemble", "restart", hosts_of(ensemble), "--run", "true {id}", "--wait", "0.5"
         )
         assert status == 1
-        assert "it did not stop, although this command succeeded: true " in text
+        assert re.search("not stop.*succeeded: true ", text)

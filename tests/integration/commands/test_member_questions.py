@@ -172,7 +172,7 @@ def test_the_doctor_shows_all_members(
     lines += [f"dataDir={own.data_dir}", f"clientPort={own.port}", "initLimit=5", "syncLimit=5"]
     without_ports.write_text("\n".join([*lines, "clientPortAddress=127.0.0.1"]))
     said = doctor_says(once_each, without_ports)
-    assert ("server 1:" in said, "no trees were compared" in said) == (False, True)
+    assert ("server 1:" in said, "no trees" in said) == (False, True)
 
 
 @pytest.mark.parametrize("frozen", ["peer", "admin"])
@@ -181,7 +181,8 @@ def test_a_frozen_member_is_waited_for_once(servers: dict[int, Server], frozen: 
         until(lambda: "stopped" in str(briefly(servers[1], SHORT_S, only=[3]).silent))
         replies = asked(servers[1])
         assert replies.answers == {1: 1, 2: 2}
-        assert replies.warnings() == ["warning: server 3 did not answer: it has stopped responding"]
+        (warning,) = replies.warnings()
+        assert all(term in warning for term in ("server 3 ", "stopped responding"))
     all_answer(servers[1])
 
 

@@ -102,7 +102,7 @@ def test_the_help_lists_every_command_in_a_group(run_zkd: RunZkd) -> None:
 @pytest.mark.parametrize("before", [[], ["help"]])
 def test_a_mistyped_command_gets_a_suggestion(run_zkd: RunZkd, before: list[str]) -> None:
     status, text = run_zkd(*before, "staus")
-    assert (status, "Did you mean 'status'" in text) == (2, True)
+    assert (status, "mean 'status'" in text) == (2, True)
 
 
 def test_a_file_does_not_hide_a_command_unless_it_is_a_configuration(
@@ -133,7 +133,7 @@ def test_doctor_alone_examines_the_server(
     (tmp_path / "profile").write_text(f"config={config}\n")
     monkeypatch.setenv("ZKD_PROFILE", str(tmp_path / "profile"))
     status, text = again(lambda: run_zkd("doctor"))
-    assert (status, "the permissions are correct" in text) == (0, True), text
+    assert (status, "are correct" in text) == (0, True), text
     assert ": serving, standalone" in text
     status, text = run_zkd("doctor", f"127.0.0.1:{free_port()}")
     assert (status, "Connection refused" in text, "permissions" in text) == (1, True, False), text

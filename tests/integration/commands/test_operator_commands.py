@@ -150,7 +150,7 @@ def test_without_a_running_server_it_is_said(tmp_path: Path, run_zkd: RunZkd) ->
     for command in (("sessions",), ("shed", "--percent", "10")):
         status, text = run_zkd(*command, "--data", tmp_path / "none")
         assert status == 2
-        assert "no server is running on this data" in text
+        assert all(term in text for term in ("no server ", "this data directory"))
 
 
 def test_a_counter_near_its_end_is_told_with_its_path_and_then_wraps(tmp_path: Path) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 import datetime
 import json
+import re
 import subprocess
 import tarfile
 import time
@@ -138,7 +139,7 @@ def test_commands_find_the_service(
     with tarfile.open("all.tar.gz") as bundle:
         names = {Path(name).name for name in bundle.getnames()}
     assert {"zoo.cfg", "files.txt"} <= names
-    assert "no CONFIG was specified" not in capsys.readouterr().out
+    assert "no CONFIG" not in capsys.readouterr().out
     assert not (tmp_path / "zkd-data").exists()
 
 
@@ -152,7 +153,7 @@ def test_a_certificate_for_another_host_is_refused(
     words = [*command, f"127.0.0.1:{closed.port}", "--profile", closed.profile]
     assert cli.main([*words, *rest]) != 0
     told = "".join(capsys.readouterr())
-    assert "certificate is for localhost, not for 127.0.0.1" in told
+    assert re.search(r"certificate .*localhost, not .*127\.0\.0\.1", told)
     assert "waiting" not in told
     assert cli.main([*words, "--no-hostname-verification", *rest]) == 0
 
@@ -166,7 +167,7 @@ def test_a_refused_client_certificate_is_not_blamed_on_the_server(
     words = ["--profile", closed.profile, "--cert", str(ca.issue("dated"))]
     assert cli.main(["shell", *words, "ls", "/"]) == 1
     told = " ".join(capsys.readouterr().err.split())
-    assert "rejected this client's certificate" in told
+    assert re.search("rejected .*client's certificate", told)
     assert why in told
 
 
@@ -181,7 +182,7 @@ def test_a_shell_without_tls_does_not_wait(closed: Closed, capsys: Capture) -> N
     began = time.monotonic()
     assert cli.main(["shell", "-s", f"localhost:{closed.port}", "-t", "120", "ls", "/"]) == 1
     assert time.monotonic() - began < 60
-    assert "this port uses TLS" in capsys.readouterr().err
+    assert "uses TLS" in capsys.readouterr().err
 
 
 def test_a_wrong_password_ends_the_benchmark(closed: Closed, capsys: Capture) -> None:

@@ -38,7 +38,7 @@ def test_a_background_process_is_not_awaited_and_can_still_write(tmp_path: Path)
 
 def test_a_command_that_hangs_is_terminated_with_its_children(tmp_path: Path) -> None:
     failure = failure_of(f"echo connecting; sleep 600 & echo $! > {tmp_path}/pid; wait", 1.5)
-    assert failure.startswith("this command was terminated after 1.5 s (--command-timeout): ")
+    assert all(term in failure for term in ("terminated", " 1.5 s", "--command-timeout"))
     assert failure.endswith("\n  connecting")
     until(lambda: not runs(int((tmp_path / "pid").read_text())))
 

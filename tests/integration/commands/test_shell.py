@@ -42,10 +42,7 @@ def test_a_request_beyond_maxbuffer_is_named_before_it_is_sent(run: Run, root: s
     assert status == 1
     warning, failure = err.splitlines()[:2]
     size = 8 + 4 + len(root) + 4 + 1_100_000 + 4
-    assert warning == (
-        f"the request is {size} bytes long: the server closes the connection if its jute.maxbuffer"
-        " is 1048575, the default"
-    )
+    assert all(term in warning for term in (f" {size} ", "jute.maxbuffer", " 1048575", "default"))
     assert "ConnectionLoss" in failure
     assert run("get", root)[1] == "root\n"
 

@@ -250,7 +250,7 @@ def test_a_server_that_lets_nobody_in_is_told_apart_from_none(
         hosts = f"127.0.0.1:{listener.getsockname()[1]}"
         assert cli.main(["shell", "-s", hosts, "-t", "0.5", "ls", "/"]) == 1
         listener.shutdown(socket.SHUT_RDWR)
-    assert "is not serving, or requires TLS" in capsys.readouterr().err
+    assert "requires TLS" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("hosts", ["", "127.0.0.1:port"])

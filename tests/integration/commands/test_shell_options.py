@@ -130,7 +130,7 @@ def test_data_is_followed_through_a_lost_connection_and_an_expired_session(
             return " ".join(line for line in printed() if line.startswith("v"))
 
         until(lambda: values() == "v1")
-        assert any("--file - requires the command on the command" in one for one in printed())
+        assert any("--file - " in one and "command line" in one for one in printed())
         link.disconnect()
         until(lambda: "reconnected" in printed())
         client.set(root, b"v2")

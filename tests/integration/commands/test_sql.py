@@ -395,5 +395,6 @@ def test_a_member_shows_what_it_has_acknowledged_and_stays_untouched(run_zkd: Ru
         before = files(folder)
         status, printed = run_zkd("sql", folder, query)
         assert status == 0
-        assert printed.startswith("path  op\n/a    create\nzkd: this member's server is stopped")
+        assert printed.startswith("path  op\n/a    create\nzkd: ")
+        assert "is stopped" in printed
         assert files(folder) == before

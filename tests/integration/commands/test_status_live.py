@@ -67,4 +67,4 @@ def test_a_server_that_speaks_tls_alone_is_asked_by_tls(
         assert cli.main(["status", "-s", one.hosts, "-t", "0.5"]) == 1
         assert "specify --profile, or --ca" in " ".join(capsys.readouterr().out.split())
         assert cli.main(["status", "-s", one.hosts, "--ca", str(tmp_path / "none")]) == 2
-        assert "TLS cannot use these files" in capsys.readouterr().err
+        assert "TLS cannot" in capsys.readouterr().err

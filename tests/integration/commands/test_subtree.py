@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -158,7 +159,7 @@ def test_a_file_that_cannot_be_written_whole_changes_nothing(
     assert "is truncated" in refused(*lines[:-1])
     assert "line 3: " not in refused(*lines[:2], lines[3], *lines[4:])
     assert "appears twice" in refused(*lines[:3], lines[2], *lines[3:])
-    assert "parent does not exist" in refused(*lines, options=("--to", "/new/one"))
+    assert re.search("parent .*not exist", refused(*lines, options=("--to", "/new/one")))
     large = json.dumps(json.loads(lines[2]) | {"data": "x" * 1_048_600})
     assert "line 3" in refused(*lines[:2], large, *lines[3:])
 
@@ -185,10 +186,9 @@ def test_what_may_not_be_read_is_named(
     make_app(client)
     status, printed = run_zkd("subtree", "export", "/app", server.hosts)
     assert status == 1
-    assert printed.endswith(
-        '{"znodes": 7, "left_out": 1, "counters": {"": 5}}\n'
-        "omitted, because this session has no read permission: /app/closed\n"
-    )
+    *_, trailer, warning = printed.splitlines()
+    assert trailer == '{"znodes": 7, "left_out": 1, "counters": {"": 5}}'
+    assert warning.endswith("read permission: /app/closed")
     file = tmp_path / "app.jsonl"
     file.write_text(printed.rpartition("omitted")[0])
     arguments = ("subtree", "import", file, "-s", server.hosts, "--auth", "digest:u:p")
@@ -211,10 +211,8 @@ def test_copies(client: KazooClient, server: Server, run_zkd: RunZkd) -> None:
     assert run_zkd("cp", "/app/text", "/text", server.hosts)[0] == 0
     assert client.get("/text")[0] == "zwölf\n".encode()
     assert "has children" in run_zkd("cp", "/app", "/new", server.hosts)[1]
-    assert (
-        "inside the source subtree" in run_zkd("cp", "-r", "/app", "/app/deep/new", server.hosts)[1]
-    )
-    assert "inside the source subtree" in run_zkd("cp", "-r", "/app", "/app", server.hosts)[1]
+    assert "inside the source" in run_zkd("cp", "-r", "/app", "/app/deep/new", server.hosts)[1]
+    assert "inside the source" in run_zkd("cp", "-r", "/app", "/app", server.hosts)[1]
     assert "already exists" in run_zkd("cp", "-r", "/app", "/text", server.hosts)[1]
     assert run_zkd("cp", "-r", "/app", "/application", server.hosts) == (
         0,

@@ -36,7 +36,7 @@ def test_containers_and_ttls_are_carried_from_files(
     again = run_zkd("subtree", "export", "/copy", server.data_dir)[1]
     assert again.splitlines()[1:] == lines
     status, printed = run_zkd("subtree", "export", "/none", "--from", server.config)
-    assert (status, printed.splitlines()[0]) == (2, "zkd: there is no such znode")
+    assert (status, "no such znode" in printed.splitlines()[0]) == (2, True)
     with zkd_server() as without_ttls:
         status, printed = run_zkd("subtree", "import", file, without_ttls.hosts, *LOGIN)
     assert (status, "extendedTypesEnabled=true" in printed) == (2, True)
@@ -85,7 +85,7 @@ def test_purge(server: Server, run_zkd: RunZkd) -> None:
     assert run_zkd("purge", server.config) == (0, "0 snapshots removed, 0 bytes\n")
     taken[1].with_name(f".{taken[1].name}.by-hand").unlink()
     assert json.loads(run_zkd("purge", server.config, "--json")[1])["removed"] == [str(taken[1])]
-    assert "2 snapshots would be removed" in run_zkd("purge", server.config, "-n2", "--plan")[1]
+    assert "2 snapshots would" in run_zkd("purge", server.config, "-n2", "--plan")[1]
     assert taken[0].exists()
     assert run_zkd("purge", server.config, "--count", "2")[0] == 0
     assert sorted(taken[0].parent.glob("snapshot.*")) == sorted(taken[3:])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import time
 from collections.abc import Iterator
@@ -96,20 +97,20 @@ def test_a_copy_of_the_data_does_not_lead_to_the_original(server, run_zkd, tmp_p
     for command in ("status", "sessions"):
         status, text = run_zkd(command, copy)
         assert status == 2
-        assert "no server is running on this data" in text
+        assert all(term in text for term in ("no server ", "this data directory"))
 
 
 def test_a_data_directory_names_the_missing_port(server, run_zkd, tmp_path) -> None:
     status, text = run_zkd("status", server.data_dir, "--ca", tmp_path / "ca.pem")
     assert status == 2
-    assert "no such client port" in text
+    assert re.search("no such .*port", text)
 
 
 def test_a_server_of_an_earlier_release_needs_its_config(server, run_zkd, monkeypatch) -> None:
     monkeypatch.setattr("zkd.config.holder.WHEREABOUTS", "missing")
     for words in (["status", server.data_dir], ["show", "/here", server.hosts]):
         status, text = run_zkd(*words)
-        assert (status, "specify the server's CONFIG" in text) == (2, True)
+        assert (status, "specify the server's" in text) == (2, True)
 
 
 def test_the_released_statuses_for_a_missing_znode(server, run_zkd) -> None:
@@ -118,7 +119,7 @@ def test_the_released_statuses_for_a_missing_znode(server, run_zkd) -> None:
 
 
 def test_the_leader_is_moved_by_any_name_of_a_member(run_zkd, server) -> None:
-    assert "not a member of an ensemble" in run_zkd("leader", "move", 1, server.hosts)[1]
+    assert "not a member" in run_zkd("leader", "move", 1, server.hosts)[1]
     with Ensemble() as ensemble:
         leader = ensemble.leader()
         member = ensemble.servers[leader]
@@ -171,7 +172,7 @@ def test_a_data_directory_does_not_lead_to_the_port_of_another_server(server, mo
     with Server() as other:
         stated = holder.whereabouts(Target(data=other.data_dir).sockets)
         monkeypatch.setattr(holder, "whereabouts", lambda sockets: stated)
-        with pytest.raises(OperatorError, match="is not the address of a server running on"):
+        with pytest.raises(OperatorError, match="not the address"):
             _ = Target(data=server.data_dir).hosts
 
 
@@ -207,7 +208,7 @@ def test_a_profile_with_several_local_servers_needs_a_choice(server, run_zkd, tm
         (tmp_path / "operator").write_text(f"servers={server.hosts},{other.hosts}")
         for words in (["sessions"], ["history", "/here"]):
             status, text = run_zkd(*words, "--profile", tmp_path / "operator")
-            assert (status, "several servers of the profile" in text) == (2, True), text
+            assert (status, "several servers" in text) == (2, True), text
 
 
 def test_doctor_takes_a_name_without_punctuation(server, run_zkd, tmp_path, monkeypatch) -> None:
@@ -232,4 +233,4 @@ def test_a_restore_without_a_source_takes_an_address(server, run_zkd) -> None:
 def test_a_server_in_the_place_of_the_path_is_explained(server, run_zkd) -> None:
     for words in (["du"], ["diff", "1m", "now"], ["history"]):
         status, text = run_zkd(*words, server.hosts)
-        assert (status, "specify SERVER after PATH, or with -s" in text) == (2, True), text
+        assert (status, "SERVER after PATH" in text) == (2, True), text

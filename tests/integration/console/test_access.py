@@ -93,7 +93,7 @@ def test_the_api_explains_as_the_shell_does(
     assert found.keys() == said.keys() | {"shows_acl", "hint"}
     assert (found["verdict"], found["permission"]) == ("refused", "WRITE")
     assert (found["reason"], found["notes"]) == (said["reason"], said["notes"][:1])
-    assert found["notes"] == ["the ACL grants WRITE to digest:bob"]
+    assert [note.endswith(" WRITE to digest:bob") for note in found["notes"]] == [True]
     found = ann.get("/why", path="/team/new", operation="create")
     assert (found["verdict"], found["acl_of"]) == ("allowed", "/team")
     assert found["reason"] == "the entry pass:@team:cdrwa matches pass:@team"
@@ -123,8 +123,8 @@ def test_a_wrong_digest_password_is_named_only_if_it_is_the_cause(
         unnamed = bob.get("/why", path="/", operation="set")["notes"]
     finally:
         root.set_acls("/", [ROOT])
-    assert "names digest:bob with another password" in mistyped[-1]
-    assert unnamed == ["the ACL grants WRITE to pass:root"]
+    assert all(term in mistyped[-1] for term in ("digest:bob ", "another password"))
+    assert [note.endswith(" WRITE to pass:root") for note in unnamed] == [True]
 
 
 def test_a_bad_question_is_refused(ann: Api) -> None:

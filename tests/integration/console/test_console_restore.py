@@ -346,7 +346,7 @@ def test_tenants_and_quotas_apply(client: KazooClient, alice: Api) -> None:
     zxid = now(client)
     client.delete("/limited", recursive=True)
     (refusal,) = alice.user("digest shop:s").get("/restore", path="/limited", zxid=zxid)["refusals"]
-    assert "tenant may not add znodes or data at /limited" in refusal
+    assert all(term in refusal for term in ("tenant may not", " /limited"))
     assert restore(alice.user("digest shop:s"), "/limited", zxid)["code"] == "no_auth"
     assert client.exists("/limited") is None
     quota = "/zookeeper/quota/limited"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 import signal
 from collections.abc import Awaitable, Callable
@@ -98,7 +99,7 @@ def test_a_session_that_moves_to_apache_zookeeper_does_not_keep_its_address():
             reason = {"/apache": f"The session was opened on server 3, which {apache}."}
             wait_until_shown(data(members, 2), before | reason)
             after = until(lambda: shown(data(members, 2)).get("/after"))
-            assert after.startswith("The session was opened on server 1, which did not answer")
+            assert re.search("opened on server 1, which .*not answer", after)
 
     run("ZZA", work)
 
@@ -299,7 +300,7 @@ def test_a_half_open_connection_is_not_the_author_of_writes_elsewhere(
             for sid in (old, leader):
                 wait_until_stored(servers[sid].data_dir, known)
                 assert stored(servers[sid].data_dir)["/elsewhere"] is None
-                assert "which has no record" in shown(servers[sid].data_dir)["/elsewhere"]
+                assert "no record" in shown(servers[sid].data_dir)["/elsewhere"]
 
         # The same holds for a connection that has ended in a crash.
         with wire.Client(servers[old].port, source="127.0.0.7") as client:

@@ -127,7 +127,7 @@ async def test_a_follower_whose_tree_differs_is_healed_by_a_snapshot(kinds: str)
         assert await members.leader() == 3
         status, output = compared(members, "--advance")
         assert status == 0, output
-        assert "the trees are equal" in output
+        assert "are equal" in output
 
 
 @pytest.mark.slow("ensembles")

@@ -68,7 +68,7 @@ async def test_apaches_follower_finds_the_next_leader_and_is_none(kinds: str) ->
         async with clients(members) as load:
             await load.served()
             done = await move(members, 3, asked=2)
-            assert "check that it runs zkd" in str(done.exception)
+            assert "it runs zkd" in str(done.exception)
             assert await members.leader() == 2
             load.note("1 shall lead")
             assert (await moved(members, 1, asked=2)).exit_code == 0

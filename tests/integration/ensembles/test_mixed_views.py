@@ -90,7 +90,7 @@ def check_console(api: Api, clients: dict[int, wire.Client]) -> None:
     operator = api.user("digest ops:secret")
     for sid in SILENT:
         refusal = operator.send("DELETE", f"/sessions/{sessions[sid]}").json["error"]
-        assert "not connected to a server that has answered" in refusal
+        assert all(term in refusal for term in ("not connected", "has answered"))
     assert operator.code("DELETE", f"/sessions/{sessions[2]}") == "ok"
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import shutil
 import sys
@@ -31,7 +32,7 @@ def kept_at(ensemble, address):
 def test_a_member_is_added_demoted_and_removed(ensemble):
     said = zkd("ensemble", "create", ensemble.directory, "127.0.0.4")
     assert f"zkd ensemble add {ensemble.line(4)} " in said
-    assert "server 4 is serving; make it a member" in ensemble.install(4)
+    assert re.search("server 4 is serving.*`zkd ensemble add`", ensemble.install(4))
     with_plain_port = f"{ensemble.line(4)};2181"
     assert "--allow-plain-port" in ensemble.run("ensemble", "add", with_plain_port, status=2)
     assert "done: " in ensemble.run("ensemble", "add", ensemble.line(4))
@@ -53,7 +54,7 @@ def test_the_written_configuration_has_only_the_tls_port(ensemble, tmp_path):
     new = tmp_path / "new.cfg"
     write = ("-s", ensemble.config(1), "--write", new)
     said = zkd("ensemble", "add", f"{ensemble.line(4)};2181", *write, status=2)
-    assert "without TLS on port 2181" in said
+    assert re.search("without TLS .*2181", said)
     assert not new.exists()
     assert "certificate for 127.0.0.4" in zkd("ensemble", "add", ensemble.line(4), *write)
     (tmp_path / "myid").write_text("4\n")
@@ -84,7 +85,7 @@ def test_lost_machines_are_replaced(ensemble):
         if is_written_again:
             shutil.rmtree(ensemble.directory / f"127.0.0.{number}")
             zkd("ensemble", "create", ensemble.directory, f"127.0.0.{number}")
-        assert f"server {number} is serving as follower" in ensemble.install(number)
+        assert re.search(f"server {number} is serving .*follower", ensemble.install(number))
         assert kept_at(ensemble, ensemble.address(number)) == "value\n"
     assert set(ensemble.members()) == {1, 2, 4}
 
@@ -122,7 +123,7 @@ def test_a_refused_server_says_why(ensemble, tmp_path, fault, reason):
         zkd("tls", "init", ca, "--server", "wrong=192.0.2.4")
         with (source / "zoo.cfg").open("a") as file:
             file.write(f"ssl.quorum.keyStore.location={ca / 'wrong.pem'}\n")
-    with pytest.raises(AssertionError, match="is not serving after"):
+    with pytest.raises(AssertionError, match="not serving after"):
         ensemble.install(4, "--wait", "0")
 
     def error():

@@ -109,7 +109,7 @@ def test_each_member_needs_a_port_of_its_own() -> None:
 
 @pytest.mark.parametrize("voters", [0, 1])
 def test_one_voter_is_no_ensemble(voters: int) -> None:
-    with pytest.raises(ValueError, match="do not form an ensemble"):
+    with pytest.raises(ValueError, match=f"{voters} voters .*ensemble"):
         zkd.testing.ensemble(voters)
 
 

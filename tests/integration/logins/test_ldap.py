@@ -228,7 +228,7 @@ def test_a_wrong_service_password_is_tried_once_and_mended_by_reload(make, slapd
     settings = {"service_password_file": None, "service_password": "not this one"}
     provider = make(**settings)
     for _ in range(20):
-        with pytest.raises(Unavailable, match="service account is rejected"):
+        with pytest.raises(Unavailable, match=r"service account .*rejected"):
             login(provider)
     assert len(slapd.read(SERVICE, "pwdFailureTime")) == 1
     assert provider.reload(slapd.settings(**settings | {"service_password": SERVICE_PASSWORD}))

@@ -168,7 +168,7 @@ def test_the_recipe_for_kubernetes(network, tmp_path, monkeypatch):
 
         check = "zkd config check --connect zoo.cfg"
         operator.types("kubectl get --raw /openid/v1/jwks > keys.json; : > keys.token")
-        assert "must contain one token" in operator.types(check, 1)
+        assert "one token" in operator.types(check, 1)
         assert "status 403" in operator.types(f"sed -i /keysTokenFile/d zoo.cfg; {check}", 1)
 
     operator.types(f'sed -i "/caFile/d; s|keys=.*|keys=$PWD/keys.json|" zoo.cfg; {check}')

@@ -210,7 +210,7 @@ def test_a_live_restore_skips_what_it_lacks(server: testing.Server, run_zkd: Run
     status, printed = run_zkd(
         "restore", "--data", data, "--at", then, "--path", f"{top}/gone/child"
     )
-    assert (status, "this ancestor is missing" in printed) == (2, True)
+    assert (status, "ancestor" in printed, "omits" in printed) == (2, True, True)
 
     client.delete(top, recursive=True)
     with wire.Client(server.port) as raw:

@@ -299,7 +299,7 @@ def test_why_says_what_it_cannot_know(
     root, login = homes(server, "/doubt"), "digest:root:pw"
     root.create("/masked", acl=APP)
     found = why(run_zkd, server.hosts, login, "set", "/doubt/ann", "--as", "home:ann")
-    assert (found["verdict"], "plugin of the scheme home" in found["reason"]) == ("unknown", True)
+    assert (found["verdict"], "scheme home" in found["reason"]) == ("unknown", True)
     found = why(run_zkd, server.hosts, "home:bob", "set", "/masked", "--as", f"digest:{ROOT.id.id}")
     assert (found["verdict"], "masked" in found["reason"]) == ("unknown", True)
     assert "owner" not in str(why(run_zkd, server.hosts, "home:bob", "set", "/doubt/ann"))

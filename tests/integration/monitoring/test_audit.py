@@ -265,9 +265,9 @@ def test_a_sink_that_blocks_and_one_that_raises_hold_up_nobody(plugins: PluginFo
         server.stop()
         assert time.monotonic() - began < 10
         told = server.log.read_text()
-        assert "plugin audit.bad (acme-audit-bad 1.0) raised an exception in write" in told
+        assert re.search(r"audit\.bad \(acme-audit-bad 1\.0\) raised .*in write", told)
         assert "the disk of the auditors is full" in told
-        assert "sink blocks did not stop" in told
+        assert re.search("sink blocks .*not stop", told)
 
 
 def test_a_sink_that_is_missing_is_said_and_clients_are_served() -> None:

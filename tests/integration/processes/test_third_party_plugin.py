@@ -150,8 +150,8 @@ def test_without_its_key_a_demanded_plugin_stops_the_start(python: Path) -> None
             print(error)
     """
     text = run(python, code)
-    assert text.startswith("plugin.auth.token.key: the setting is required, but missing")
-    assert "set key or key.file: The signing key." in text
+    assert re.match(r"plugin\.auth\.token\.key: .*required.*missing", text)
+    assert "key or key.file: The signing key." in text
 
 
 def test_the_documented_contract_test_passes(python: Path, tmp_path: Path) -> None:

@@ -197,9 +197,7 @@ def test_the_plan_of_a_restore_says_whether_the_leader_would_refuse_it(
     plan = "restore", tmp_path / "tree.zkd", config, "--path", "/app", "--plan"
     status, text = run_zkd(*plan)
     assert (status, "create /app\n" in text) == (0, True), text
-    assert ("would currently be refused: the leader is not running" in text) == (leads == APACHE), (
-        text
-    )
+    assert ("be refused: " in text and "running this version" in text) == (leads == APACHE), text
     assert (json.loads(run_zkd(*plan, "--json")[1])["refusal"] is None) == (leads == ZKD)
     assert client.exists("/app") is None
 

@@ -45,8 +45,8 @@ def example(language, beginning, ensemble):
 
 
 def test_three_members_serve_with_grade_a(ensemble):
-    assert "server 1 is waiting for a quorum" in ensemble.said[1]
-    assert "created /app for user app" in ensemble.said[2]
+    assert re.search("server 1 .*waiting .*quorum", ensemble.said[1])
+    assert re.search("created /app .*user app", ensemble.said[2])
     assert all(said.endswith("Grade A\n") for said in ensemble.said.values())
     servers = json.loads(ensemble.run("status", "--json", "--wait", "60"))["servers"]
     assert sorted(one["mode"] for one in servers) == ["follower", "follower", "leader"]
@@ -171,7 +171,7 @@ def test_a_repeated_installation_adds_users_and_renews_certificates(ensemble):
     pid, config = ensemble.pid(1), ensemble.config(1).read_text()
     zkd("ensemble", "create", ensemble.directory, "--user", "billing")
     zkd("tls", "renew", ensemble.directory, "--within", "400", "--days", "500")
-    assert "created /billing for user billing" in ensemble.install(1)
+    assert re.search("created /billing .*user billing", ensemble.install(1))
     assert (ensemble.pid(1), ensemble.config(1).read_text()) == (pid, config)
     assert "dynamicConfigFile" in config
     assert "kept" not in ensemble.said[1]

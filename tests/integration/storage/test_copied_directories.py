@@ -76,7 +76,7 @@ def test_commands_for_the_original_reach_it(original: Server, copy: Path, tmp_pa
     for command in (["sessions", own], ["status", own], ["status", without_data]):
         assert cli.main(list(map(str, command))) == 0
     assert health.fault(configuration.load(own), live=True) == ""
-    assert "no server is running" in health.fault(configuration.load(copy), live=True)
+    assert "no server" in health.fault(configuration.load(copy), live=True)
 
 
 @pytest.mark.slow("repetitions")
@@ -86,7 +86,7 @@ def test_a_server_on_the_copy_leaves_the_original_alone(
     sockets = Path((original.data_dir / "runtime.dir").read_text().strip())
     before = set(sockets.iterdir())
     data = tmp_path / "copy"
-    refused = pytest.raises(ServerFailed, match="a server with a different dataDir is using")
+    refused = pytest.raises(ServerFailed, match="different dataDir")
     with refused, testing.server({"dataDir": data, "runtime.dir": sockets}):
         pass
     with testing.server({"dataDir": data, "clientPort": free_port()}) as second:

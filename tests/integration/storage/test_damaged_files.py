@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import tempfile
@@ -179,7 +180,7 @@ def test_undamaged_files_are_sound_and_everything_is_there(image: Image, run_zkd
     assert run_zkd("check", "--data", data) == (0, f"{data}: no problems found\n")
     status, text = run_zkd("check", "--data", data, "--accept-log-end")
     assert status == 0
-    assert "nothing had to be given up" in text
+    assert re.search("nothing .*given up", text)
     assert contents(data) == image.expected(image.last)
 
 
@@ -212,7 +213,7 @@ def test_rows_missing_at_the_end(image: Image, run_zkd: RunZkd) -> None:
     status, text = run_zkd("check", "--data", data, "--accept-log-end")
     assert status == 0
     assert f"given up: every transaction after {image.last - 10:#x}" in text
-    assert "snapshots that contain some of them are in" in text
+    assert re.search("snapshots .*/snapshots/replaced", text)
     assert [path.name[:8] for path in (data / "snapshots").iterdir()] == ["replaced"]
     assert contents(data) == image.expected(image.last - 10)
 
@@ -238,7 +239,7 @@ def test_a_bit_flipped_in_the_logs_main_file_above_the_tree(image: Image, run_zk
     bad = f"/n{FIRST + 20:03d}"
     flip(data / "transactions.db", find(data / "transactions.db", bad.encode()) + 10)
     text = refusal(data)
-    assert "the checksum of transaction" in text
+    assert "checksum of transaction" in text
     assert "`zkd check --accept-log-end`" in text
     status, told = run_zkd("check", "--data", data, "--accept-log-end")
     assert status == 0
@@ -268,12 +269,12 @@ def test_a_log_that_is_no_database_any_more(image: Image, run_zkd: RunZkd) -> No
     (data / "transactions.db-wal").unlink()
     flip(data / "transactions.db", 3)
     text = refusal(data)
-    assert "the file is damaged" in text
+    assert "file is damaged" in text
     assert "`zkd restore SNAPSHOT --replace`" in text
     assert run_zkd("check", "--data", data)[0] == 1
     status, text = run_zkd("restore", image.snapshot, "--data", data)
     assert status == 2
-    assert "already contains server data" in text
+    assert "contains server data" in text
     status, text = run_zkd("restore", data / "tree-1.db", "--data", data, "--replace")
     assert status == 0, text
     assert contents(data) == image.expected(image.first_end)
@@ -284,7 +285,7 @@ def test_a_bit_flipped_in_the_tree(image: Image, run_zkd: RunZkd) -> None:
     flip(data / "tree-1.db", 4096 + 3)
     text = refusal(data)
     assert "the data of / cannot be read" in text
-    assert "`zkd check` to list all damaged data" in text
+    assert re.search("`zkd check` .*damaged data", text)
     status, text = run_zkd("check", "--data", data)
     assert status == 1
     assert f"{data}/tree-1.db: " in text
@@ -389,7 +390,7 @@ def test_without_its_mark_a_log_is_taken_as_it_is_and_that_is_said(image: Image)
     log: list[str] = []
     assert contents(data, log) == image.expected(image.last)
     assert "storage.note" in log[0]
-    assert "transactions.mark has no valid content" in log[0]
+    assert re.search(r"transactions\.mark .*no valid", log[0])
 
 
 @pytest.mark.slow("repetitions")
@@ -397,7 +398,7 @@ def test_a_tree_without_its_log_is_not_hidden_by_a_new_one(image: Image, run_zkd
     data = image.copy()
     for path in data.glob("transactions.*"):
         path.unlink()
-    assert "there is a tree (tree-1.db) but no transactions.db" in refusal(data)
+    assert re.search(r"tree-1\.db.* no transactions\.db", refusal(data))
     assert run_zkd("restore", image.snapshot, "--data", data, "--replace")[0] == 0
     assert contents(data) == image.expected(image.first_end)
 

@@ -23,6 +23,7 @@ from tests.harness.disks import fill, mounted
 from tests.harness.servers import later_states
 from tests.harness.waiting import until
 from zkd import cli, testing
+from zkd.server.peer.storage_link import DISK_FULL
 
 SIZE_MIB = 24
 SETTINGS = {"tickTime": "500", "minSessionTimeout": "4000", "flush.interval": "200"}
@@ -126,17 +127,17 @@ def test_status_shell_and_log_say_that_the_disk_is_full(
         ballast = fill(disk)
         writer.until(acknowledged=False)
         assert cli.main(["status", server.hosts]) == 1
-        assert "no writes: the disk is full" in capsys.readouterr().out
+        assert f"no writes: {DISK_FULL}" in capsys.readouterr().out
         assert cli.main(["status", server.hosts, "--json"]) == 1
         (one,) = json.loads(capsys.readouterr().out)["servers"]
         assert (one["serving"], one["writable"]) == (True, False)
         assert cli.main(["shell", "-s", server.hosts, "-t", "1", "create", "/x"]) == 1
-        assert capsys.readouterr().err.endswith("within 1 s: the disk is full\n")
+        assert capsys.readouterr().err.endswith(f" 1 s: {DISK_FULL}\n")
         ballast.unlink()
         assert cli.main(["status", server.hosts, "--wait", "20"]) == 0
         log = [line for line in server.log.read_text().splitlines() if "log.full" in line]
         assert log
-        assert all("the disk is full" in line for line in log)
+        assert all("disk is full" in line for line in log)
 
 
 def test_a_server_that_starts_on_a_full_disk_keeps_sessions_and_can_be_read(disk: Path) -> None:

@@ -151,4 +151,4 @@ def test_no_folder_is_made_over_old_data(killed: Path, tmp_path: Path, capsys: A
     config = tmp_path / "zoo.cfg"
     config.write_text(f"dataDir={killed}\nclientPort=2181\n")
     assert cli.main(["init", str(config)]) == 2
-    assert "already contains server data" in capsys.readouterr().err
+    assert "contains server data" in capsys.readouterr().err

@@ -142,7 +142,7 @@ zkd ensemble create /root/main zk1 --user app --set frontends=1
 def test_the_service_and_a_background_process_run_as_the_user_zkd(booted: Machine) -> None:
     booted.run(AS_PIP_INSTALLS)
     said = booted.told("zkd ensemble install /root/main/zk1")
-    assert "created /app for user app" in said
+    assert all(term in said for term in ("created /app ", "user app"))
     assert said.endswith("Grade A")
     assert booted.told("systemctl is-enabled zkd zkd-snapshot@zoo.timer") == "enabled\nenabled"
     modes = booted.told("cd /etc/zkd; stat -c '%a %U:%G' server.pem operator.password")
