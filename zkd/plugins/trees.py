@@ -29,7 +29,6 @@ from zkd.storage.treefile.schema import join, read_meta, split
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader
 from zkd.tree import effects as fx
-from zkd.tree.effects import Effect
 from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState
 
@@ -111,25 +110,25 @@ class CurrentTree(SnapshotSource):
         self.node_count = state.node_count
         self._sessions = dict(state.sessions)
 
-    def _install(self, effect: Effect) -> None:
-        kind = effect[0]
+    def _install(self, effect: fx.Effect) -> None:
+        kind = effect[fx.KIND]
         if kind in (fx.SESSION, fx.CLOSED):
             return
-        path = effect[1]
+        path = effect[fx.PATH]
         if kind == fx.DELETED:
             self.changed[path] = None
             return
-        stat: bytes = effect[2]
+        stat: bytes = effect[fx.NEW_STAT]
         if kind == fx.CREATED:
-            self.changed[path] = (effect[3], stat, effect[4])
+            self.changed[path] = (effect[fx.DATA], stat, effect[fx.NEW_ACL])
             return
         old = self.node(path)
         assert old is not None, f"{path} was changed, but does not exist"
         data, _, acl = old
         if kind in (fx.CHANGED, fx.QUOTA):
-            data = effect[3]
+            data = effect[fx.DATA]
         elif kind == fx.ACL:
-            acl = effect[3]
+            acl = effect[fx.NEW_ACL]
         self.changed[path] = (data, stat, acl)
 
     def node(self, path: str) -> Node | None:

@@ -29,10 +29,15 @@ SESSION: Final = 7
 CLOSED: Final = 8
 
 Effect = tuple[Any, ...]
-"""One change of the tree: (kind, fields...). A named type would take twice as long to marshal."""
+"""One change of the tree, with the indexes below. Any named type is slower across the bus."""
 KIND: Final = 0
 PATH: Final = 1
-"""The index of the path in the tuple of an effect on a znode."""
+NEW_STAT: Final = 2
+DATA: Final = 3
+NEW_ACL: Final = -1
+OWNER: Final = 2
+SESSION_ID: Final = 1
+TIMEOUT_MS: Final = 2
 
 MANY: Final = 16
 """The minimum number of effects in a transaction for `settled` to look for redundant ones."""

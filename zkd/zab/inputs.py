@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from zkd.base.jute.election import Doubt
 from zkd.base.jute.neighbors import Status
@@ -16,7 +17,8 @@ from zkd.base.jute.quorum import Packet
 from zkd.zab.electing.votes import Notification
 
 Txn = tuple[int, bytes]
-"""A transaction: its zxid and the data of its PROPOSAL. A plain tuple, for speed."""
+"""A transaction: its zxid and the data of its PROPOSAL. A plain tuple, as `Packet` is."""
+TXN_ZXID: Final = 0
 
 
 @dataclass(frozen=True, slots=True)

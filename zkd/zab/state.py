@@ -16,7 +16,7 @@ from zkd.zab.electing.lists import Served, begun, established, others, text_with
 from zkd.zab.faults import DriverFault
 from zkd.zab.history import LoggedHistory, Positions
 from zkd.zab.identities import Abstention
-from zkd.zab.inputs import Txn
+from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.learning.freshness import Freshness
 from zkd.zab.quorum import Verifier, counts_alike, tracked, verifier_of
 from zkd.zab.reconfiguration import last_configuration
@@ -215,14 +215,14 @@ class PeerState:
     def append(self, txns: list[Txn]) -> None:
         if self.settings.reconfig_enabled:
             self.see_in(txns)
-        self.positions.receive(txns[-1][0])
+        self.positions.receive(txns[-1][TXN_ZXID])
         self.out.append(outputs.Append(txns))
 
     def see_in(self, txns: Sequence[Txn]) -> None:
         """Record the configurations that reconfigs in `txns` set. Call this before logging them."""
         membership = last_configuration(txns)
         if membership is not None and membership.version > self.last_seen.version:
-            before = last_configuration([txn for txn in txns if txn[0] < membership.version])
+            before = last_configuration([txn for txn in txns if txn[TXN_ZXID] < membership.version])
             if before is not None and before.version > self.last_seen.version:
                 self.see_next(before)
             self.see_next(membership)
@@ -273,7 +273,7 @@ class PeerState:
         self.installing = zxid
         self.positions.reset(zxid)
         if txns:
-            self.positions.receive(txns[-1][0])
+            self.positions.receive(txns[-1][TXN_ZXID])
         self._installed_upto = self.positions.received
         self.out.append(outputs.InstallSnapshot(zxid, txns, fuzzy_upto, epoch, epoch))
 

@@ -34,13 +34,16 @@ from __future__ import annotations
 import marshal
 from typing import Any, Final, NamedTuple
 
+# These three are plain tuples, because any named type is slower across the bus.
 RequestItem = tuple[int, int, int, Any]
 """One request to the peer: (connection number, xid, opcode or request code below, payload)."""
 Answer = tuple[Any, ...]
 """The peer's answer to a request that creates no transaction: (connection number, xid, the zxid
 that the front-end must apply before it replies, kind of answer, payload)."""
+ANSWER_CONN: Final = 0
+ANSWER_ZXID: Final = 2
 Txn = tuple[Any, ...]
-"""A transaction as a plain tuple, whose indexes are in zkd/base/bus/txns.py."""
+"""A transaction, whose indexes are in zkd/base/bus/txns.py."""
 
 # Codes of items in REQUESTS beside the client's own opcodes; negative, so that none can collide.
 NEW_SESSION: Final = -10

@@ -1,5 +1,5 @@
-"""The layout of a transaction on the bus: a plain tuple, whose indexes this module defines. A named
-type would take about twice as long to marshal."""
+"""The layout of a transaction on the bus: a plain tuple, whose indexes this module defines. Across
+the bus, a NamedTuple takes twice as long, and a compiled class a third longer."""
 
 from __future__ import annotations
 
@@ -77,9 +77,8 @@ def _with_offsets(txn: Txn) -> Txn:
     body: bytes = txn[BODY]
     path_bytes = int.from_bytes(body[RECORD : RECORD + 4], "big")
     begin = RECORD + 4 + path_bytes + 4
-    return (
-        _with_first_data(txn, (begin, begin + len(data))) if body.startswith(data, begin) else txn
-    )
+    end = begin + len(data)
+    return _with_first_data(txn, (begin, end)) if body.startswith(data, begin) else txn
 
 
 def with_data(batch: list[Txn]) -> list[Txn]:

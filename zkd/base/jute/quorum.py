@@ -25,7 +25,8 @@ Authinfo = tuple[tuple[str, str], ...] | None
 """The authenticated identities of a client, as (scheme, id) pairs."""
 
 Packet = tuple[int, int, bytes | None, Authinfo]
-"""A QuorumPacket as a tuple: type, zxid, data, authinfo."""
+"""Type, zxid, data, authinfo. A plain tuple: unless compiled, a named type takes twice as long."""
+PACKET_KIND: Final = 0
 
 
 class Kind:

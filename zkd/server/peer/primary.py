@@ -11,6 +11,7 @@ from time import monotonic, time
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus import messages
+from zkd.base.bus.txns import RESULTS
 from zkd.base.jute.protocol import Op
 from zkd.base.units import hexadecimal
 from zkd.server.peer.role import PeerRole
@@ -146,7 +147,7 @@ class Primary(PeerRole):
         payload = timeout_ms.to_bytes(4, "big")
         validator = self.validator
         txn = validator.prepare(link.launch, number, 0, Op.CREATE_SESSION, payload, session, ())
-        validator.batch[-1] = (*txn[:7], (session, timeout_ms, password))
+        validator.batch[-1] = (*txn[:RESULTS], (session, timeout_ms, password))
 
     def _client_session(self, link: FrontEndLink, number: int, xid: int, body: bytes) -> None:
         """Prepare a createSession that a client has sent as a request within its session."""

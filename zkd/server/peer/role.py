@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.bus.messages import THROTTLED
+from zkd.base.bus.messages import THROTTLED, Answer
 
 if TYPE_CHECKING:
     from zkd.server.peer.sessions import FrontEndLink
@@ -43,7 +43,7 @@ class PeerRole:
             else:
                 self.handle(link, [item])
 
-    def answer(self, link: FrontEndLink, answer: tuple[Any, ...]) -> None:
+    def answer(self, link: FrontEndLink, answer: Answer) -> None:
         """Queue an answer that needs no transaction, behind its client's earlier requests."""
         link.answers.append(answer)
 

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.bus.messages import Answer
 from zkd.base.bus.sockets import Outbox
 from zkd.server.peer import session_passwords
 from zkd.zab.sessions.tracker import (
@@ -42,7 +43,7 @@ class FrontEndLink:
     outbox: Outbox
     conns: dict[int, Conn] = field(default_factory=dict)
     """The front-end's client connections, by connection number."""
-    answers: list[tuple[Any, ...]] = field(default_factory=list)
+    answers: list[Answer] = field(default_factory=list)
     """Answers that need no transaction and have not been sent yet."""
     living: list[Any] = field(default_factory=list)
     """The open connections that the front-end listed in JOIN, until the peer registers them."""

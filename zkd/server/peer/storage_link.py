@@ -6,16 +6,9 @@ grows each time, and is part of every message about transactions.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
-from zkd.base.bus.messages import (
-    FailedMessage,
-    LearnersNeedMessage,
-    Message,
-    OpenedMessage,
-    OpenMessage,
-    decode,
-)
+from zkd.base.bus import messages
 from zkd.base.bus.txns import ZXID, for_storage, of_message
 from zkd.zab.zxid import epoch_of
 
@@ -56,9 +49,9 @@ class StorageLink:
 
     def open(self) -> None:
         """Ask storage to begin a new incarnation."""
-        self.send(OpenMessage(self._bus.launch))
+        self.send(messages.OpenMessage(self._bus.launch))
 
-    def answers(self, message: OpenedMessage | FailedMessage) -> bool:
+    def answers(self, message: messages.OpenedMessage | messages.FailedMessage) -> bool:
         """Return whether storage's reply is addressed to this launch of the peer."""
         return message.peer_launch == self._bus.launch
 
@@ -68,9 +61,9 @@ class StorageLink:
 
     def keep_log_after(self, zxid: int) -> None:
         """Ask storage not to purge the log above `zxid`, which learners still need."""
-        self.send(LearnersNeedMessage(self.incarnation, zxid))
+        self.send(messages.LearnersNeedMessage(self.incarnation, zxid))
 
-    def send(self, message: Message) -> None:
+    def send(self, message: messages.Message) -> None:
         assert self.outbox is not None
         self.outbox.send(message)
 
@@ -78,7 +71,7 @@ class StorageLink:
 class _Batch:
     __slots__ = ("count", "first", "frame", "last")
 
-    def __init__(self, txns: list[tuple[Any, ...]], frame: bytes) -> None:
+    def __init__(self, txns: list[messages.Txn], frame: bytes) -> None:
         self.first: int = txns[0][ZXID]
         self.last: int = txns[-1][ZXID]
         self.count = len(txns)
@@ -107,11 +100,11 @@ class HeldTxns:
         """Return the zxid of the newest transaction; `otherwise` if none is held."""
         return self._batches[-1].last if self._batches else otherwise
 
-    def add(self, txns: list[tuple[Any, ...]], frame: bytes) -> None:
+    def add(self, txns: list[messages.Txn], frame: bytes) -> None:
         """Append a nonempty batch. `frame` is the batch as encoded for storage."""
         self._batches.append(_Batch(txns, frame))
 
-    def replace(self, txns: list[tuple[Any, ...]]) -> None:
+    def replace(self, txns: list[messages.Txn]) -> None:
         self._batches.clear()
         if txns:
             self.add(txns, for_storage(0, 0, txns))
@@ -129,9 +122,9 @@ class HeldTxns:
         elif upto >= first.first:  # the batch has several epochs
             first.count = len([txn for txn in _txns(first) if txn[ZXID] > upto])
 
-    def txns(self) -> list[tuple[Any, ...]]:
+    def txns(self) -> list[messages.Txn]:
         return [txn for batch in self._batches for txn in _txns(batch)]
 
 
-def _txns(batch: _Batch) -> list[tuple[Any, ...]]:
-    return of_message(decode(batch.frame))[-batch.count :]
+def _txns(batch: _Batch) -> list[messages.Txn]:
+    return of_message(messages.decode(batch.frame))[-batch.count :]

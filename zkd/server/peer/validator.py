@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from time import monotonic, time
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.bus.messages import ACCEPT, HOLD, HOLD_MULTIS
+from zkd.base.bus.messages import ACCEPT, HOLD, HOLD_MULTIS, Txn
 from zkd.base.bus.txns import BODY, ERR, ZXID
 from zkd.base.jute import txn as jute
 from zkd.base.jute.protocol import Op
@@ -87,7 +87,7 @@ class Validator:
         """The tree after the last prepared transaction; None while it is being loaded."""
         self.zxid = 0
         """The zxid of the last prepared transaction."""
-        self.batch: list[tuple[Any, ...]] = []
+        self.batch: list[Txn] = []
         """The prepared transactions that are not submitted for logging yet."""
         self.submitted_at = 0.0
         """When the last batch was submitted for logging, by the monotonic clock."""
@@ -208,7 +208,7 @@ class Validator:
         payload: Any,
         session: int,
         identities: Any,
-    ) -> tuple[Any, ...]:
+    ) -> Txn:
         """Turn one request into a transaction, add that to the batch, and return it."""
         self.zxid += 1
         err, body, effects, results = self.preparer.prepare(
@@ -225,14 +225,14 @@ class Validator:
             request = self.containers.request(path)
             self.prepare(0, 0, 0, Op.DELETE_CONTAINER, request, 0, ())
 
-    def take_batch(self) -> list[tuple[Any, ...]]:
+    def take_batch(self) -> list[Txn]:
         """Remove and return the prepared transactions. The caller must submit them."""
         self.submitted_at = monotonic()
         batch, self.batch = self.batch, []
         self._note_digest(batch)
         return batch
 
-    def _note_digest(self, batch: list[tuple[Any, ...]]) -> None:
+    def _note_digest(self, batch: list[Txn]) -> None:
         """Keep the tree's digest for the batch's last zxid that is a multiple of DIGEST_EVERY."""
         first: int = batch[0][ZXID]
         at: int = batch[-1][ZXID] // DIGEST_EVERY * DIGEST_EVERY

@@ -9,8 +9,9 @@ import time
 from collections import deque
 from pathlib import Path
 from random import random
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
+from zkd.base.bus.messages import Txn
 from zkd.base.bus.txns import BODY, EFFECTS, ZXID
 from zkd.base.jute.txn import time_of
 from zkd.storage.files import LOG_NAME, TREES
@@ -91,7 +92,7 @@ class StorageMetrics(Metrics):
 
     # -- recording-----------------------------------------------------------------------------
 
-    def appended(self, batch: list[tuple[Any, ...]], took_s: float) -> None:
+    def appended(self, batch: list[Txn], took_s: float) -> None:
         """Record a batch of transactions whose commit to the log took `took_s` seconds."""
         prepared_ms = time_of(batch[0][BODY])
         late_ms = max(0, int(time.time() * 1000) - prepared_ms)
@@ -115,7 +116,7 @@ class StorageMetrics(Metrics):
         self._tick_began = now
         self._top_log.look(now)
 
-    def _sample(self, batch: list[tuple[Any, ...]], now: float) -> None:
+    def _sample(self, batch: list[Txn], now: float) -> None:
         """Sample a batch's paths for `zkd_top_path_writes`, weighted by the unsampled writes."""
         picks, offset = self._pace.picks(len(batch)), random()
         places = [min(int((n + offset) * len(batch) / picks), len(batch) - 1) for n in range(picks)]
@@ -124,7 +125,7 @@ class StorageMetrics(Metrics):
         self._in_tick += self._unsampled
         self._unsampled, self._gap = 0, self._pace.gap(self._in_tick)
 
-    def _pick(self, txn: tuple[Any, ...]) -> Pick:
+    def _pick(self, txn: Txn) -> Pick:
         effects: list[Effect] = txn[EFFECTS]
         if effects:
             kind, path = effects[0][:2]

@@ -8,25 +8,22 @@ write, so it does one dict lookup for each effect and leaves the splitting of pa
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Final
+from typing import Final
 
 from librt.strings import read_i32_be
 
+from zkd.base.bus.messages import Txn
 from zkd.base.bus.txns import BODY, EFFECTS, ZXID
 from zkd.base.jute import txn as jute
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.protocol import Op
+from zkd.tree import effects as fx
 from zkd.tree import stat
-from zkd.tree.effects import ACL, CHANGED, CLOSED, CREATED, DELETED, QUOTA, SESSION, STAT, Effect
 
 ENTRY_BYTES: Final = 400
 """The estimated bytes of memory for one changed znode, without its path and data."""
 SESSION_BYTES: Final = 100
 """The estimated bytes of memory for one changed session."""
-_VALUE: Final = 3
-"""The index of the first field after an effect's stat: the data, if the effect has any."""
-_ACL: Final = -1
-"""The index of the ACL in the effects CREATED and ACL."""
 _TYPE_AT: Final = 28
 """The offset of the type in a transaction's header."""
 
@@ -50,7 +47,7 @@ class Changes:
     )
 
     def __init__(self) -> None:
-        self.nodes: dict[str, Effect] = {}
+        self.nodes: dict[str, fx.Effect] = {}
         self.owners: dict[tuple[int, str], bool] = {}
         """Maps (ephemeralOwner, path) of ephemeral, container and TTL znodes to True if the znode
         was created, and to False if it was deleted."""
@@ -63,7 +60,7 @@ class Changes:
         self._digest_body = b""
         self._closed_digest = 0
 
-    def fold(self, txns: Iterable[tuple[Any, ...]]) -> None:
+    def fold(self, txns: Iterable[Txn]) -> None:
         """Merge the effects of transactions, given in zxid order, into the net changes."""
         txn = None
         for txn in txns:
@@ -75,45 +72,45 @@ class Changes:
         if txn is not None:
             self.zxid = txn[ZXID]
 
-    def effects(self, effects: list[Effect]) -> None:
+    def effects(self, effects: list[fx.Effect]) -> None:
         """Add the effects of one transaction."""
         nodes = self.nodes
         path: str
         data: bytes | None
         acl: bytes | None
         for effect in effects:
-            kind: int = effect[0]
-            if kind == CREATED:
+            kind: int = effect[fx.KIND]
+            if kind == fx.CREATED:
                 _, path, raw, data, acl = effect
                 nodes[path] = effect
                 self.bytes += ENTRY_BYTES + len(path) + _length(data) + _length(acl)
                 owner = stat.owner(raw)
                 if owner:
                     self.owners[(owner, path)] = True
-            elif kind == STAT:
+            elif kind == fx.STAT:
                 self._stat(effect)
-            elif kind == CHANGED or kind == QUOTA:  # noqa: SIM109  faster
+            elif kind == fx.CHANGED or kind == fx.QUOTA:  # faster
                 self._data(effect)
-            elif kind == DELETED:
+            elif kind == fx.DELETED:
                 _, path, former_owner = effect
                 if path not in nodes:
                     self.bytes += ENTRY_BYTES + len(path)
                 nodes[path] = effect
                 if former_owner:
                     self.owners[(former_owner, path)] = False
-            elif kind == ACL:
+            elif kind == fx.ACL:
                 self._acl(effect)
-            elif kind == SESSION:
+            elif kind == fx.SESSION:
                 _, session, timeout_ms = effect
                 self.sessions[session] = timeout_ms
                 self.bytes += SESSION_BYTES
-            elif kind == CLOSED:
+            elif kind == fx.CLOSED:
                 _, session, digest = effect
                 self.sessions[session] = None
                 self._closed_digest = digest
                 self.bytes += SESSION_BYTES
 
-    def _stat(self, effect: Effect) -> None:
+    def _stat(self, effect: fx.Effect) -> None:
         path: str
         _, path, raw = effect
         old = self.nodes.get(path)
@@ -121,13 +118,13 @@ class Changes:
             self.nodes[path] = effect
             self.bytes += ENTRY_BYTES + len(path)
             return
-        before: int = old[0]
-        if before == STAT:
+        before: int = old[fx.KIND]
+        if before == fx.STAT:
             self.nodes[path] = effect
-        elif before != DELETED:
-            self.nodes[path] = (before, path, raw, *old[_VALUE:])
+        elif before != fx.DELETED:
+            self.nodes[path] = (before, path, raw, *old[fx.DATA :])
 
-    def _data(self, effect: Effect) -> None:
+    def _data(self, effect: fx.Effect) -> None:
         path: str
         data: bytes | None
         _, path, raw, data = effect
@@ -137,16 +134,16 @@ class Changes:
             self.nodes[path] = effect
             self.bytes += ENTRY_BYTES + len(path) + size
             return
-        before: int = old[0]
-        if before in (CREATED, ACL):
-            self.nodes[path] = (CREATED, path, raw, data, old[_ACL])
-        elif before != DELETED:
+        before: int = old[fx.KIND]
+        if before in (fx.CREATED, fx.ACL):
+            self.nodes[path] = (fx.CREATED, path, raw, data, old[fx.NEW_ACL])
+        elif before != fx.DELETED:
             self.nodes[path] = effect
-        if before in (CREATED, CHANGED, QUOTA):
-            size -= _length(old[_VALUE])
+        if before in (fx.CREATED, fx.CHANGED, fx.QUOTA):
+            size -= _length(old[fx.DATA])
         self.bytes += size
 
-    def _acl(self, effect: Effect) -> None:
+    def _acl(self, effect: fx.Effect) -> None:
         _, path, raw, acl = effect
         size = _length(acl)
         old = self.nodes.get(path)
@@ -154,13 +151,13 @@ class Changes:
             self.nodes[path] = effect
             self.bytes += ENTRY_BYTES + len(path) + size
             return
-        before = old[0]
-        if before in (CREATED, CHANGED, QUOTA):
-            self.nodes[path] = (CREATED, path, raw, old[_VALUE], acl)
-        elif before != DELETED:
+        before = old[fx.KIND]
+        if before in (fx.CREATED, fx.CHANGED, fx.QUOTA):
+            self.nodes[path] = (fx.CREATED, path, raw, old[fx.DATA], acl)
+        elif before != fx.DELETED:
             self.nodes[path] = effect
-        if before in (CREATED, ACL):
-            size -= _length(old[_ACL])
+        if before in (fx.CREATED, fx.ACL):
+            size -= _length(old[fx.NEW_ACL])
         self.bytes += size
 
     def digest(self) -> int | None:

@@ -15,7 +15,7 @@ from zkd.storage.database import VALUES_BYTES
 from zkd.storage.treefile.counters import TopCounters
 from zkd.storage.treefile.schema import PUT_NODE
 from zkd.storage.treefile.sums import stat_sum, sum_of
-from zkd.tree.effects import ACL, CREATED, DELETED, STAT, Effect
+from zkd.tree.effects import ACL, CREATED, DELETED, KIND, NEW_STAT, PATH, STAT, Effect
 
 OLD: Final = (
     "WITH k(p, n, count, size) AS (VALUES {})"
@@ -66,14 +66,14 @@ class NodeRows:
         rest: list[Effect] = []
         deleted: dict[str, list[str]] = {}
         for entry in chunk:
-            kind: int = entry[0]
-            path: str = entry[1]
+            kind: int = entry[KIND]
+            path: str = entry[PATH]
             if kind == DELETED:
                 counters.drop(path)
                 parent, _, name = path.rpartition("/")
                 deleted.setdefault(parent, []).append(name)
                 continue
-            raw: bytes = entry[2]
+            raw: bytes = entry[NEW_STAT]
             if (cversion := raw[36:40]) > floor:
                 counters.note(path, cversion)
             if kind == STAT:
@@ -147,8 +147,8 @@ class NodeRows:
         data_sets: Values = []
         if_there: list[str | int] = []
         for entry in entries:
-            kind: int = entry[0]
-            path: str = entry[1]
+            kind: int = entry[KIND]
+            path: str = entry[PATH]
             slash = path.rfind("/")
             parent, name = path[:slash], path[slash + 1 :]
             count, size = -1, -len(path)

@@ -27,6 +27,7 @@ from typing import Any
 import apsw
 
 from zkd.base import failpoints
+from zkd.base.bus.messages import Txn
 from zkd.storage import database
 from zkd.storage.settings import StorageSettings
 from zkd.storage.stagger import since_slot, wait_for_slot
@@ -78,10 +79,7 @@ class TreeWriter:
         self.settings = settings
         database.settle_wal(path)
         self.db = database.open_writer(
-            path,
-            synchronous="NORMAL",
-            cache_bytes=settings.tree_cache_bytes,
-            vfs=settings.vfs,
+            path, synchronous="NORMAL", cache_bytes=settings.tree_cache_bytes, vfs=settings.vfs
         )
         self.wal_frames = 0
         self._synced_bytes = 0
@@ -141,7 +139,7 @@ class TreeWriter:
 
     # -- folding -- -----------------------------------------------------------------------------
 
-    def accumulate(self, txns: Iterable[tuple[Any, ...]]) -> None:
+    def accumulate(self, txns: Iterable[Txn]) -> None:
         """Buffer committed, durable transactions for the next flush, each once, in zxid order."""
         new = self._new
         if not new.txns:
@@ -432,11 +430,7 @@ class TreeWriter:
         failpoints.hit("tree.checkpoint")
         if self._checkpointer is None:
             self._checkpointer = database.open_writer(
-                self.path,
-                synchronous="NORMAL",
-                cache_bytes=0,
-                vfs=self.settings.vfs,
-                second=True,
+                self.path, synchronous="NORMAL", cache_bytes=0, vfs=self.settings.vfs, second=True
             )
         return database.checkpoint(self._checkpointer)
 

@@ -20,7 +20,7 @@ from zkd.base.jute.names import OP_NAMES, ZNODE_WRITES
 from zkd.base.jute.protocol import Err, Op
 from zkd.plugins.api import AuditEvent, AuditResult, Identity
 from zkd.telemetry.audit.sinks import acl_text
-from zkd.tree.effects import CREATED, DELETED, Effect
+from zkd.tree.effects import CREATED, DELETED, KIND, PATH, Effect
 
 OPERATIONS: Final = {op: OP_NAMES[op] for op in ZNODE_WRITES} | {Op.MULTI: "multiOperation"}
 
@@ -123,7 +123,7 @@ def _single(
 ) -> AuditEvent:
     record = messages.REQUESTS[op].decode(Reader(request))
     if isinstance(record, (rec.CreateRequest, rec.CreateTTLRequest)):
-        made = next((effect[1] for effect in effects if effect[0] == CREATED), None)
+        made = next((effect[PATH] for effect in effects if effect[KIND] == CREATED), None)
         return replace(event, znode=made or record.path, znode_type=_mode(record.flags))
     if isinstance(record, rec.SetACLRequest):
         return replace(event, znode=record.path, acl=_acl(record, redact))
@@ -139,7 +139,7 @@ def _multi(
     if results and results[0] <= 0:
         return [replace(event, result="failure", error=_reason(results))]
     found = []
-    made = (effect[1] for effect in effects if effect[0] == CREATED)
+    made = (effect[PATH] for effect in effects if effect[KIND] == CREATED)
     for op, record in operations if results else ():
         name = OPERATIONS.get(op)
         if isinstance(record, (rec.CreateRequest, rec.CreateTTLRequest)):
@@ -181,9 +181,9 @@ def session_end_events(
             time_ms,
             user,
             session,
-            znode=effect[1],
+            znode=effect[PATH],
             zxid=zxid,
         )
         for effect in effects
-        if effect[0] == DELETED
+        if effect[KIND] == DELETED
     ]

@@ -5,9 +5,11 @@ Source: `DataTree.updateWriteStat`.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
-from zkd.tree.effects import CHANGED, DELETED
+from zkd.base.bus.messages import Txn
+from zkd.base.bus.txns import EFFECTS
+from zkd.tree.effects import CHANGED, DATA, DELETED, KIND, PATH, Effect
 
 Sums = list[int]
 """[writes, their bytes, the least, the greatest, some of them ...]"""
@@ -25,24 +27,23 @@ class NamespaceWrites:
     def __init__(self) -> None:
         self._sums: dict[str, Sums] = {}
 
-    def add(self, txns: list[tuple[Any, ...]]) -> None:
-        """Count Txns, their effects at index 6."""
+    def add(self, txns: list[Txn]) -> None:
         sums = self._sums
         prefix = ""
         found: Sums = []
         count = total = least = most = 0  # what `found` lacks; numbers in a list are slower
         for txn in txns:
-            effects: list[tuple[Any, ...]] = txn[6]
+            effects: list[Effect] = txn[EFFECTS]
             for effect in effects:
-                kind: int = effect[0]
+                kind: int = effect[KIND]
                 if kind > CHANGED:
                     continue
-                path: str = effect[1]
+                path: str = effect[PATH]
                 if len(path) < 2:
                     continue
                 size = len(path)
                 if kind != DELETED:
-                    data: bytes | None = effect[3]
+                    data: bytes | None = effect[DATA]
                     if data is not None:
                         size += len(data)
                 if not count or not path.startswith(prefix):  # mostly as the one before

@@ -21,7 +21,7 @@ from zkd.base.jute.quorum import Kind
 from zkd.zab.electing.votes import Vote
 from zkd.zab.faults import DriverFault
 from zkd.zab.history import LoggedHistory
-from zkd.zab.inputs import Txn
+from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.leading.learner_handler import FORWARDING, HandlerPhase, LearnerHandler
 from zkd.zab.leading.learners import Learners
 from zkd.zab.leading.synchronize import WithBodies
@@ -102,7 +102,7 @@ class Broadcast:
         end = start_of(self._epoch) | COUNTER_MAX
         exhausted = bool(batch) and last >= end
         if exhausted:
-            batch = [txn for txn in batch if txn[0] < end]
+            batch = [txn for txn in batch if txn[TXN_ZXID] < end]
             last = end - 1
         if batch:
             state = self._state

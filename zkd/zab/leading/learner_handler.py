@@ -22,7 +22,7 @@ from zkd.zab.faults import PeerFault
 from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.history import LoggedHistory
 from zkd.zab.identities import NO_SHARED_ZXID, read_identity
-from zkd.zab.inputs import Txn
+from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.leading.synchronize import Decision, decide
 from zkd.zab.outputs import SendHistory, SendPackets, SendSnapshot, Stranger, Warned
 from zkd.zab.state import PeerState
@@ -198,7 +198,7 @@ class LearnerHandler:
         if after < end:
             self._sending = True
             out.append(SendHistory(self.conn, after, end))
-        self.acked = self.sent = unlogged[-1][0] if unlogged else max(after, end)
+        self.acked = self.sent = unlogged[-1][TXN_ZXID] if unlogged else max(after, end)
         packets: list[Packet] = []
         for zxid, body in unlogged:
             packets.append((Kind.PROPOSAL, zxid, body, None))

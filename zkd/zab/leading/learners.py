@@ -23,7 +23,7 @@ from collections.abc import Callable, Sequence
 
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.neighbors import delay, read_feeds
-from zkd.base.jute.quorum import Kind, Packet, name, read_touches
+from zkd.base.jute.quorum import PACKET_KIND, Kind, Packet, name, read_touches
 from zkd.zab.electing.lists import moved
 from zkd.zab.electing.votes import awaited_voters
 from zkd.zab.faults import PeerFault
@@ -155,7 +155,7 @@ class Learners:
     def received_on_side(self, conn: int, packets: Sequence[Packet], confirm: Confirm) -> bool:
         """Handle packets of a learner's second (side) connection. False for other connections."""
         if conn not in self.sides:
-            if not packets or packets[0][0] != Kind.SIDE:
+            if not packets or packets[0][PACKET_KIND] != Kind.SIDE:
                 return False
             if conn not in self.handlers or self.handlers[conn].phase is not HandlerPhase.INFO:
                 return False

@@ -19,7 +19,7 @@ from zkd.config.servers import OBSERVER, Membership, parse_membership
 from zkd.zab.electing.lists import Served, lists_in, share_a_server
 from zkd.zab.faults import Diverged, PeerFault
 from zkd.zab.identities import ADOPTED_ID, NO_SHARED_ZXID, read_identity
-from zkd.zab.inputs import Txn
+from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.outputs import PutAside, Warned
 from zkd.zab.quorum import verifier_of
 from zkd.zab.reconfiguration import is_participant, last_configuration, role_of
@@ -55,7 +55,7 @@ class CatchUp:
         """The last zxid of this server's history, including all that the leader has sent."""
         if self.snapshot is None:
             return self._state.positions.received
-        return self._held[-1][0] if self._held else self.snapshot
+        return self._held[-1][TXN_ZXID] if self._held else self.snapshot
 
     def take(self, txns: list[Txn]) -> None:
         """Log the leader's transactions, or hold them until the received snapshot is installed."""
@@ -154,7 +154,7 @@ class CatchUp:
         back after a snapshot contain an earlier reconfig, record that reconfig first."""
         state = self._state
         if self.snapshot is not None:
-            before = last_configuration([txn for txn in self._held if txn[0] < config.version])
+            before = last_configuration([t for t in self._held if t[TXN_ZXID] < config.version])
             if before is None or before.version <= state.committed.version:
                 state.see(config)
                 return

@@ -13,11 +13,12 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
+from zkd.base.jute import quorum
 from zkd.base.jute.neighbors import Status, read_moved
-from zkd.base.jute.quorum import Authinfo, Kind, Packet, name, read_revalidated, revalidate
+from zkd.base.jute.quorum import PACKET_KIND, Authinfo, Kind, Packet, name
 from zkd.zab import outputs
 from zkd.zab.heartbeats import OPENING, Heartbeats
-from zkd.zab.inputs import Txn
+from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.leading.handover import PROBES, SuccessorProbe, probe_ms
 from zkd.zab.leading.observer_master import HERE, ObserverMaster
 from zkd.zab.learning.reports import FOR_REPORTS, ForwardedSync, SessionReports, Upstream
@@ -80,7 +81,7 @@ class Following:
         """Become an observer master. `proposals` must include all that clients cannot see yet."""
         state = self._state
         self.master = ObserverMaster(state, self._epoch, self.upstream, self.reports, relay=relay)
-        self.master.proposed([txn for txn in proposals if txn[0] > state.positions.delivered])
+        self.master.proposed([t for t in proposals if t[TXN_ZXID] > state.positions.delivered])
 
     def end(self, reason: str) -> None:
         """Disconnect the observers, because the role has ended."""
@@ -132,7 +133,7 @@ class Following:
     def revalidate(self, session: int, timeout_ms: int) -> None:
         if self.master is not None:
             self.master.revalidates(session, HERE)
-        self.upstream.send((Kind.REVALIDATE, -1, revalidate(session, timeout_ms), None))
+        self.upstream.send((Kind.REVALIDATE, -1, quorum.revalidate(session, timeout_ms), None))
 
     def received(self, packet: Packet) -> None:
         """Handle a leader's packet that neither extends the log nor ends the role."""
@@ -147,7 +148,7 @@ class Following:
         elif kind == Kind.MOVED:
             state.out.append(outputs.Moved(*read_moved(data)))
         elif kind == Kind.REVALIDATE:
-            session, valid = read_revalidated(data)
+            session, valid = quorum.read_revalidated(data)
             if self.master is None or not self.master.revalidated(session, valid):
                 state.out.append(outputs.Revalidated(session, valid))
         elif kind == Kind.SYNC:
@@ -224,7 +225,7 @@ class Following:
         state = self._state
         self.reports.received(conn, packets)
         for packet in packets:
-            if packet[0] == Kind.BEAT:
+            if packet[PACKET_KIND] == Kind.BEAT:
                 if self.heartbeats is None:
                     self.heartbeats = Heartbeats(state.settings, state.now_ms)
                     self._beat(self.heartbeats)

@@ -40,7 +40,7 @@ from zkd.config.servers import OBSERVER, ServerLine
 from zkd.zab.electing.votes import ServerState, Vote
 from zkd.zab.faults import Diverged, DriverFault, PeerFault
 from zkd.zab.heartbeats import Heartbeats
-from zkd.zab.inputs import Txn
+from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.leading.observer_master import ObserverMaster
 from zkd.zab.learning.catch_up import CatchUp
 from zkd.zab.learning.following import RELAY_TIMEOUTS, Following
@@ -441,7 +441,9 @@ class Learner:
             if self._accepts_observers():
                 self._for_observers += txns
                 if self.phase is LearnerPhase.SYNCING:
-                    self._for_observers = [txn for txn in self._for_observers if txn[0] > committed]
+                    self._for_observers = [
+                        t for t in self._for_observers if t[TXN_ZXID] > committed
+                    ]
 
     def _control_packet(self, packet: Packet) -> None:
         kind, zxid, data, _ = packet

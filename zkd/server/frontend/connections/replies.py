@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from struct import Struct
-from typing import Any, Final
+from typing import Final
 
 from librt.strings import BytesWriter, write_i32_be, write_i64_be
 
+from zkd.base.bus.messages import Txn
 from zkd.base.bus.txns import EFFECTS, ERR, RESULTS, ZXID
 from zkd.base.jute.codec import int_, utf8
 from zkd.base.jute.names import OP_LABELS
 from zkd.base.jute.protocol import Op
-from zkd.tree.effects import CHANGED, CREATED
+from zkd.tree.effects import CHANGED, CREATED, DATA, KIND, NEW_STAT, PATH, Effect
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import client_stat
 
@@ -85,24 +86,24 @@ def event(kind: int, path: str, zxid: int) -> bytes:
     return _EVENT.pack(28 + len(raw), -1, zxid, 0, kind, SYNC_CONNECTED, len(raw)) + raw
 
 
-def of_write(op: int, xid: int, txn: tuple[Any, ...], settings: TreeSettings) -> bytes:
+def of_write(op: int, xid: int, txn: Txn, settings: TreeSettings) -> bytes:
     """Return the framed reply to a write whose transaction has been applied."""
     zxid: int = txn[ZXID]
     err: int = txn[ERR]
-    effects: list[tuple[Any, ...]] = txn[EFFECTS]
+    effects: list[Effect] = txn[EFFECTS]
     results = txn[RESULTS]
     if results is not None and op == Op.MULTI:
         body = _multi(results, effects, settings)
     elif err:
         return header(0, xid, zxid, err)
     elif op == Op.SET_DATA or op == Op.SET_ACL:
-        body = client_stat(effects[0][2], settings)
+        body = client_stat(effects[0][NEW_STAT], settings)
     elif op == Op.CREATE:
-        body = string(effects[0][1])
+        body = string(effects[0][PATH])
     elif op in CREATES_WITH_STAT:
-        body = string(effects[0][1]) + client_stat(effects[0][2], settings)
+        body = string(effects[0][PATH]) + client_stat(effects[0][NEW_STAT], settings)
     elif op == Op.RECONFIG:
-        body = data_reply(effects[0][3], client_stat(effects[0][2], settings))
+        body = data_reply(effects[0][DATA], client_stat(effects[0][NEW_STAT], settings))
     else:
         body = b""
     out = BytesWriter()
@@ -111,7 +112,7 @@ def of_write(op: int, xid: int, txn: tuple[Any, ...], settings: TreeSettings) ->
     return out.getvalue()
 
 
-def _multi(results: list[int], effects: list[tuple[Any, ...]], settings: TreeSettings) -> bytes:
+def _multi(results: list[int], effects: list[Effect], settings: TreeSettings) -> bytes:
     """Encode a MultiResponse. `results` has each operation's opcode, or its error code if the multi
     failed. Paths and stats come from the transaction's `effects`."""
     out = BytesWriter()
@@ -125,15 +126,15 @@ def _multi(results: list[int], effects: list[tuple[Any, ...]], settings: TreeSet
             write_i32_be(out, result)
         elif result != Op.DELETE and result != Op.CHECK:
             effect = effects[at]
-            while effect[0] != CREATED and effect[0] != CHANGED:
+            while effect[KIND] != CREATED and effect[KIND] != CHANGED:
                 at += 1
                 effect = effects[at]
             at += 1
             if result != Op.SET_DATA:
-                raw = utf8(effect[1])
+                raw = utf8(effect[PATH])
                 write_i32_be(out, len(raw))
                 out.write(raw)
             if result != Op.CREATE:
-                out.write(client_stat(effect[2], settings))
+                out.write(client_stat(effect[NEW_STAT], settings))
     out.write(MULTI_END)
     return out.getvalue()

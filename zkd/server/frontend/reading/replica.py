@@ -24,7 +24,6 @@ from zkd.storage.txnlog.log import LogReader
 from zkd.telemetry.metrics.registry import Summary
 from zkd.tree import acl as acls
 from zkd.tree import effects as fx
-from zkd.tree.effects import Effect
 from zkd.tree.errors import ClientRefusal, Undecided
 from zkd.tree.stat import client_stat
 from zkd.tree.state import TreeState
@@ -102,7 +101,7 @@ class Replica:
 
     # -- applying ------------------------------------------------------------------------------
 
-    def apply(self, zxid: int, effects: list[Effect]) -> None:
+    def apply(self, zxid: int, effects: list[fx.Effect]) -> None:
         """Install one committed transaction and queue the events that it fires."""
         view = self.view
         watched = self.watches.count > 0
@@ -112,13 +111,13 @@ class Replica:
             view.install(zxid, effect)
         self._applied.zxid = zxid
 
-    def _fire(self, zxid: int, effect: Effect) -> None:
+    def _fire(self, zxid: int, effect: fx.Effect) -> None:
         """Queue the watch events of an effect. Call this before the effect is applied."""
         for kind, path, node_path, watchers in self.watches.triggered(effect):
             packet = replies.event(kind, path, zxid)
             self._fired[kind].add(len(watchers))
-            if effect[0] == fx.CREATED and node_path == effect[1]:
-                acl = effect[4]
+            if effect[fx.KIND] == fx.CREATED and node_path == effect[fx.PATH]:
+                acl = effect[fx.NEW_ACL]
             else:
                 try:
                     node = self.view.get(node_path)
@@ -198,8 +197,8 @@ class Replica:
                     for effect in effects:
                         self.view.install(at, effect)
                 for effect in effects:
-                    if effect[0] == fx.CLOSED:
-                        self._clients.end_session(effect[1])
+                    if effect[fx.KIND] == fx.CLOSED:
+                        self._clients.end_session(effect[fx.SESSION_ID])
         finally:
             log.close()
         self._applied.zxid = max(zxid, reader.zxid)

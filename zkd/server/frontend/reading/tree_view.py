@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from zkd.base.jute.codec import int_at
 from zkd.server.frontend.connections.replies import NULL, data_reply
@@ -30,7 +30,7 @@ from zkd.server.frontend.reading.cache import (
 from zkd.server.frontend.reading.packed import REPLY_MAX
 from zkd.storage.errors import RowDamaged
 from zkd.storage.treefile.writer import configuration_stat
-from zkd.tree.effects import ACL, CHANGED, CREATED, QUOTA, SESSION, STAT
+from zkd.tree import effects as fx
 from zkd.tree.paths import CONFIG
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import CVERSION, STAT_BYTES, client_stat, num_children, owner
@@ -338,12 +338,12 @@ class TreeView:
 
     # -- changing ------------------------------------------------------------------------------
 
-    def install(self, zxid: int, effect: tuple[Any, ...]) -> None:
+    def install(self, zxid: int, effect: fx.Effect) -> None:
         """Apply one effect of the transaction `zxid` to the view."""
-        kind: int = effect[0]
-        if kind >= SESSION:
+        kind: int = effect[fx.KIND]
+        if kind >= fx.SESSION:
             return
-        path: str = effect[1]
+        path: str = effect[fx.PATH]
         node = self._changed.get(path)
         if node is None:
             node = self._changed[path] = self._node_to_change(path, kind)
@@ -354,24 +354,22 @@ class TreeView:
         node.zxid = zxid
         if zxid >= self._bucket_end:
             self._next_bucket(zxid)
-        if kind == CHANGED or kind == QUOTA:  # noqa: SIM109  faster
-            node.stat = effect[2]
-            node.data = effect[3]
-        elif kind == STAT:
-            node.stat = effect[2]
-        elif kind == CREATED:
-            node.stat, node.data, node.acl = effect[2], effect[3], effect[4]
+        if kind == fx.CHANGED or kind == fx.QUOTA:  # faster
+            node.stat, node.data = effect[fx.NEW_STAT], effect[fx.DATA]
+        elif kind == fx.STAT:
+            node.stat = effect[fx.NEW_STAT]
+        elif kind == fx.CREATED:
+            _, _, node.stat, node.data, node.acl = effect
             self._child_changed(path, zxid)
             if owner(node.stat):
                 self._owner_changed(zxid, owner(node.stat), path, zxid)
-        elif kind == ACL:
-            node.stat = effect[2]
-            node.acl = effect[3]
+        elif kind == fx.ACL:
+            node.stat, node.acl = effect[fx.NEW_STAT], effect[fx.NEW_ACL]
         else:
             node.stat, node.data, node.acl = b"", None, None
             self._child_changed(path, -zxid)
-            if effect[2]:
-                self._owner_changed(zxid, effect[2], path, -zxid)
+            if effect[fx.OWNER]:
+                self._owner_changed(zxid, effect[fx.OWNER], path, -zxid)
         bucket = self._bucket
         bucket.last = zxid
         self._count(path, node, bucket)
@@ -405,7 +403,7 @@ class TreeView:
     def _node_to_change(self, path: str, kind: int) -> Node:
         """Return a `Node` for a path that is about to change, and drop the path's cache entries."""
         cached: Node | None = self._cache.drop(path)
-        if kind == CREATED:  # there were no replies about it
+        if kind == fx.CREATED:  # there were no replies about it
             return Node(b"", UNKNOWN, UNKNOWN, 0)
         if cached is not None and cached is not ABSENT:
             if cached.prepared:
@@ -416,7 +414,7 @@ class TreeView:
         if reply is None or not is_leaf(reply[-STAT_BYTES:]):
             self._cache.drop_replies(path, ALL_REPLIES & ~NOT_LISTED)
         if reply is not None:
-            data = UNKNOWN if kind == CHANGED else node_of(reply).data
+            data = UNKNOWN if kind == fx.CHANGED else node_of(reply).data
             return Node(b"", data, None, 0)
         return Node(b"", UNKNOWN, UNKNOWN, 0)
 

@@ -17,9 +17,10 @@ import os
 import time
 from collections import deque
 from functools import lru_cache, partial
-from typing import Any, Final
+from typing import Final
 
 from zkd.base.addresses import java_form
+from zkd.base.bus.messages import Txn
 from zkd.base.bus.txns import CONN, EFFECTS, ERR, LAUNCH, RESULTS, XID, ZXID
 from zkd.base.jute.protocol import Err
 from zkd.base.system.known_names import Known
@@ -101,9 +102,7 @@ class Audit:
 
     # -- writes --------------------------------------------------------------------------------
 
-    def completed(
-        self, client: ClientConnection, op: int, body: bytes, txn: tuple[Any, ...]
-    ) -> None:
+    def completed(self, client: ClientConnection, op: int, body: bytes, txn: Txn) -> None:
         """Audit a write whose transaction has been applied. `body` follows the RequestHeader."""
         if op in OPERATIONS:
             self._emit_write(self._who(client), op, body, txn)
@@ -121,7 +120,7 @@ class Audit:
             while self._departed_bytes > DEPARTED_BYTES_MAX:
                 self._forget(next(iter(self._departed)))
 
-    def completed_later(self, txn: tuple[Any, ...]) -> None:
+    def completed_later(self, txn: Txn) -> None:
         """Audit a write whose transaction has been applied after its connection closed."""
         who, waiting = self._departed.get(txn[CONN], (None, None))
         if who is None or waiting is None:
@@ -139,7 +138,7 @@ class Audit:
         _, waiting = self._departed.pop(number)
         self._departed_bytes -= sum(REQUEST_COST + len(body) for _, _, body in waiting)
 
-    def _emit_write(self, who: Who, op: int, body: bytes, txn: tuple[Any, ...]) -> None:
+    def _emit_write(self, who: Who, op: int, body: bytes, txn: Txn) -> None:
         for event in request_events(
             op,
             body,
@@ -175,7 +174,7 @@ class Audit:
 
     # -- sessions and the server ---------------------------------------------------------------
 
-    def session_ended(self, session: int, txn: tuple[Any, ...]) -> None:
+    def session_ended(self, session: int, txn: Txn) -> None:
         """Audit the deletion of a session's ephemerals, unless another front-end audits it."""
         child = self._child
         reporter = txn[LAUNCH]

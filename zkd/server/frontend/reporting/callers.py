@@ -12,9 +12,9 @@ import asyncio
 from collections import deque
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import Any, Final
+from typing import Final
 
-from zkd.base.bus.messages import CallersMessage
+from zkd.base.bus.messages import CallersMessage, Txn
 from zkd.base.bus.sockets import Outbox
 from zkd.base.bus.txns import BODY, CONN, EFFECTS, ZXID
 from zkd.base.jute.codec import LONG
@@ -23,7 +23,7 @@ from zkd.plugins.api import Identity
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.tree.acl import UNDECIDED
-from zkd.tree.effects import ACL
+from zkd.tree.effects import ACL, KIND
 
 OPEN: Final = (1 << 63) - 1
 """The upper bound of a writer's zxid range while its connection is still open."""
@@ -48,11 +48,7 @@ class CallerReports:
     """Reports to the admin process which client wrote in which range of zxids. Not thread-safe."""
 
     def __init__(
-        self,
-        config: Config,
-        launch: int,
-        loop: asyncio.AbstractEventLoop,
-        auth: AuthRegistry,
+        self, config: Config, launch: int, loop: asyncio.AbstractEventLoop, auth: AuthRegistry
     ) -> None:
         self.admin: Outbox | None = None
         self._config = config
@@ -83,7 +79,7 @@ class CallerReports:
         for client in clients:
             client.reported = False
 
-    def wrote(self, client: ClientConnection, txn: tuple[Any, ...]) -> None:
+    def wrote(self, client: ClientConnection, txn: Txn) -> None:
         """Report the client's present identities as the author of its writes from `txn` on."""
         if not self._config.history_retain:
             self._end(client.number, txn[ZXID] - 1)
@@ -95,7 +91,7 @@ class CallerReports:
             self.writers[LONG.pack(client.session)] = client
             self._send(report)
 
-    def wrote_elsewhere(self, txn: tuple[Any, ...]) -> None:
+    def wrote_elsewhere(self, txn: Txn) -> None:
         """End the report of a session's old connection, because `txn` came through a new one."""
         if _changes_znodes(txn):
             client = self.writers[txn[BODY][: LONG.size]]
@@ -113,11 +109,12 @@ class CallerReports:
             self._left = dict(list(self._left.items())[LEFT_MAX // 2 :])
         self._left[client.number] = report
 
-    def wrote_later(self, txn: tuple[Any, ...]) -> None:
+    def wrote_later(self, txn: Txn) -> None:
         """Extend a connection's report to `txn`, a write applied after the connection closed."""
         known = self._left.get(txn[CONN])
         if known is not None and _changes_znodes(txn):
-            report = (known[0], known[1] or txn[ZXID], txn[ZXID], *known[3:])
+            session, first, _, address, identity, server = known
+            report = (session, first or txn[ZXID], txn[ZXID], address, identity, server)
             self._left[txn[CONN]] = report
             self._ended.append(report)
             self._send(report)
@@ -127,10 +124,11 @@ class CallerReports:
         known = self._open.pop(number, None)
         if known is None:
             return None
-        session = LONG.pack(known[0])
-        if (writer := self.writers.get(session)) is not None and writer.number == number:
-            del self.writers[session]
-        report = (known[0], known[1], last, *known[3:])
+        session, first, _, address, identity, server = known
+        key = LONG.pack(session)
+        if (writer := self.writers.get(key)) is not None and writer.number == number:
+            del self.writers[key]
+        report = (session, first, last, address, identity, server)
         self._ended.append(report)
         self._send(report)
         return report
@@ -164,6 +162,6 @@ class CallerReports:
             self.admin.send(CallersMessage(self._launch, reports))
 
 
-def _changes_znodes(txn: tuple[Any, ...]) -> bool:
+def _changes_znodes(txn: Txn) -> bool:
     effects = txn[EFFECTS]
-    return bool(effects) and effects[0][0] <= ACL
+    return bool(effects) and effects[0][KIND] <= ACL

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
-from zkd.base.bus.messages import TracesMessage
+from zkd.base.bus.messages import TracesMessage, Txn
 from zkd.base.bus.sockets import Outbox
 from zkd.base.bus.txns import EFFECTS, ERR, XID, ZXID
 from zkd.base.jute.protocol import Op
@@ -30,6 +30,7 @@ from zkd.server.frontend.reporting.request_metrics import (
 )
 from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.traces import TracedRequest
+from zkd.tree.effects import PATH
 
 SEND_AFTER_S: Final = 0.05
 """The time for which traced requests are collected before they are sent to admin. It is short,
@@ -107,12 +108,10 @@ class Traces:
         if reply is not None:
             self.answered(client, xid, op, path, client.heard_at, reply)
 
-    def wrote(
-        self, client: ClientConnection, op: int, txn: tuple[Any, ...], arrived: float, size: int
-    ) -> None:
+    def wrote(self, client: ClientConnection, op: int, txn: Txn, arrived: float, size: int) -> None:
         """Trace an answered write if it was chosen or slow. `size` is the length of its reply."""
         if client in self._chosen or self._is_slow(time.monotonic() - arrived):
-            changed = txn[EFFECTS][0][1] if txn[EFFECTS] else ""
+            changed = txn[EFFECTS][0][PATH] if txn[EFFECTS] else ""
             path = changed if isinstance(changed, str) else ""
             reply = (txn[ZXID], txn[ERR], size)
             self.answered(client, txn[XID], op, path, arrived, reply, is_write=True)

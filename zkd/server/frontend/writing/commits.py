@@ -166,7 +166,7 @@ class Commits:
 
     def _apply(self, txn: messages.Txn) -> None:
         """Install one committed transaction, and reply to its client if that is connected here."""
-        effects: list[tuple[Any, ...]] = txn[EFFECTS]
+        effects: list[fx.Effect] = txn[EFFECTS]
         launch: int = txn[LAUNCH]
         client: ClientConnection | None = None
         if launch == self._launch:
@@ -188,19 +188,19 @@ class Commits:
             body: bytes = txn[BODY]
             if body[:8] in self._writers:
                 self._reporters.callers.wrote_elsewhere(txn)
-        if effects and effects[-1][0] >= fx.QUOTA:  # QUOTA effects follow CLOSED
+        if effects and effects[-1][fx.KIND] >= fx.QUOTA:  # QUOTA effects follow CLOSED
             self._follow_sessions(txn)
 
     def _follow_sessions(self, txn: messages.Txn) -> None:
         """Disconnect the sessions that `txn` ends; begin leases for those that it makes global."""
         audit = self._reporters.audit
         for effect in txn[EFFECTS]:
-            if effect[0] == fx.CLOSED:
+            if effect[fx.KIND] == fx.CLOSED:
                 if audit is not None:
-                    audit.session_ended(effect[1], txn)
-                self._clients.end_session(effect[1])
-            elif effect[0] == fx.SESSION and not self._from_peer.alone:
-                self._renewals.created(effect[1], effect[2])
+                    audit.session_ended(effect[fx.SESSION_ID], txn)
+                self._clients.end_session(effect[fx.SESSION_ID])
+            elif effect[fx.KIND] == fx.SESSION and not self._from_peer.alone:
+                self._renewals.created(effect[fx.SESSION_ID], effect[fx.TIMEOUT_MS])
 
     def _complete(self, client: ClientConnection, txn: messages.Txn) -> None:
         """Reply to the client's oldest request, whose transaction has been applied."""
@@ -257,7 +257,7 @@ class Commits:
             client.last_op = op
         client.record_reply(request.xid, txn[ZXID], took_ms)
         if took_ms > counters.slow_ms:
-            path = txn[EFFECTS][0][1] if txn[EFFECTS] else ""
+            path = txn[EFFECTS][0][fx.PATH] if txn[EFFECTS] else ""
             path = path if isinstance(path, str) else ""
             self._reporters.slow_requests.add(client, op, path, took_ms, txn[ZXID], self._now)
         if counters.tracing:

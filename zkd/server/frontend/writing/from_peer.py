@@ -148,12 +148,12 @@ class FromPeer:
         """Insert an answer into `answers` in zxid order, but never ahead of an earlier answer to
         the same connection. A leader's answer to a sync can arrive out of order."""
         waiting = self.answers
-        zxid: int = answer[2]
+        zxid: int = answer[messages.ANSWER_ZXID]
         at = len(waiting)
         for later, other in reversed(waiting):
             if later <= zxid:
                 break
-            if other[0] == answer[0]:
+            if other[messages.ANSWER_CONN] == answer[messages.ANSWER_CONN]:
                 zxid = later
                 break
             at -= 1

@@ -14,7 +14,7 @@ import asyncio
 import socket
 import time
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from zkd.base.bus import messages
 from zkd.base.bus.txns import BODY, ERR, LAUNCH, ZXID
@@ -294,7 +294,7 @@ class Resumption:
     def owns_ephemerals(self, session: int) -> bool:
         return self._replica.view.may_own_ephemerals(session)
 
-    def applied(self, txn: tuple[Any, ...]) -> None:
+    def applied(self, txn: messages.Txn) -> None:
         """Disconnect the client that wrote `txn` if it reads stale data and owns an ephemeral."""
         client = self._clients.sessions.get(HEADER.unpack_from(txn[BODY])[0])
         if client is not None:
@@ -381,8 +381,8 @@ class Resumption:
             peer.send(messages.ClaimMessage(self._launch, term.serial, self._last_tag, claims))
 
     def addressed(
-        self, txn: tuple[Any, ...], answer: Callable[[tuple[Any, ...]], None]
-    ) -> tuple[Any, ...]:
+        self, txn: messages.Txn, answer: Callable[[messages.Answer], None]
+    ) -> messages.Txn:
         """If `txn` is the result of a write sent before the election, return a copy addressed to
         that write's connection; else return `txn`. Call `answer` for earlier syncs."""
         session, cxid, _, _, kind = HEADER.unpack_from(txn[BODY])

@@ -14,9 +14,9 @@ answered as usual. Connections with queued writes take turns. A write waits for 
 from __future__ import annotations
 
 from collections import deque
-from typing import Any, Final
+from typing import Final
 
-from zkd.base.bus.messages import HOLD, HOLD_MULTIS, REFUSE
+from zkd.base.bus.messages import HOLD, HOLD_MULTIS, REFUSE, Txn
 from zkd.base.bus.txns import CONN, LAUNCH, RESULTS, XID
 from zkd.base.jute.protocol import Op
 from zkd.config import Config
@@ -120,7 +120,7 @@ class LargeMultis:
         at_peer = sum([xid not in validated for xid, _ in sent])
         return at_peer < self._at_peer_max and len(sent) < MULTIS_UNANSWERED
 
-    def note_txns(self, txns: list[tuple[Any, ...]]) -> None:
+    def note_txns(self, txns: list[Txn]) -> None:
         """Note which of this front-end's multis the peer has validated, given its transactions."""
         if not self.validated:
             return

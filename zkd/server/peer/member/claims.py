@@ -155,7 +155,7 @@ class SessionClaims:
         else:
             role.answer_in_order(zxid, launch, self._answer(tag, zxid, claims))
 
-    def _answer(self, tag: int, zxid: int, claims: list[Claim]) -> tuple[Any, ...]:
+    def _answer(self, tag: int, zxid: int, claims: list[Claim]) -> messages.Answer:
         known, local = self._sessions.known(), self._sessions.local
         results = []
         for claim in claims:

@@ -10,14 +10,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from zkd.base.bus import messages
+from zkd.base.bus.txns import ZXID
 from zkd.server.peer.validator import DIGEST_EVERY
 from zkd.storage.errors import LogCorrupt
 from zkd.storage.files import LOG_NAME, tree_path
 from zkd.storage.txnlog.log import LogReader
-from zkd.zab.inputs import Appended, EpochsSaved, SnapshotInstalled, Truncated
+from zkd.zab.inputs import TXN_ZXID, Appended, EpochsSaved, SnapshotInstalled, Truncated
 from zkd.zab.outputs import Append, InstallSnapshot, SaveEpochs, Truncate
 
 if TYPE_CHECKING:
@@ -152,7 +153,7 @@ class Disk:
     def _append(self, write: Append) -> None:
         service, txns = self._service, write.txns
         prepared = service.prepared
-        if prepared and prepared[0][0] == txns[0][0]:
+        if prepared and prepared[0][ZXID] == txns[0][TXN_ZXID]:
             batch, service.prepared = prepared[: len(txns)], prepared[len(txns) :]
         else:
             tree = self._validator.tree
@@ -175,7 +176,7 @@ class Disk:
                 batch.append(
                     (zxid, launch, number, xid, applied.err, body, applied.effects, results)
                 )
-        self.sent = txns[-1][0]
+        self.sent = txns[-1][TXN_ZXID]
         service.distribute(batch)
 
     # -- storage's answers ---------------------------------------------------------------------
@@ -229,7 +230,7 @@ class Disk:
         """Reload the tree and notify the Zab core, after storage has installed a snapshot."""
         under_way, self._under_way = self._under_way, None
         assert isinstance(under_way, InstallSnapshot)
-        end = under_way.txns[-1][0] if under_way.txns else zxid
+        end = under_way.txns[-1][TXN_ZXID] if under_way.txns else zxid
         self.logged = self.sent = end
         self._put_aside = ""
         self._service.snapshot_installed(zxid, end)
@@ -307,7 +308,7 @@ class _Loading:
     def __init__(self, validator: Validator, log: Path, committed: int, upto: int) -> None:
         """Prepare to replay up to `upto`, collecting transactions above `committed` in `held`."""
         self.took_s = 0.0
-        self.held: list[tuple[Any, ...]] = []
+        self.held: list[messages.Txn] = []
         self.base = validator.open_tree()
         self.tree: TreeState = validator.state_over(self.base)
         self._log = LogReader(log)

@@ -109,7 +109,7 @@ class Divergence:
             return False
         there, here = applied.digest, tree.digest
         self.doubts = role.leader
-        paths = sorted({str(e[1]) for e in applied.effects if e[0] in WITH_A_PATH})
+        paths = sorted({str(e[fx.PATH]) for e in applied.effects if e[fx.KIND] in WITH_A_PATH})
         self._keep(applied.zxid, told=f"{there:016x}", here=f"{here:016x}", paths=paths)
         self._loop.call_soon(self._leave, core, role, applied.zxid, here)
         return True

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from librt.strings import read_i64_be
 
-from zkd.base.bus.messages import DENIED, SESSION_CLOSED, SYNCED, CloseConnMessage
+from zkd.base.bus import messages
 from zkd.base.ensemble_identity import EPOCH_JUMP
 from zkd.base.jute.protocol import Err, Op
 from zkd.config.reconfiguration import next_configuration
@@ -47,7 +47,7 @@ REASON_MAX: Final = 400
 class _Slot:
     """An answer that waits for a sync on its connection. `tag` numbers a sync; otherwise 0."""
 
-    def __init__(self, tag: int, answer: tuple[Any, ...] | None) -> None:
+    def __init__(self, tag: int, answer: messages.Answer | None) -> None:
         self.tag = tag
         self.answer = answer
         """The answer for the front-end; None until the sync has completed."""
@@ -126,10 +126,10 @@ class LeaderRole(Primary):
             sessions.local.committed(conn.session)
         elif op == local_clients.END:
             sessions.end_local(conn.session)
-            self.answer(link, (number, xid, validator.zxid, SESSION_CLOSED, None))
+            self.answer(link, (number, xid, validator.zxid, messages.SESSION_CLOSED, None))
         else:
             code = Err.EPHEMERAL_ON_LOCAL_SESSION
-            self.answer(link, (number, xid, validator.zxid, DENIED, code))
+            self.answer(link, (number, xid, validator.zxid, messages.DENIED, code))
 
     def submit(self) -> None:
         self._service.submit()
@@ -148,16 +148,16 @@ class LeaderRole(Primary):
         line = self._lines[key]
         for slot in line:
             if slot.tag == output.tag:
-                slot.answer = (conn.number, xid, output.zxid, SYNCED, None)
+                slot.answer = (conn.number, xid, output.zxid, messages.SYNCED, None)
         while line and (answer := line[0].answer) is not None:
             link.answers.append(answer)
             line.popleft()
         if not line:
             del self._lines[key]
 
-    def answer(self, link: FrontEndLink, answer: tuple[Any, ...]) -> None:
+    def answer(self, link: FrontEndLink, answer: messages.Answer) -> None:
         """Queue an answer that needs no transaction, behind its client's unfinished syncs."""
-        line = self._lines.get((link.launch, answer[0]))
+        line = self._lines.get((link.launch, answer[messages.ANSWER_CONN]))
         if line is None:
             link.answers.append(answer)
         else:
@@ -244,7 +244,7 @@ class LeaderRole(Primary):
         )
         if old is not None:
             old.link.outbox.send(
-                CloseConnMessage(old.number, "the client has moved to another server")
+                messages.CloseConnMessage(old.number, "the client has moved to another server")
             )
         self._driver.feed(RevalidateAnswer(asked.conn, asked.session, valid))
 

@@ -67,7 +67,7 @@ class Waiting:
 class _Ordered:
     """An answer for a front-end that is held until `zxid` is committed."""
 
-    def __init__(self, zxid: int, launch: int, answer: tuple[Any, ...]) -> None:
+    def __init__(self, zxid: int, launch: int, answer: messages.Answer) -> None:
         self.zxid = zxid
         self.launch = launch
         self.answer = answer
@@ -197,7 +197,7 @@ class LearnerRole(PeerRole):
         self._barriers[self._last_tag] = then
         self._driver.feed(Sync(self._last_tag, SYNC_REQUEST, None))
 
-    def answer_in_order(self, zxid: int, launch: int, answer: tuple[Any, ...]) -> None:
+    def answer_in_order(self, zxid: int, launch: int, answer: messages.Answer) -> None:
         """Queue an answer for a front-end until `zxid` is committed."""
         self._ordered.append(_Ordered(zxid, launch, answer))
 
@@ -345,10 +345,10 @@ class LearnerRole(PeerRole):
             launch, number, xid = request.launch, request.number, request.xid
             results = request.answer or results
         for effect in applied.effects:
-            if effect[0] == fx.CLOSED:
-                self._sessions.ended(effect[1])
-            elif effect[0] == fx.SESSION:
-                self._sessions.local.committed(effect[1])
+            if effect[fx.KIND] == fx.CLOSED:
+                self._sessions.ended(effect[fx.SESSION_ID])
+            elif effect[fx.KIND] == fx.SESSION:
+                self._sessions.local.committed(effect[fx.SESSION_ID])
         return launch, number, xid, results
 
     def _take(self, line: list[Waiting], applied: Applied) -> Waiting | None:

@@ -15,7 +15,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from zkd.base.jute import quorum
-from zkd.base.jute.quorum import Kind, Packet, encode
+from zkd.base.jute.quorum import PACKET_KIND, Kind, Packet, encode
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.remote import GREETINGS, Remote
 from zkd.telemetry.logs.format import stamp
@@ -162,7 +162,7 @@ class QuorumLinks:
             return
         began = monotonic()
         self._driver.feed(i.Received(number, packets))
-        if packets[0][0] == Kind.PROPOSAL:
+        if packets[0][PACKET_KIND] == Kind.PROPOSAL:
             self._metrics.master_received(monotonic() - began)
 
     def hold(self, conn: int) -> None:
@@ -221,7 +221,7 @@ class QuorumLinks:
 
     def send_packets(self, output: o.SendPackets) -> None:
         first = output.packets[0]
-        kind = first[0]
+        kind = first[PACKET_KIND]
         if kind in _DIFF_KINDS:
             self._metrics.diff(self.syncs_in_progress(Kind.DIFF))
         elif kind == Kind.PING and self._waits_at_relay(output.conn):

@@ -9,16 +9,17 @@ import time
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
+from zkd.base.bus.messages import Txn
 from zkd.base.bus.txns import BODY, ZXID
-from zkd.base.jute.quorum import Kind
+from zkd.base.jute.quorum import Kind, Packet
 from zkd.base.jute.txn import time_of
 from zkd.storage.txnlog.log import count_between
 from zkd.zab.electing.votes import ServerState
+from zkd.zab.inputs import TXN_ZXID
 
 if TYPE_CHECKING:
-    from zkd.base.jute.quorum import Packet
     from zkd.telemetry.metrics.instruments import Sizes, Summary
     from zkd.telemetry.metrics.moments import Marks
     from zkd.telemetry.metrics.registry import Metrics
@@ -137,7 +138,7 @@ class MemberMetrics:
 
     # -- transactions --------------------------------------------------------------------------
 
-    def proposed(self, batch: Sequence[tuple[Any, ...]]) -> None:
+    def proposed(self, batch: Sequence[Txn]) -> None:
         count = len(batch)
         self._proposals.value += count
         if self._sizes is not None:
@@ -150,7 +151,7 @@ class MemberMetrics:
     def received(self, txns: Sequence[tuple[int, bytes]]) -> None:
         """Count proposals that this learner has received."""
         self._proposals_received.value += len(txns)
-        self._marks["prepared"].add(txns[-1][0], monotonic())
+        self._marks["prepared"].add(txns[-1][TXN_ZXID], monotonic())
         if self.latencies.left:
             self.latencies.received(*txns[-1])
 
@@ -278,7 +279,7 @@ class Latencies:
         """Record follower `sid`'s ACK latency if `packets` acknowledge the timed proposal."""
         assert self.proposed_at is not None
         zxid, at = self.proposed_at
-        if sid in self._acked or not any(p[0] == Kind.ACK and p[1] >= zxid for p in packets):
+        if sid in self._acked or not any(k == Kind.ACK and z >= zxid for k, z, _, _ in packets):
             return
         self._acked.add(sid)
         self._acks.add(str(sid), int((monotonic() - at) * 1000))

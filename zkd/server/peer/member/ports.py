@@ -326,8 +326,9 @@ class RelayPort:
 
 
 def _status_in(packet: Packet) -> Status | None:
+    kind, _, data, _ = packet
     try:
-        return Status.read(packet[2]) if packet[0] == Kind.NEIGHBOUR else None
+        return Status.read(data) if kind == Kind.NEIGHBOUR else None
     except Malformed:
         return None
 

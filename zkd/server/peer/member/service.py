@@ -90,7 +90,7 @@ class ClientService:
         self.committed = 0
         """The last zxid that the Zab core has committed; front-ends may not know it yet."""
         self.held = HeldTxns()
-        self.prepared: list[tuple[Any, ...]] = []
+        self.prepared: list[messages.Txn] = []
         """This leader's transactions, with effects, that are proposed but not sent to storage."""
         self._pacing = Pacing()
         self._queue: list[_Queued] = []
@@ -312,7 +312,7 @@ class ClientService:
         elif not self._driver.stepping:
             self.flush()
 
-    def distribute(self, batch: list[tuple[Any, ...]]) -> None:
+    def distribute(self, batch: list[messages.Txn]) -> None:
         """Send a batch to storage, and queue it for the front-ends until it is committed."""
         storage = self._storage
         incarnation, seq = storage.incarnation, storage.seq + len(self._queue)

@@ -21,7 +21,7 @@ from zlib_ng import zlib_ng
 
 from zkd.base.checksums import crc32
 from zkd.base.jute.codec import Malformed
-from zkd.base.jute.quorum import Kind, Packet
+from zkd.base.jute.quorum import PACKET_KIND, Kind, Packet
 
 FRAME_BYTES: Final = 32 << 10
 """The maximum number of uncompressed bytes in one frame."""
@@ -198,7 +198,7 @@ class Linger:
 
     def received(self, packets: Iterable[Packet], now: float) -> None:
         """Stop delaying for a round trip if the observer may await a reply (it sent a non-PING)."""
-        if any(packet[0] != Kind.PING for packet in packets):
+        if any(packet[PACKET_KIND] != Kind.PING for packet in packets):
             self._awaited_until = now + self._round_trip_s
 
     def wait_s(self, queued_bytes: int, now: float) -> float:

@@ -25,7 +25,7 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.base.jute import quorum
 from zkd.base.jute.codec import DEFAULT_LIMIT, Malformed
-from zkd.base.jute.quorum import Kind, Packet, PacketDecoder
+from zkd.base.jute.quorum import PACKET_KIND, Kind, Packet, PacketDecoder
 from zkd.server.peer.wire.compression import Inflater
 from zkd.server.peer.wire.link_writer import (
     HIGH_WATER,
@@ -112,7 +112,7 @@ class Traffic:
     def count_received(self, packets: list[Packet]) -> None:
         self.received += len(packets)
         for packet in packets:
-            if packet[0] == Kind.REQUEST:
+            if packet[PACKET_KIND] == Kind.REQUEST:
                 self.requests += 1
 
 
@@ -306,7 +306,7 @@ class Link(asyncio.Protocol):
         try:
             packets = self._decoder.feed(data)
             if packets and self._later_limit is not None:
-                packets += self._check_first(packets[0][0], self._later_limit)
+                packets += self._check_first(packets[0][PACKET_KIND], self._later_limit)
         except Malformed as e:
             self.abort(str(e))
             return

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
-from zkd.base.jute.quorum import Kind, LearnerInfo, Packet, encode, name
+from zkd.base.jute.quorum import PACKET_KIND, Kind, LearnerInfo, Packet, encode, name
 from zkd.server.peer.wire import resumable
 from zkd.server.peer.wire.compression import Linger
 from zkd.server.peer.wire.history import PROGRESS_S, PurgeHolds
@@ -178,7 +178,7 @@ class Remote:
             else:
                 del self.opening[link]
             return packets
-        others = [packet for packet in packets if packet[0] != Kind.SNAP_PROGRESS]
+        others = [packet for packet in packets if packet[PACKET_KIND] != Kind.SNAP_PROGRESS]
         if others:  # the ACK of NEWLEADER; the core refuses any other packet
             self._spools.delivered(opening.sid, link)
             if opening.observes:
