@@ -19,6 +19,7 @@ from typing import Any
 import apsw
 
 from zkd.base import failpoints
+from zkd.base.bus.messages import Txn
 from zkd.base.bus.txns import BODY, body_bytes
 from zkd.base.errors import OperatorError
 from zkd.storage import database
@@ -40,7 +41,7 @@ from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.keeper import LogKeeper
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.storage.txnlog.mark import MarkClaims
-from zkd.storage.txnlog.replay import EffectsOf, FoldQueue, Txn
+from zkd.storage.txnlog.replay import EffectsOf, FoldQueue
 
 ROOM_BYTES = 1 << 20
 """The minimum free bytes, besides the reserved space, for resuming writes after a full disk."""

@@ -88,7 +88,7 @@ def test_a_deletion_of_many_transactions_is_undone(
     assert status == 0, text
     report, message = text.splitlines()
     assert json.loads(report)["created"] == 12
-    assert re.match(r"undoing .*deletion .*/all .*0x\w+ to 0x\w+ ", message)
+    assert re.match(r"undoing .*deletion .*/all .*0x\w+ to 0x\w+\b", message)
     assert [client.get(path)[0].decode() for path in paths[1:]] == paths[1:]
     assert client.get("/all")[0] == b"top"
     assert not client.exists("/all/a/0")

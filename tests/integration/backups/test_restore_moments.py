@@ -266,7 +266,7 @@ def test_a_stopped_server_goes_back_in_time_and_then_to_a_later_moment(
     restore = "restore", "--data", zookeeper.data_dir
 
     status, printed = run_zkd(*restore, "--to-time", time_text(times[b"1"]), "--replace")
-    assert (status, WHILE_RUNNING in printed, "--live" in printed) == (2, True, True)
+    assert (status, "is running" in printed, WHILE_RUNNING in printed) == (2, True, True)
     zookeeper.stop()
     before = contents(zookeeper.data_dir)
     status, printed = run_zkd(*restore, "--to-time", time_text(times[b"1"]))

@@ -110,7 +110,7 @@ def test_a_server_of_an_earlier_release_needs_its_config(server, run_zkd, monkey
     monkeypatch.setattr("zkd.config.holder.WHEREABOUTS", "missing")
     for words in (["status", server.data_dir], ["show", "/here", server.hosts]):
         status, text = run_zkd(*words)
-        assert (status, "specify the server's" in text) == (2, True)
+        assert (status, "server's CONFIG" in text) == (2, True)
 
 
 def test_the_released_statuses_for_a_missing_znode(server, run_zkd) -> None:

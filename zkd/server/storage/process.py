@@ -236,7 +236,7 @@ class StorageProcess:
     def _receive(self, frame: bytes | memoryview) -> bool:
         """Handle the encoded message `frame`, if any, and all waiting messages. Their transactions
         are appended as one batch. Returns True if it stopped early at maxBatchSize."""
-        batch: list[tuple[Any, ...]] = []
+        batch: list[messages.Txn] = []
         incarnation = self.engine.incarnation
         deadline = 0.0
         full, polls = False, not frame
@@ -278,7 +278,7 @@ class StorageProcess:
             self._commit()
         return full
 
-    def _append(self, batch: list[tuple[Any, ...]]) -> None:
+    def _append(self, batch: list[messages.Txn]) -> None:
         """Write a batch with one commit of the log (one fsync), and announce that it is durable."""
         if not self.accepting:
             return

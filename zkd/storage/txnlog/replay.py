@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
+from zkd.base.bus.messages import Txn
 from zkd.base.bus.txns import EFFECTS, ZXID
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile.reader import TreeReader
@@ -30,8 +31,6 @@ FOLD_TXNS: Final = 64
 """The maximum number of transactions that are passed to the tree file's writer in one call."""
 FOLD_EFFECTS: Final = 256
 """The number of effects at which no more transactions join one call to the tree file's writer."""
-Txn = tuple[Any, ...]
-"""A transaction as the tuple that processes exchange: zxid, request, body and effects."""
 
 
 def replayer(settings: StorageSettings) -> EffectsOf:
