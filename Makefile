@@ -122,7 +122,7 @@ announce:
 	    echo "- compiles the modules that serve requests: about 3 minutes"
 	@[ -e $(DOWNLOADED) ] || \
 	    echo "- downloads jars and Go modules into $(dir $(DOWNLOADED)): 1 to 2 minutes"
-	@echo "- runs the tests: about 17 minutes (make quick: 2 minutes)"
+	@echo "- runs the tests: about 12 minutes (make quick: 2 minutes)"
 
 system:
 	@./.ci/system-packages $(SYSTEM_PACKAGES)
