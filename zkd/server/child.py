@@ -59,11 +59,9 @@ def collect_cycles() -> None:
 
 
 class Board:
-    """Shared memory with a slot for each front-end: the last zxid that its clients may have seen.
-
-    A front-end writes its slot before it sends a reply or event that reflects the zxid. A slot is 8
-    aligned bytes, written by one store, so it is never seen half written.
-    """
+    """Shared memory with a slot for each front-end: the last zxid that its clients may have seen. A
+    front-end writes its slot before it sends a reply or event that reflects the zxid. A slot is 8
+    aligned bytes, written by one store, so it is never seen half written."""
 
     def __init__(self, slots: int) -> None:
         self.memory = mmap.mmap(-1, max(8 * slots, mmap.PAGESIZE))
@@ -157,8 +155,8 @@ class Child:
         self.say(ready=True, **more)
 
     def alive(self, now: float | None = None, about: Callable[[], str] | None = None) -> None:
-        """Send the supervisor a heartbeat, and check sockets and heap, at most once a second. The
-        main loop must call this often. `about` returns a text for systemd's status line."""
+        """At most once a second, send the supervisor a heartbeat, recreate removed bus sockets and
+        trim the heap if due. The main loop must call this often. `about` gives systemd's status."""
         now = time.monotonic() if now is None else now
         if now - self._last_alive >= ALIVE_INTERVAL_S:
             self._last_alive = now
@@ -173,9 +171,8 @@ class Child:
                 self.say(alive=True, about=about())
 
     def report_stacks(self, number: int, frame: FrameType | None) -> None:
-        """Handle SIGQUIT: send the stacks of all threads to the supervisor, which logs them. A
-        quick repeat is ignored, because the terminal and the supervisor may both send the
-        signal."""
+        """Handle SIGQUIT: send all threads' stacks to the supervisor, which logs them. Ignore a
+        repeat within STACKS_INTERVAL_S, since the terminal and the supervisor may both signal."""
         now = time.monotonic()
         if now - self._last_stacks < STACKS_INTERVAL_S:
             return

@@ -22,7 +22,7 @@ from typing import Final
 from zkd.base.system import syscalls
 
 SILENT: Final = signal.SIGRTMIN
-"""The signal at which faulthandler writes the stack of the main thread."""
+"""The signal that makes an unresponsive child write its main thread's stack (faulthandler)."""
 THREADS_MAX: Final = 64
 FRAMES_MAX: Final = 40
 WAIT_S: Final = 0.1

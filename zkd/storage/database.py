@@ -38,7 +38,7 @@ WAL_KEPT_BYTES = 128 << 20
 """The size to which a larger WAL is cut back when it restarts. A WAL grows that large when a reader
 holds an old state during heavy writes."""
 PAGE_BYTES = 4096
-"""The page size of a new database. Releases before 0.8 assume this size after a failed sync."""
+"""The page size of a new database. zkd before 0.8 assumes it when recovering from a failed sync."""
 FRAME_HEADER_BYTES = 24
 """The size of the header before each page in a WAL. It begins with the page number."""
 WAL_HEADER_BYTES = 32
@@ -135,8 +135,7 @@ def _prepared(db: apsw.Connection, cache_bytes: int) -> apsw.Connection:
 
 
 def _keep_plans(db: apsw.Connection) -> None:
-    """Make SQLite compile each statement only once. By default it recompiles many when other values
-    are bound, in case another plan is better, which turns a query of 3 us into 17 us."""
+    """Make SQLite compile each statement once. Replanning for new values turns 3 us into 17 us."""
     db.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)
 
 
@@ -229,8 +228,8 @@ def pages_in_wal(path: Path, page_bytes: int, first: int, end: int) -> set[int]:
 
 
 def sync_wal(path: Path, begin: int, end: int, patience: Patience) -> None:
-    """Sync a database's WAL. The bytes from `begin` to `end` are first written in pieces, with
-    pauses set by `patience`, so that other files' syncs are not delayed."""
+    """Sync a database's WAL. To avoid delaying other files' syncs, first write the bytes from
+    `begin` to `end` in pieces; `patience` returns the ratio of each pause to the write time."""
     with open_descriptor(wal_path(path), os.O_RDWR) as fd, never_repeated(wal_path(path)):
         write_back(fd, begin, end, patience)
         os.fdatasync(fd)
@@ -297,12 +296,10 @@ def revalidate_wal(path: Path) -> None:
     """Make SQLite rebuild a WAL's index (`-shm`) although other processes have the database open.
     Call this before a new writer opens the database in this process.
 
-    The `-shm` counts the frames in the WAL and the frames that are in the main file. After a failed
-    sync, both counts may include pages that never reach the disk, because Linux marks them as
-    clean. SQLite rebuilds the counts only if no process has the database open, or if the header of
-    the `-shm` is invalid (`walIndexReadHdr` and `walIndexRecover` in wal.c). So this function
-    invalidates that header. The rebuilt index ends at the last frame with a valid checksum, and the
-    next checkpoint copies the whole WAL again.
+    After a failed sync, the index may count pages that never reach the disk, because Linux marks
+    them as clean. SQLite rebuilds an index that is in use only if its header is invalid
+    (`walIndexReadHdr` in wal.c), so this function invalidates the header. The new index ends at the
+    last frame with a valid checksum, and the next checkpoint copies the whole WAL again.
     """
     if not has_connections(path) or not wal_path(path).exists():
         return

@@ -2,11 +2,11 @@
 
     the tree file's zxid <= committed <= durable = end of the log
 
-`append` is one commit and one fsync. Everything slower (updating the tree file, checkpoints,
-purging) happens in slices of `work`, and in two threads.
+`append` is one commit and one fsync. Slower work (updating the tree file, checkpoints, purging the
+log) runs in short calls of `work`, and in two threads. A failed write or fsync is never retried.
 
-A full disk rolls the batch back, deletes the file of reserved space, and closes the incarnation;
-`open_incarnation` succeeds when that file fits again. A failed write or fsync is never retried.
+On a full disk, the engine rolls the batch back, deletes a file that reserves space for this case,
+and refuses writes. `open_incarnation` ends the refusal once that file fits on the disk again.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from zkd.storage.txnlog.mark import MarkClaims
 from zkd.storage.txnlog.replay import EffectsOf, FoldQueue
 
 ROOM_BYTES = 1 << 20
-"""The minimum free bytes, besides the reserved space, for resuming writes after a full disk."""
+"""The minimum free bytes, besides the file that reserves space, for writing after a full disk."""
 
 
 class Engine:
@@ -71,7 +71,7 @@ class Engine:
         self.learners_need_above = MAX_ZXID
         """The zxid above which the purge keeps the log, because learners still need that part."""
         self.owns_next_tree = False
-        """Whether the peer has written the next tree-N.db, for the engine to install or remove."""
+        """Whether the peer has handed over a new tree-N.db that is not yet installed or removed."""
         self._migrating = migrating
         began = time.monotonic()
         log_path = find_log(self.log_dir)
@@ -121,7 +121,7 @@ class Engine:
         folder.mkdir(parents=True, exist_ok=True)
 
     def _open_with_room(self, progress: Progress | None) -> None:
-        """Open the files. If the disk is full, release the reserve and try once more."""
+        """Open the files. On a full disk, delete the file that reserves space, and retry once."""
         try:
             self._open(progress)
         except DiskFull:
@@ -140,7 +140,7 @@ class Engine:
         self.dead = ""
         """The text of the I/O error after which the engine refuses all writes; "" before any."""
         self.halted = False
-        """Whether work has stopped because data files were removed, so `close` must not flush."""
+        """Whether `save` has stopped all work, so that `close` must not write to the old files."""
         self.replayed = 0
         """The number of transactions that were replayed at startup."""
         self._claims = MarkClaims()
@@ -254,8 +254,9 @@ class Engine:
         return number
 
     def _remove_next_tree(self) -> None:
-        """Remove the next tree-N.db, whose installation has failed. A failed log commit that refers
-        to the file could take effect after a crash, so a new commit first overwrites it."""
+        """Remove the tree-N.db of a leader's snapshot that could not be installed. The failed log
+        commit that names this file might still take effect after a crash, so first overwrite that
+        commit with a new one."""
         self._guarded(self.log.open_incarnation)
         remove_tree(tree_path(self.data_dir, self.generation + 1))
         self.owns_next_tree = False
@@ -313,8 +314,8 @@ class Engine:
         self._claim()
 
     def rescue(self, alive: Callable[[], None]) -> Path:
-        """Save a copy of the tree with the whole log applied, and return its path. Call this before
-        `switch_generation` discards committed data. Raises OperatorError."""
+        """Before a leader's snapshot replaces committed data, copy the tree with the whole log
+        applied; return the copy's path. `alive` is a heartbeat. Raises OperatorError."""
         require_room(self.tree.path)
         self.commit(self.durable)
         while self._fold(time.monotonic() + 1):
@@ -330,12 +331,12 @@ class Engine:
         rows: Sequence[tuple[int, bytes]] = (),
         fuzzy_upto: int = 0,
     ) -> None:
-        """Install the tree that a `GenerationWriter` has finished at `zxid`.
+        """Replace the tree by the next tree-N.db, which holds a leader's snapshot at `zxid`.
 
-        One durable transaction names the new tree, sets `epochs` (accepted, current), and replaces
-        the whole log by `rows`, the uncommitted (zxid, body) above `zxid`. Unflushed changes are
-        dropped, and readers must open the new file. The tree may already contain changes of the
-        rows up to `fuzzy_upto`.
+        One durable commit makes the log refer to the new file, sets `epochs` (accepted, current),
+        and replaces all log rows by `rows`, the uncommitted (zxid, body) above `zxid`. Changes that
+        are buffered for the old file are dropped, and readers must open the new file. A fuzzy
+        snapshot may already contain changes of `rows` up to the zxid `fuzzy_upto`.
         """
         number = self.generation + 1
         path = tree_path(self.data_dir, number)
@@ -408,8 +409,8 @@ class Engine:
         return self._files.check(self._claims)
 
     def save(self, alive: Callable[[], None]) -> list[Path]:
-        """Stop all work, and rewrite the data files that were removed or moved. Returns the
-        directories to which files in the way were moved. The engine must then be closed."""
+        """Stop all work, and rewrite removed or moved data files; then the engine must be closed.
+        Returns where files in the way were moved. Calls `alive` as a heartbeat."""
         self.accepting = False
         self.halted = True
         self._queue.close()
@@ -453,7 +454,7 @@ class Engine:
 
     def _purgeable(self) -> int:
         """Return the last zxid that may be purged from the log. Rows that the history archive or a
-        learner still needs are kept, unless the log exceeds `hold_bytes` or the disk is full."""
+        learner needs stay, unless the disk is full or the log is too large (keeper.py)."""
         if self.full or self.keeper.used_bytes > self.keeper.hold_bytes:
             return self.tree.synced
         return min(self.tree.synced, self.needed_above, self.learners_need_above)

@@ -23,8 +23,7 @@ MEND_READ = (
 
 
 class LogFull(Exception):
-    """A write to the log failed on a full disk, and was rolled back. The engine accepts no further
-    writes until `Engine.open_incarnation` has succeeded."""
+    """A log write was rolled back on a full disk. Writes resume after `Engine.open_incarnation`."""
 
 
 class LogFailed(Exception):

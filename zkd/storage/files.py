@@ -1,10 +1,7 @@
-"""The names of a server's files, the directory lock, and the disk reserve.
+"""The names of a server's files, the lock of a directory, and the file that reserves disk space.
 
-No name of a live file matches what scheduled jobs remove from the directories of Apache ZooKeeper
-(`log.*`, `snapshot.*`, `*log*`, `version-2/*`, `*.tmp`, `*.bak`); test_file_names.py has the list.
-repair/renaming.py renames the files of earlier versions.
-
-Each directory has one writer, which holds a `DirectoryLock`.
+Cron jobs written for Apache ZooKeeper remove `log.*`, `snapshot.*`, `*log*`, `version-2/*`, `*.tmp`
+or `*.bak`, so no file that a server needs has such a name; test_file_names.py has the list.
 """
 
 from __future__ import annotations
@@ -204,7 +201,7 @@ class DiskReserve:
         return True
 
     def _free(self) -> int:
-        """Return the bytes that this user may still write to the reserve's file system."""
+        """Return the bytes that this user may still write to the file system of this file."""
         disk = os.statvfs(self.path.parent)
         blocks = disk.f_bfree if os.geteuid() == 0 else disk.f_bavail
         return blocks * disk.f_frsize

@@ -1,9 +1,9 @@
 """The storage formats that this version of zkd reads and writes.
 
-A format is the set of tables in a file, and their meaning; a `meta` row that earlier versions can
-ignore needs no new format. The log and the tree share one sequence of numbers: each file records
-the format in which its own tables last changed. Columns keep their names, so the same statements
-read all formats. Add a new format here and to the table in docs/operations.md.
+A format is a numbered set of tables, with their meaning; a `meta` row that earlier versions can
+ignore needs no new format. Log and tree files share the numbering, and each records the last format
+that changed its own tables. Columns keep their names, so the same statements read all formats. Add
+a new format here and to the table in docs/operations.md.
 """
 
 from __future__ import annotations

@@ -27,8 +27,9 @@ fraction of that piece's write time. Zero or less means to sync all remaining pi
 
 
 def write_back(fd: int, begin: int, end: int, patience: Patience) -> None:
-    """Write a file's dirty pages between two offsets to disk, in pieces with pauses. The caller
-    must still sync, and must treat an OSError as a failed sync: Linux reports it only once."""
+    """Write a file's dirty pages between two offsets in pieces, pausing `patience()` times as long
+    as each piece took. The caller must still sync, and must treat an OSError as a failed sync,
+    because Linux reports the error only once."""
     write = getattr(_libc, "sync_file_range", None)
     if write is None:
         return

@@ -25,10 +25,11 @@ AclEntry = tuple[int, str | None, str | None]
 """One entry of an ACL: (permission bits, scheme, ID)."""
 
 UNDECIDED: Final = "undecided"
-"""The scheme of a placeholder identity, whose ID names an auth provider that has not answered."""
+"""The scheme of the stand-in identity (UNDECIDED, S) of a client whose login the auth provider of
+scheme S has not answered yet."""
 SUPER: Final = "super"
 NO_PATH: Final = ""
-"""The path for an ACL check that concerns no single znode; path-dependent schemes never match."""
+"""The path for an ACL check of no particular znode. Schemes that consider the path then deny."""
 
 
 class AclRegistry(Protocol):
@@ -46,9 +47,8 @@ class AclRegistry(Protocol):
         """Return whether an ACL may contain this id. False for a scheme without a provider."""
 
     def matches_any(self, identities: tuple[Identity, ...], wanted: Collection[Identity]) -> bool:
-        """Return whether one of a client's identities matches one of the `wanted` (scheme, ID)
-        pairs of an ACL. Path-dependent schemes never match here, so the answer holds for every
-        path."""
+        """Return whether one of a client's identities matches one of an ACL's `wanted` (scheme, ID)
+        pairs. Schemes that consider the path never match here, so the answer holds for any path."""
 
     def matches_at(self, identity: Identity, id_: str, path: str, perm: int) -> bool:
         """For a path-dependent scheme, return whether an ACL entry with ID `id_` grants the
@@ -98,7 +98,7 @@ READ_ONLY: Final = encode([(Perm.READ, "world", "anyone")])
 _SHORT_BYTES: Final = 256
 """The size in bytes above which an ACL is indexed, instead of scanned at each check."""
 _INDEXED_BYTES: Final = 8 << 20
-"""The maximum bytes of the cache of long ACLs and of their check results."""
+"""The maximum bytes of the cache that holds large ACLs in decoded form, with check results."""
 _KEPT_COST: Final = 64
 """The overhead in bytes that the ACL cache counts for each cached ACL and check result."""
 _FEW_IDENTITIES: Final = 16
@@ -178,7 +178,7 @@ class _Indexes:
         return index
 
     def charge(self, size: int) -> None:
-        """Add `size` bytes to the cache's total, after emptying the cache if it is full."""
+        """Count `size` more bytes in the ACL cache, after emptying the cache if it is full."""
         if self._size > _INDEXED_BYTES:
             self._by_acl = {}
             self._size = 0
@@ -231,7 +231,7 @@ def check(
 def _check_at(
     acl: bytes, perm: int, identities: tuple[Identity, ...], registry: AclRegistry, path: str
 ) -> bool:
-    """Return whether an ACL entry of a path-dependent scheme grants one of the permissions."""
+    """Return whether an ACL entry whose auth provider considers the path grants a bit of `perm`."""
     schemes = registry.path_schemes
     if not schemes or path == NO_PATH:
         return False
@@ -258,7 +258,7 @@ def _check_at(
 
 
 class _LastClient:
-    """Caches ACL check results for one client with many identities: the last one checked. A multi
+    """Caches the ACL check results of the last checked client that has many identities. A multi
     then scans the identities once for each distinct ACL, not once for each operation."""
 
     def __init__(self) -> None:

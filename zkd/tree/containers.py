@@ -26,7 +26,7 @@ _fields = Struct(">24xq4xi").unpack_from  # mtime, cversion
 _CHECKS_AT_ONCE: Final = 500
 """The maximum number of znodes that are checked for expiry at a time."""
 STEP_MS: Final = 1000
-"""The jump of the wall clock, in milliseconds, above which the clock counts as having been set."""
+"""A change of wall time minus monotonic time above this many ms means that the clock was set."""
 PERIODS_KEPT: Final = 16
 
 
@@ -86,16 +86,15 @@ class WallClock:
         self._now_ms, self._wall_ms = now_ms, wall_ms
 
     def now_for(self, mtime_ms: int) -> int:
-        """Return the current wall time as if the clock had not jumped since it showed `mtime_ms`.
-        If that is ambiguous, return the earliest time."""
+        """Return the current wall time without the clock's jumps since `mtime_ms`, to compute a
+        znode's age. If the clock has shown `mtime_ms` more than once, choose the lowest age."""
         begun = [period for period in self._periods if period.first_ms <= mtime_ms] or self._periods
         possible = [period for period in begun if mtime_ms <= period.last_ms + STEP_MS] or begun
         return min(self._wall_ms, self._now_ms + min(period.offset_ms for period in possible))
 
 
 class ContainerManager:
-    """Checks all containers and TTL nodes at intervals, and selects those that are due for
-    deletion: at most `max_per_minute` a minute, evenly spaced."""
+    """Periodically selects containers and TTL nodes to delete, evenly spaced by a rate limit."""
 
     def __init__(
         self, containers: ContainerSettings, settings: TreeSettings, now_ms: int, clock: WallClock

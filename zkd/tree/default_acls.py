@@ -19,7 +19,7 @@ _WITH_ACLS: Final = frozenset({*CREATES, Op.SET_ACL, Op.MULTI})
 _OPEN_ENTRY: Final = acls.WORLD_ALL[4:]
 
 _Place = tuple[str, int, int]
-"""An ACL within a request: the path that selects its default ACL, its start and end offsets."""
+"""An ACL in a request's bytes: (znode path by which a default ACL is chosen, start, end)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,8 +91,7 @@ def _places(op: int, reader: Reader) -> Iterator[_Place]:
 
 
 def _place(op: int, reader: Reader) -> _Place:
-    """Read a create or setACL; return the path that selects its default ACL, and the offsets of its
-    ACL. For a sequential create, that path is the parent's."""
+    """Read a create or setACL; return its path (the parent's if sequential) and ACL offsets."""
     path, start, end = read_path_and_acl(op, reader)
     path = path or ""
     flags_or_version = reader.int_()

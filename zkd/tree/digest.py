@@ -19,7 +19,7 @@ MASK: Final = 0xFFFFFFFFFFFFFFFF
 
 
 def wrapped(total: int) -> int:
-    """Return a sum of digests modulo 2**64, avoiding long arithmetic if it is already in range."""
+    """Return a sum of digests modulo 2**64. A sum in range skips the slow big-integer operation."""
     return total if 0 <= total < 1 << 61 else total & MASK
 
 

@@ -29,7 +29,7 @@ SESSION: Final = 7
 CLOSED: Final = 8
 
 Effect = tuple[Any, ...]
-"""One change of the tree, with the indexes below. Any named type is slower across the bus."""
+"""One change of the tree: (kind, path or session, ...). A named type is slower across the bus."""
 KIND: Final = 0
 PATH: Final = 1
 NEW_STAT: Final = 2
@@ -40,7 +40,7 @@ SESSION_ID: Final = 1
 TIMEOUT_MS: Final = 2
 
 MANY: Final = 16
-"""The minimum number of effects in a transaction for `settled` to look for redundant ones."""
+"""The number of effects in one transaction from which superseded stat updates are dropped."""
 
 
 def settled(effects: list[Effect]) -> list[Effect]:

@@ -28,7 +28,8 @@ TTL: Final = 3
 KIND_NAMES: Final = {VOID: "persistent", NORMAL: "ephemeral", CONTAINER: "container", TTL: "ttl"}
 
 ENDED_SESSION_MS: Final = 1
-"""The timeout with which a restore or import marks a session to be closed with its ephemerals."""
+"""The session timeout that a restore or import stores to mark a session as ended. The server closes
+such a session, and deletes its ephemerals, after it starts."""
 
 CONTAINER_OWNER: Final = -0x8000000000000000
 MAX_TTL_MS: Final = 0xFF_FFFF_FFFF

@@ -18,8 +18,7 @@ _TTL_FLAGS: Final = (5, 6)
 
 
 def read_path_and_acl(op: int, reader: Reader) -> tuple[str | None, int, int]:
-    """Read a create or a setACL to the end of its ACL. Return the path, and the offsets at which
-    the ACL begins and ends. Raises Malformed."""
+    """Read a create or setACL; return (path, ACL's start offset, end offset). Raises Malformed."""
     path = reader.string()
     if op != Op.SET_ACL:
         reader.skip()

@@ -25,7 +25,7 @@ NODE_COST: Final = 420
 
 _SPAN_TXNS: Final = 128
 _SPAN_BYTES: Final = 128 << 10
-"""A group of transactions (`_Span`) is closed once its changed nodes take this many bytes."""
+"""Memory is freed by groups of transactions; a group ends at this many bytes of changed nodes."""
 _EVICTIONS_PER_NODE: Final = 8
 """The maximum number of nodes that are considered for eviction when one node is added."""
 _RELEASED_AT_ONCE: Final = 32
@@ -46,11 +46,11 @@ class _Span:
 
     def __init__(self) -> None:
         self.last = 0
-        """The zxid of the span's last transaction; 0 while transactions are still added."""
+        """The zxid of the last transaction in this group; 0 while the group still grows."""
         self.bytes = 0
-        """The memory of the nodes last changed in this span; -1 once they can be evicted."""
+        """The bytes of the nodes last changed by these transactions; -1 once they are evictable."""
         self.owned: list[tuple[str, int]] = []
-        """(path, stored ephemeralOwner) of the span's new ephemerals, containers and TTL nodes."""
+        """(path, ephemeralOwner) of the group's new ephemerals, containers and TTL nodes."""
 
 
 class PNode:
@@ -73,7 +73,7 @@ class PNode:
         self.cost = 0
         """The bytes of memory that are counted for the node; 0 while it is not cached."""
         self.span: _Span | None = None
-        """The transactions that include the node's last change; their `bytes` include `cost`."""
+        """The group of transactions that last changed the node, and that counts its memory."""
         self.used = False
         """Whether the node was looked up since it was last considered for eviction."""
 
@@ -212,8 +212,7 @@ class NodeStore:
         node.cost = 0
 
     def _evict(self, limit: int, room: int) -> bool:
-        """Evict nodes until the cache has `room` free bytes, and consider at most `limit` nodes.
-        Return True if the room is still missing."""
+        """Try up to `limit` nodes for eviction; return True if `room` bytes are still not free."""
         while self.cached_bytes > max(self._cache_bytes - room, 0):
             if limit == 0:
                 return True
@@ -269,7 +268,7 @@ class NodeStore:
             self._specials[path] = raw
 
     def remove_owned(self, path: str, raw: int) -> None:
-        """Undo `add_owned`, because the node was deleted or the tree file now lists it."""
+        """Drop an ephemeral, container or TTL node from the memory index: it is gone or on disk."""
         paths: dict[str, Any] | None = self._ephemerals.get(raw)
         if paths is not None and path in paths:
             self.save_entry(paths, path)
@@ -330,7 +329,7 @@ class NodeStore:
         self.release()
 
     def release(self, paths: int = _RELEASED_AT_ONCE) -> bool:
-        """Free surplus memory in a step of about `paths` nodes; return True if work remains."""
+        """Free about `paths` nodes that are on disk and exceed the cache; True if work remains."""
         while not self._evict(paths, 0):
             if not self._spans or self._spans[0].last > self.floor:
                 return False

@@ -88,7 +88,7 @@ class AclRefusal(NamedTuple):
 
 
 class Refusals:
-    """The refused writes that have not been logged yet, the latest last."""
+    """The refused writes that the peer has yet to report in the server's log, the latest last."""
 
     def __init__(self) -> None:
         self.too_large: deque[TooLarge] = deque(maxlen=_REFUSALS_MAX)
@@ -119,7 +119,7 @@ class RequestContext:
 
 
 Record = tuple[bytes, bytes]
-"""An encoded transaction record in two pieces, which are joined when the header is added."""
+"""A transaction's encoded record, as two byte strings that are concatenated after its header."""
 
 NextConfiguration = Callable[[str | None, str | None, str | None, int, int], bytes]
 """Computes a reconfig's new configuration text from (joining, leaving, new members, expected

@@ -41,8 +41,7 @@ def is_below(path: str, parent: str) -> bool:
 
 
 def parent_and_name(path: str) -> tuple[str, str]:
-    """Split a path into its parent and its name. Raises ClientRefusal(BAD_ARGUMENTS) if it has no
-    slash or contains a NUL; nothing else is validated."""
+    """Return (parent, name). Only a missing slash or a NUL raises ClientRefusal(BAD_ARGUMENTS)."""
     slash = path.rfind("/")
     if slash < 0 or "\0" in path:
         raise ClientRefusal(Err.BAD_ARGUMENTS)

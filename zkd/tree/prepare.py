@@ -64,7 +64,8 @@ class Preparer:
         self.on_bad_form: Callable[[int, int, str], None] | None = None
         """Called with (session, opcode, reason) for a malformed or unsupported request."""
         self.on_long_work: Callable[[int], None] | None = None
-        """Called with the zxid of a transaction before it makes LONG_CHANGES or more changes."""
+        """Called with the zxid before work that may delay the leader's heartbeats: a batch of a
+        restore, or a transaction with at least LONG_CHANGES changes."""
 
     def prepare(
         self,

@@ -144,12 +144,12 @@ class Quotas:
     def __init__(
         self, nodes: NodeStore, set_stat: Callable[[str, PNode, bytes, int], None]
     ) -> None:
-        """`set_stat(path, node, stat, zxid)` must replace the stat of a zookeeper_stats node."""
+        """`set_stat(path, node, stat, zxid)` is called to store a zookeeper_stats node's stat."""
         self._nodes = nodes
         self._set_stat = set_stat
         self.limits: dict[str, QuotaLimits] = {}
         self._lengths: set[int] = set()
-        """The lengths of all paths that ever had a quota; `prefix_of` tries only these lengths."""
+        """The lengths of all paths that ever had a quota, to skip ancestors of other lengths."""
         self._usage: dict[str, dict[str, int]] = {}
         for path, data in nodes.base.quotas():
             prefix = subtree_of(path[: -len(_LIMITS)])
@@ -170,8 +170,8 @@ class Quotas:
         return None
 
     def check(self, path: str, count: int, size: int) -> tuple[str, str] | None:
-        """Return the subtree and the kind of limit ("hard", "soft") that `count` more nodes and
-        `size` more bytes at `path` would exceed, or None."""
+        """Return (subtree, "hard" or "soft") for the quota that `count` more nodes and `size` more
+        bytes at `path` would exceed, or None."""
         prefix = self.prefix_of(path)
         if prefix is None:
             return None

@@ -38,7 +38,7 @@ DELETE_EPHEMERAL: Final = b"e"
 CREATE: Final = b"c"
 SET_DATA: Final = b"s"
 SET_FULL: Final = b"f"
-"""A compact variant of SET_DATA, for data so large that it barely fits into a request."""
+"""A restore's step that sets data like SET_DATA, but omits the data's length to fit a request."""
 SET_COUNTER: Final = b"n"
 SET_ACL: Final = b"a"
 
@@ -115,7 +115,7 @@ def is_ahead(number: int, other: int) -> bool:
 
 
 def later(wanted: int, present: int) -> int:
-    """Return the version `wanted` if it is ahead of `present`, otherwise the next version."""
+    """Return the version `wanted` if it is later than `present`, else the one after `present`."""
     return wanted if is_ahead(wanted, present) else next_version(present)
 
 
@@ -275,7 +275,7 @@ class _Rewrite:
         return 0 if node is None else int(_fields(node.stat)[0])
 
     def pass_through(self, path: str, counter: int) -> None:
-        """Advance a node's pzxid, and its cversion to `counter`, by way of a temporary child."""
+        """Create and delete a child, to advance the node's pzxid, and its cversion to `counter`."""
         child = f"{path.rstrip(ROOT)}/{PASSING}"
         while self.state.get(child) is not None:
             child += "-"

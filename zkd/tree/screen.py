@@ -45,8 +45,8 @@ def refusal(
     registry: AclRegistry,
     limits: acls.AclLimits = acls.NO_LIMITS,
 ) -> int:
-    """Check a write's ACLs locally: return NOAUTH or INVALIDACL, or 0 to forward it to the leader.
-    `body` follows the RequestHeader. An ACL beyond `limits` is left to the leader."""
+    """Check a write against this server's tree: return NOAUTH, INVALIDACL, or 0 to forward it.
+    `body` follows the RequestHeader. The leader refuses a new ACL that is larger than `limits`."""
     perm = SCREENED.get(op)
     if perm is None:
         return 0

@@ -93,7 +93,7 @@ class TreeState:
         self.sessions: dict[int, int] = dict(base.sessions())
         """The timeout of each session in ms, by session ID."""
         self.lost_sessions: set[int] = set()
-        """The ended sessions that may still own ephemerals, because reading the disk failed."""
+        """The closed sessions whose ephemerals may remain, because they were unreadable on disk."""
         self.quotas = Quotas(self.nodes, self.set_stat)
         self._limits = self.quotas.limits
         self.tenants = TenantUsage(self.nodes)
@@ -309,7 +309,7 @@ class TreeState:
         zxid: int,
         effects: list[Effect],
     ) -> str | None:
-        """Delete a node; return the subtree whose quota usage the caller must publish, or None."""
+        """Delete a node; return the subtree whose zookeeper_stats needs an update, or None."""
         self.nodes.save(path, node)
         self.nodes.save(parent_path, parent)
         old = node.stat
@@ -354,7 +354,7 @@ class TreeState:
             effects.append((fx.STAT, path, stat))
 
     def keep_children(self, path: str, children: int, zxid: int, effects: list[Effect]) -> None:
-        """Set numChildren after replay has recreated a node whose children still exist."""
+        """Set numChildren of a node that a replay has recreated while its children still exist."""
         node = self.nodes.in_table(path)
         node.born = 0  # base may have these children
         node.top = None
@@ -367,7 +367,8 @@ class TreeState:
         effects.append((fx.SESSION, session, timeout_ms))
 
     def ephemerals(self, session: int) -> set[str]:
-        """Return the paths of a session's ephemerals, even if its ID looks like an encoded TTL."""
+        """Return the paths of a session's ephemerals. A session ID of server 255 can have the bits
+        that mark a TTL node in ephemeralOwner, so its nodes are sought among the TTL nodes."""
         if session < 0 and kind(session, self.settings) == TTL and session in self.sessions:
             return {path for path, raw in self.specials() if raw == session}
         return self.nodes.ephemerals(session)
@@ -405,7 +406,7 @@ class TreeState:
             self.quotas.publish(prefix, zxid, effects)
 
     def closable_sessions(self) -> list[int]:
-        """Return the ended sessions with a leftover ephemeral that can now be read and deleted."""
+        """Return the closed sessions with a once unreadable ephemeral that can now be deleted."""
         closable: list[int] = []
         for session in sorted(self.lost_sessions):
             paths = self.ephemerals(session)

@@ -37,7 +37,7 @@ class TenantUsage:
         """Finds a client's tenant; None if no tenant restricts its clients to its own subtrees."""
 
     def configure(self, tenants: tuple[Tenant, ...]) -> list[SubtreeCount]:
-        """Replace the tenants. Return a SubtreeCount per new subtree, which the caller must run."""
+        """Replace the tenants. The caller must `run` the results, which size the new subtrees."""
         self.owners.clear()
         self.owners.update({path: tenant for tenant in tenants for path in tenant.paths})
         self._lengths = sorted({len(path) for path in self.owners})

@@ -11,7 +11,7 @@ IP: Final = "ip"
 DIGEST: Final = "digest"
 NO_LIMIT: Final = 0
 METADATA_BYTES: Final = 4096
-"""The default limit in bytes for a znode's path and ACL, if its tenant limits znodes or bytes."""
+"""The default limit in bytes for each path and ACL of a tenant with a znode or byte limit."""
 _REMEMBERED: Final = 4096
 
 
@@ -46,7 +46,7 @@ class Tenant:
 
 
 def is_unproved(scheme: str, id_: str) -> bool:
-    """Return whether any client can claim this identity: a digest user name without a hash."""
+    """Return whether a tenant's identity needs no password: a digest user name without a hash."""
     return scheme == DIGEST and ":" not in id_
 
 

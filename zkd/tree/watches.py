@@ -37,9 +37,9 @@ NODE_DATA_CHANGED: Final = 3
 NODE_CHILDREN_CHANGED: Final = 4
 
 CROWD: Final = 8
-"""A path with at least this many watchers is never overlooked by `WatchManager.busiest`."""
+"""From this many watchers on, a path is tracked for the report of the most watched paths."""
 LOOKED_AT: Final = 5000
-"""How many paths with data watches, and with child watches, `WatchManager.busiest` samples."""
+"""The number of paths per watch table (data, child) sampled to find the most watched paths."""
 
 _STANDARD: Final = 1
 _PERSISTENT: Final = 2
@@ -79,7 +79,7 @@ class _WatchedPaths:
 
 
 class WatchManager(Generic[C]):
-    """The watches of client connections, by path. Either limit can be 0 for unlimited."""
+    """The watches of client connections, by path, with optional limits per connection and path."""
 
     def __init__(self, *, connection_limit: int = 0, path_limit: int = 0) -> None:
         self.connection_limit = connection_limit
@@ -98,7 +98,7 @@ class WatchManager(Generic[C]):
         """The number of recursive watches, by the length of their paths."""
         self._data_count = 0
         self._crowded: set[str] = set()
-        """The paths that have reached CROWD watchers, which `busiest` always examines."""
+        """The paths with many watchers (CROWD), the candidates for the most watched paths."""
 
     # ---- setting and removing
 
@@ -177,7 +177,7 @@ class WatchManager(Generic[C]):
             self._refuse()
 
     def missing(self, conn: C, path: str, kind: int) -> int:
-        """Return by how much `add` would raise the connection's number of watches: 0, 1 or 2."""
+        """Return how many watches (0, 1 or 2: data and child) a new watch of `kind` would add."""
         held = self._held.get(conn)
         data = kind != CHILD and (held is None or path not in held.data)
         child = kind in (CHILD, PERSISTENT) and (held is None or path not in held.child)
@@ -413,7 +413,7 @@ class WatchManager(Generic[C]):
     def _restore(
         self, conn: C, path: str, kind: int, fits: Callable[[str, int], bool] | None
     ) -> None:
-        """Add one watch of a setWatches. Raises NoRoom if a limit or `fits` refuses the watch."""
+        """Add a setWatches watch. Raises NoRoom at a watch limit, or if `fits` returns False."""
         try:
             self._check_limits(conn, path, kind)
         except ClientRefusal:

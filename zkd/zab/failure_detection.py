@@ -33,7 +33,7 @@ class Called:
         """The timer of the called server's silence. Each answer counts as a heartbeat."""
         self.answered = False
         self.absent = False
-        """For half a timeout, the called server has answered ABSENT: it lacks our leader."""
+        """The called server has answered for half a timeout that it does not share our leader."""
         self._since_ms = now_ms
         """When the last answered CALL was sent. Answers to earlier CALLs are ignored."""
         self._absent_ms: int | None = None
@@ -43,8 +43,8 @@ class Called:
         self.answered, self.absent, self._absent_ms = True, False, None
 
     def take(self, answer: Doubt, now_ms: int, span_ms: int) -> None:
-        """Record the answer to a CALL. Sets `absent` once the CALLs sent over a period of `span_ms`
-        have all been answered with ABSENT."""
+        """Record the answer to a liveness query (CALL). Set `absent` once the other server has
+        answered for `span_ms` that it does not have the same leader as this server."""
         if not self._since_ms <= answer.asked_ms <= now_ms:
             return
         self._since_ms = answer.asked_ms
@@ -59,11 +59,10 @@ class Called:
 
 
 class RollCall:
-    """Liveness checks between a leader and its learners while they exchange no heartbeats.
+    """Checks that a leader and its learners are alive while they exchange no heartbeats.
 
-    On each timer tick, a server sends CALL to the servers that its role needs, if they support it.
-    The answer is PRESENT if both servers have the same leader, and otherwise ABSENT. A slow disk or
-    a long transfer does not delay the answer. Outputs go to `state.out`.
+    On each timer tick, each side sends CALL to the other's election port, where no slow disk or
+    transfer delays it. The answer is PRESENT if both have the same leader, and otherwise ABSENT.
     """
 
     def __init__(self, state: PeerState, election: Election) -> None:
@@ -134,7 +133,7 @@ class RollCall:
             self._called = {}
 
     def silence(self) -> Heartbeats | None:
-        """The timer of the leader's silence, if the leader's answer to CALL is overdue."""
+        """The timer of the leader's silence; None unless a liveness query to it has timed out."""
         for called in self._called.values():
             if called.silence.overdue(self._state.now_ms):
                 return called.silence
@@ -143,7 +142,7 @@ class RollCall:
     # ---- a leader
 
     def _call_voters(self, role: Leader) -> None:
-        """As leader, send CALL to the voters. Step down if too many have left to keep a quorum."""
+        """As leader, query the voters (CALL). Step down if too many deny following this server."""
         state, stated, now_ms = self._state, self._election.identities, self._state.now_ms
         handlers = {handler.sid: handler for handler in role.handlers.values()}
         awaits_all = role.phase is LeaderPhase.DISCOVERY
@@ -197,8 +196,8 @@ class RollCall:
     def _answer(
         self, sid: int, call: Doubt, role: Leader | Learner | None, appointed: int | None
     ) -> int | None:
-        """The answer to a CALL: PRESENT if this server has or expects the same leader as the
-        caller, otherwise ABSENT. A server that has no role and cannot vote never says ABSENT."""
+        """Answer a liveness query: PRESENT if this server has or expects the caller's leader,
+        otherwise ABSENT. None (no answer) replaces ABSENT if it has no role and cannot vote."""
         election = self._election
         if isinstance(role, Leader):
             broken = call.epoch and sid in role.learners.departed  # only this end has got a reset
@@ -213,9 +212,8 @@ class RollCall:
 class Suspicion:
     """The protocol by which the voters agree that a leader is silent. Outputs go to `state.out`.
 
-    A learner leaves before syncLimit only if a quorum does not hear the leader. While the leader's
-    heartbeats or answers to CALL are overdue, the learner keeps its role and repeats QUESTION to
-    the voters, with epoch 0 before LEADERINFO. A voter answers SILENT if it does not hear that
+    A learner leaves before syncLimit only if a quorum does not hear the leader. Until then it keeps
+    its role and repeats QUESTION to the voters. A voter answers SILENT if it does not hear that
     leader either, and OVER if it serves in a later epoch. A voter that learns of the end of its
     epoch sends OVER to all members, once. Only servers that run zkd get these messages.
     """
@@ -263,7 +261,7 @@ class Suspicion:
             self._since_ms = None
 
     def _silence(self, role: Learner) -> Heartbeats | None:
-        """The timer of the leader's silence, if its heartbeats or answers to CALL are overdue."""
+        """The timer of the leader's silence; None unless the leader has missed its timeout."""
         if role.heartbeats is None:
             return self._roll_call.silence() if role.over is None else None
         return role.heartbeats if role.suspects() else None
@@ -276,7 +274,8 @@ class Suspicion:
                 self._notify(sid)
 
     def received(self, sid: int, doubt: Doubt, role: Leader | Learner | None, serves: bool) -> None:
-        """Handle QUESTION, SILENT or OVER from `sid`. `serves`: this server serves in `role`."""
+        """Handle a message of `sid` about a silent leader: a query (QUESTION), agreement (SILENT),
+        or the end of the leader's epoch (OVER). `serves`: this server serves clients in `role`."""
         if not self._state.settings.heartbeat_timeout_ms or not self._runs_zkd(sid):
             return
         if doubt.kind == QUESTION:

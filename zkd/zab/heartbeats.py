@@ -36,12 +36,12 @@ class Heartbeats:
         """The time for which this process had run at the last `tick`, excluding pauses."""
         self._heard_ms = 0
         self._longest_ms = self._earlier_ms = self._period_ms
-        """The longest silence or round trip in the current and the previous REMEMBERED_MS."""
+        """The longest silence or round trip in the current and the previous 30 seconds."""
         self._window_ms = REMEMBERED_MS
         self._offset_ms: int | None = None
         """The time in the other end's last heartbeat, minus the local time of its arrival."""
         self.busy = False
-        """The other end has announced long work, so its silence is not suspicious."""
+        """The other end has announced a large transaction, which excuses its silence."""
 
     def _running_ms(self, now_ms: int) -> int:
         return self._ran_ms + min(now_ms - self._ticked_ms, self._period_ms)
@@ -83,7 +83,7 @@ class Heartbeats:
 
     @property
     def timeout_ms(self) -> int:
-        """The longest silence that is not suspicious."""
+        """How long the other end may be silent before it is suspected to be dead."""
         settings = self._settings
         measured_ms = MARGIN * max(self._longest_ms, self._earlier_ms)
         return min(max(settings.heartbeat_timeout_ms, measured_ms), settings.sync_ms)
@@ -93,5 +93,6 @@ class Heartbeats:
         return self._running_ms(now_ms) - self._heard_ms
 
     def overdue(self, now_ms: int, timeouts: int = 1) -> bool:
-        """Whether the other end has been silent for `timeouts` timeouts without being `busy`."""
+        """Whether the other end has been silent for `timeouts` heartbeat timeouts. Always False
+        while it has announced a large transaction (`busy`)."""
         return not self.busy and self.silent_ms(now_ms) >= timeouts * self.timeout_ms

@@ -2,13 +2,10 @@
 
     acked <= logged <= received        delivered = min(committed, logged)
 
-Each position is a zxid. The log up to `received` was handed to the disk, and up to `logged` it is
-durable. Up to `committed` the protocol guarantees that it is never undone. `committed` may be ahead
-of `logged`, because a quorum does not need this disk. Clients of this server may see the log up to
-`delivered`. Truncation lowers `received` and `logged`, but never below `committed`. Only a snapshot
-resets all four.
-
-Nothing here knows roles: the leader and the learner decide when a position moves.
+Each position is a zxid. The log up to `received` was handed to the disk, up to `logged` it is
+durable, up to `committed` it is never undone, and up to `delivered` clients may see it. `committed`
+may be ahead of `logged`, because a quorum does not need this disk. Truncation lowers `received` and
+`logged`, but never below `committed`. Only a snapshot resets all four.
 """
 
 from __future__ import annotations

@@ -22,7 +22,8 @@ from zkd.zab.zxid import LOWEST
 NO_SHARED_ZXID: Final = -1
 """The zxid in an IDENTITY packet if the leader's log begins after the learner's log ends."""
 ADOPTED_ID: Final = -2
-"""Sent in place of NO_SHARED_ZXID by a leader that has taken its ensemble ID from a learner."""
+"""The zxid in an IDENTITY packet if the logs do not overlap and the leader has taken its ensemble
+ID from a learner."""
 
 _MARK: Final = "#ensemble "
 _ROLL_CALL: Final = "roll_call"
@@ -30,8 +31,8 @@ _NONE: Final = EnsembleIdentity()
 
 
 def best(identities: Iterable[EnsembleIdentity]) -> EnsembleIdentity:
-    """The identity with the highest `rank`, with its lower bound for new epochs (`floor`) raised to
-    the highest among `identities`. They must not belong to different ensembles."""
+    """Choose among the IDs that servers of one ensemble hold: a final ID, or else the latest
+    leader's. The result has the highest `floor` (lower bound for new epochs) of them all."""
     candidates = list(identities)
     return replace(max(candidates, key=rank), floor=max(identity.floor for identity in candidates))
 
@@ -83,12 +84,11 @@ class StatedIdentities:
         return None
 
     def exclude(self, own: EnsembleIdentity, verifier: Verifier) -> bool:
-        """Whether this server's data belongs to another ensemble, so that it must not vote.
+        """Whether this server must not vote, because its ensemble ID (`own`) is not the others' ID.
 
-        True if a recovery has replaced the ensemble `own` (see `successor`). Also true if a quorum
-        with a leader includes a foreign server and no server with this server's final ID. It then
-        stays true while any foreign server is known, because servers without IDs might elect this
-        server.
+        True if a recovery has replaced the ensemble `own`. Also true if a quorum follows a leader,
+        and includes a foreign ID but no server with `own` as its final ID. The result then stays
+        true while any foreign server is known, because servers without IDs might elect this server.
         """
         strangers = self.strangers(own)
         led: dict[tuple[int, int], set[int]] = {}
@@ -128,18 +128,18 @@ class StatedIdentities:
 class Abstention:
     """Keeps a server out of elections while its data seems to belong to another ensemble.
 
-    Without ensemble IDs, the only sign is that the server's current epoch is above a leader's
-    epoch. The server would win the next election and replace the others' data. A deposed leader
-    gives the same sign, but briefly. So one refusal by a leader counts for initLimit, and lasting
-    refusals count until the server serves or restarts.
+    Without ensemble IDs, the only sign is a leader whose epoch is below this server's currentEpoch.
+    This server would win the next election and replace the others' data. A deposed leader gives the
+    same sign briefly, so one sign suspends voting only for initLimit. A sign that persists suspends
+    voting until this server serves or restarts.
     """
 
     def __init__(self, init_ms: int, sync_ms: int) -> None:
         self._lapse_ms = init_ms
         self._proof_ms = 2 * init_ms + sync_ms
-        """Refusals that last longer than this cannot come from a leader that is already deposed."""
+        """After this time, a leader with a lower epoch cannot be merely a deposed leader."""
         self._by: tuple[int, int] | None = None
-        """The server ID and the epoch of the leader that has refused this server."""
+        """The ID and epoch of the leader whose epoch is below this server's currentEpoch."""
         self._first_ms = self._last_ms = 0
 
     def refused(self, leader: int, epoch: int, now_ms: int) -> None:
@@ -173,8 +173,8 @@ def read_identity(data: bytes | None) -> EnsembleIdentity:
 
 
 def before(config: str, identity: EnsembleIdentity | None, *, roll_call: bool = False) -> str:
-    """Prefix a notification's configuration text with a comment line that states `identity`.
-    `roll_call` also announces liveness checks. Servers ignore what they do not support."""
+    """Prefix a notification's configuration text with a comment that states the ensemble ID.
+    `roll_call` adds that the sender answers liveness queries (CALL). Other software skips both."""
     if identity is None:
         return config
     fields = identity.fields() | ({_ROLL_CALL: True} if roll_call else {})
@@ -182,7 +182,8 @@ def before(config: str, identity: EnsembleIdentity | None, *, roll_call: bool = 
 
 
 def announces_roll_call(text: str) -> bool:
-    """Whether a notification's valid configuration text announces support for liveness checks."""
+    """Whether the sender of a notification with the valid configuration `text` answers CALL, the
+    query by which a leader and a learner check that the other is alive ("roll call")."""
     line = text.partition("\n")[0]
     return is_stated(line) and json.loads(line.removeprefix(_MARK)).get(_ROLL_CALL) is True
 

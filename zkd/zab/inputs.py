@@ -238,19 +238,17 @@ class Sync:
 
 @dataclass(frozen=True, slots=True)
 class ReportSessions:
-    """Ask the leader to confirm that it knows of the session activity here so far; `Confirmed(tag)`
-    answers. The activity must already be in the touch table, or in the leader's tracker."""
+    """Ask the leader to confirm that it knows which sessions were active here; `Confirmed(tag)`
+    answers. The caller must first record that activity for the next PING, or in its own tracker."""
 
     tag: int
 
 
 @dataclass(frozen=True, slots=True)
 class HandOver:
-    """Transfer the leadership to server `to`, or to any other server if `to` is None.
-
-    At the leader, `HandOverRefused` or a change of role follows. A learner forwards the request and
-    gets no answer. `stays`: the leader will follow its successor instead of stopping.
-    """
+    """Transfer the leadership to `to`, or to any other server if None. A learner only forwards this
+    request. `stays`: the leader will follow its successor instead of stopping. At the leader,
+    `HandOverRefused` or a change of role follows."""
 
     to: int | None = None
     stays: bool = True
@@ -258,7 +256,7 @@ class HandOver:
 
 @dataclass(frozen=True, slots=True)
 class NeighborAsks:
-    """Another member sends its `status` and asks for ours, which `AnswerNeighbor(tag)` returns."""
+    """A member of the region sends its `status` and asks for ours; see `AnswerNeighbor(tag)`."""
 
     tag: int
     status: Status

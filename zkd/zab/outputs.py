@@ -50,11 +50,9 @@ class Truncate:
 
 @dataclass(frozen=True, slots=True)
 class ReceiveSnapshot:
-    """Read the snapshot that follows SNAP on `conn`, and store it without installing it.
-
-    Answer exactly once, with `SnapshotReceived` or `SnapshotFailed`, even if the connection has
-    ended. At `RoleChanged`, drop a snapshot that is not installed.
-    """
+    """Store the snapshot that follows SNAP on `conn`, without installing it. Answer exactly once,
+    with `SnapshotReceived` or `SnapshotFailed`, even if the connection has ended. At `RoleChanged`,
+    drop a snapshot that is not installed."""
 
     conn: int
     zxid: int
@@ -65,8 +63,7 @@ class InstallSnapshot:
     """Install the received snapshot, `txns` as the log, and the epochs; answer `SnapshotInstalled`.
 
     The step must be atomic, or acknowledged transactions above `zxid` could be lost. A snapshot of
-    Apache ZooKeeper is fuzzy: it may include changes up to `fuzzy_upto`, the last commit before
-    NEWLEADER.
+    Apache ZooKeeper may include changes up to `fuzzy_upto`, the last commit before NEWLEADER.
     """
 
     zxid: int
@@ -78,7 +75,7 @@ class InstallSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class SaveLists:
-    """Store the member lists that recent leaders used, durably before the next output."""
+    """Store recent leaders' member lists, which still need a majority, before the next output."""
 
     lists: tuple[Served, ...]
 
@@ -112,8 +109,8 @@ class Notify:
 
 @dataclass(frozen=True, slots=True)
 class SendDoubt:
-    """Send a liveness query or answer on the election port. Without a connection the message is
-    dropped, and a connection is opened for the next message."""
+    """Send a query or answer about a server's liveness on the election port. Without a connection,
+    drop the message and open a connection for the next one."""
 
     to_sid: int
     doubt: Doubt
@@ -449,7 +446,7 @@ class HandOverRefused:
 @dataclass(frozen=True, slots=True)
 class Halt:
     """The state machine has stopped, because a snapshot must replace this server's data. Create a
-    new `QuorumPeer` with `sound=False` if `log_is_good`, and otherwise with `trusted=False`."""
+    new `QuorumPeer`, with `sound=False` (wrong tree) if `log_is_good`, or else `trusted=False`."""
 
     reason: str
     log_is_good: bool = False

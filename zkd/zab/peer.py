@@ -70,8 +70,8 @@ class QuorumPeer:
         last_seen: Membership | None = None,
         served: Sequence[Served] = (),
     ) -> None:
-        """`committed` is the configuration in the files. `last_seen` and `served` are what the
-        outputs `ConfigurationSeen` and `SaveLists` have stored last."""
+        """`committed`: the configuration in the files. `last_seen`: a stored configuration that is
+        not committed yet. `served`: the stored member lists of recent leaders."""
         state = self.state = PeerState(stored, settings, history, committed, last_seen, served)
         self.election = Election(
             stored.sid, committed, state.last_seen, settings.election, state.lists
@@ -374,8 +374,8 @@ class QuorumPeer:
         self._elect(self.election.fle.answer_non_voter(sid))
 
     def _agree_among_learners(self) -> None:
-        """Under a leader without ensemble IDs, agree on an identity with the other learners: adopt
-        the highest-ranking one, and notify the learners whose identity ranks lower."""
+        """If the leader sends no ensemble ID (as Apache ZooKeeper), agree on one with the other
+        learners: adopt the best ID among them, and notify the learners that have a worse one."""
         state, role, own = self.state, self.role, self.state.identity
         if own is None or not isinstance(role, Learner):
             return

@@ -124,10 +124,8 @@ class OracleMajority:
 @dataclass(frozen=True, slots=True)
 class Hierarchical:
     """A quorum has more than half of the weight in more than half of the groups that have weight.
-
-    `group_of` and `weights` name every voter. As in Apache ZooKeeper, a non-voter's weight counts
-    toward its group's total, although that server never contributes to a quorum.
-    """
+    As in Apache ZooKeeper, a non-voter's weight adds to its group's total, but never to a
+    quorum."""
 
     voters: frozenset[int]
     observers: frozenset[int]

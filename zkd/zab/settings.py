@@ -19,7 +19,7 @@ class ElectionSettings:
     finalize_ms: int = 200
     """The time to wait for a better vote after a quorum has agreed."""
     brief_ms: int | None = None
-    """Replaces `finalize_ms` when no better vote is expected. None turns zkd's shortcuts off."""
+    """A shorter `finalize_ms` for when all voters agree. None turns zkd's shorter waits off."""
     reconfig_enabled: bool = False
     founding_ms: int = 0
     """How long after its start a server without data waits to hear from all voters."""
@@ -89,8 +89,7 @@ class StoredState:
     committed: int
     """The zxid of the tree. The rows above it are not known to be committed."""
     trusted: bool = True
-    """False if the log's end or the tree is lost: the server must not vote, and needs a
-    snapshot."""
+    """False if the log's end or the tree is lost: the server needs a snapshot before it votes."""
     sound: bool = True
     """False if the log is complete, but the tree differs from the tree of a quorum. The server then
     votes only for others, and asks for a snapshot."""

@@ -1,8 +1,7 @@
 """The state that all roles of a server share: epochs, log, configurations and outputs.
 
-The durable epochs never decrease, and current <= accepted. Every disk write goes through
-`PeerState`, so that a server can wait for all of them before it votes: a vote must name durable
-data. `DiskWatch` notices a disk that hangs.
+Every disk write goes through `PeerState`, so that a server can wait for all of them: a vote must
+name durable data. The durable epochs never decrease, and currentEpoch <= acceptedEpoch.
 """
 
 from __future__ import annotations
@@ -77,9 +76,9 @@ class PeerState:
         self.configure(committed, last_seen if self._counts(committed, last_seen) else None)
 
     def _counts(self, committed: Membership, last_seen: Membership | None) -> bool:
-        """Whether the stored `last_seen` configuration is still valid after a restart. One from a
-        reconfig is valid if the log has that transaction, which a crash may have lost. One from
-        NEWLEADER is valid unless an operator has edited the member list since."""
+        """Whether the uncommitted configuration `last_seen` is still valid after a restart. If it
+        came from a reconfig, the log must have that transaction. If it came from NEWLEADER, no
+        operator may have edited the member list since."""
         if last_seen is None or not is_new_epoch(last_seen.version):
             return last_seen is not None and self.history.has(last_seen.version)
         first = self.lists[0].membership if self.lists else committed
@@ -154,11 +153,14 @@ class PeerState:
     # ---- the kept lists (`electing/lists.py`)
 
     def begin_by(self, membership: Membership, epoch: int, lists: Sequence[Served]) -> None:
-        """Store `lists` plus the member list of a new `epoch`. Call this before saving `epoch`."""
+        """Store the member list of the leader of `epoch` after `lists`, those of earlier leaders.
+        Until the epoch is established, a leader needs a majority of each stored list. Call this
+        before saving `epoch`, so that a crash cannot leave the epoch without its list."""
         self.keep(begun(lists, self._as_here(membership), epoch))
 
     def serve_by(self, membership: Membership, epoch: int) -> None:
-        """Store `membership` as the only member list, because `epoch` is established with it."""
+        """Store `membership` and drop earlier leaders' member lists, which no longer need a
+        majority once `epoch` is established."""
         self.keep(established(self.lists, self._as_here(membership), epoch))
 
     def take_over(self, membership: Membership, lists: Sequence[Served]) -> None:
@@ -168,13 +170,13 @@ class PeerState:
         self.configure(membership, self.last_seen)
 
     def _as_here(self, membership: Membership) -> Membership:
-        """This server's own version of the member list (`last_seen`) if its quorums are the same,
-        because the addresses may differ between servers. Otherwise `membership`."""
+        """Return this server's own member list if it has the same quorums as `membership`, and
+        otherwise `membership`. The own list has the addresses that work from this server."""
         own = self.last_seen
         return own if counts_alike(verifier_of(own), verifier_of(membership)) else membership
 
     def keep(self, lists: tuple[Served, ...]) -> None:
-        """Store the member lists whose quorums are required besides the configurations'."""
+        """Store the member lists of recent leaders. A new leader needs a majority of each."""
         if [kept.membership.text() for kept in lists] != [
             kept.membership.text() for kept in self.lists
         ]:
@@ -307,15 +309,15 @@ DISK_STALLED = "a write has waited for the disk of this server for longer than s
 class DiskWatch:
     """Detects that a commit or a change of role has waited for the disk longer than syncLimit.
 
-    A quorum can commit without this disk; the server would then show old data and accumulate
-    transactions in memory. One transaction is timed at a time, so a disk that falls ever further
-    behind is noticed within twice syncLimit. A pause of the process counts as one tickTime.
+    A quorum can commit without this disk, and this server would then show old data and fill its
+    memory. A stall is noticed within twice syncLimit. A pause of the process counts as one
+    tickTime.
     """
 
     def __init__(self) -> None:
         self.stalled = False
         self._timed: int | None = None
-        """The committed zxid when the wait for the disk began; None if nothing waits."""
+        """The zxid whose write is being timed; None if nothing waits for the disk."""
         self._waited_ms = 0
         self._ticked_ms = 0
 

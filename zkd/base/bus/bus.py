@@ -43,7 +43,7 @@ class Bus:
         self._context: zmq.Context[Any] = zmq.Context()
         self.inbox = Inbox(self._context, runtime_dir, name, launch, listener)
         self._kept: dict[tuple[str, int], Outbox] = {}
-        """The outboxes that `send` reuses, by (name, launch); new sockets fragment the heap."""
+        """The outboxes by (name, launch), reused because new sockets would fragment the heap."""
         self._lock = threading.Lock()
 
     def connect(self, name: str, launch: int) -> Outbox:
@@ -65,7 +65,7 @@ class Bus:
             self._keep_only(self.launches)
 
     def _keep_only(self, launches: dict[str, int], linger_ms: int = LINGER_MS) -> None:
-        """Close each outbox of `send` whose receiver is not in `launches`. Needs `_lock`."""
+        """Close the cached outboxes to processes not in `launches`. The caller holds `_lock`."""
         for key in self._kept.keys() - launches.items():
             self._kept.pop(key).close(linger_ms)
 
@@ -83,8 +83,8 @@ class Bus:
         self.send(name, launch, ReplyMessage(message.ident, self.name, answer))
 
     def stay_reachable(self, runtime_dir: Path) -> None:
-        """Recreate this process's socket files in `runtime_dir` if they were deleted. Also close
-        the outboxes that `send` keeps for ended processes, or all if `runtime_dir` is new."""
+        """Recreate this process's socket files in `runtime_dir` if they were deleted. Close the
+        cached outboxes to ended processes, or all of them if the directory has changed."""
         with self._lock:
             self._keep_only(self.launches if runtime_dir == self.runtime_dir else {})
             self.runtime_dir = runtime_dir

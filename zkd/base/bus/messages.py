@@ -53,7 +53,7 @@ REATTACH: Final = -20
 IDENTITIES: Final = -21
 """The request code for a change of a connection's identities; payload = the new identities."""
 CLIENT_SESSION: Final = -23
-"""The request code for a createSession that a connected client sends; payload = its body."""
+"""The request code for a createSession opcode sent after the handshake; payload = its body."""
 GONE: Final = -22
 """The request code that tells the peer that a client's connection has ended; payload = reason."""
 
@@ -76,23 +76,23 @@ SESSION_CLOSED: Final = 7
 DENIED: Final = 8
 """The answer to a request that is refused without a transaction; payload = error code."""
 CLAIMED: Final = 9
-"""The answer to CLAIM, with connection number 0 and `ClaimMessage.tag` as xid; payload = the
-timeout of each claimed session, or 0 if the session is local, or -1 if it is refused."""
+"""The peer's answer when a front-end asks to keep sessions after an election (CLAIM). The xid is
+the CLAIM's `tag`; payload = for each session its timeout, 0 if it is local, or -1 if refused."""
 
 # The values of `writes` in BEGIN and GRANT.
 REFUSE: Final = 0
 ACCEPT: Final = 1
 HOLD: Final = 2
-"""The write rule under which a front-end reads no further writes from its clients."""
+"""A grant's rule for writes: the front-end reads no further writes from its clients for now."""
 READ_ONLY: Final = 3
-"""The write rule without a quorum: only read-only clients are served; writes get NOTREADONLY."""
+"""A grant's rule without a quorum: only read-only clients are served; writes get NOTREADONLY."""
 HOLD_MULTIS: Final = 4
-"""The write rule under which a front-end holds back only large multis, to save memory."""
+"""A grant's rule for writes: the front-end delays only large multis, to limit memory use."""
 
 NO_GRANT: Final = 0.0
-"""The deadline with which a GRANT revokes the grant at the end of a role. The front-end then closes
-all clients if the write rule is REFUSE; under HOLD they may wait for the next role. A deadline that
-has merely passed does not mean this, because a renewal may already be in the inbox."""
+"""The deadline by which the peer revokes a grant when its role ends. If the grant's rule for writes
+is REFUSE, the front-end closes all clients; if it is HOLD, they may wait for the next role. A
+deadline that has merely passed revokes nothing, because a renewal may be in the inbox."""
 
 IMPOSSIBLE: Final = -1
 """The zxid in TRUNCATED if storage cannot truncate: the log lacks the requested zxid, or the tree
@@ -106,7 +106,8 @@ REVALIDATE: Final = 2
 REVIVE: Final = 4
 """A flag of a session that is kept across an election: create it again if it has expired."""
 UNFENCED: Final = 8
-"""A CLAIM flag: a local session's write from before the election may still reach the leader."""
+"""A flag of a local session that is kept across an election: a write that it sent earlier may still
+reach the leader."""
 
 
 # From a front-end to the peer.
@@ -146,7 +147,7 @@ class ConnClosedMessage(NamedTuple):
 
 
 class ConfirmMessage(NamedTuple):
-    """Asks the leader, through the peer, to confirm this front-end's TOUCHes, to renew leases."""
+    """Renews a front-end's leases: asks the leader to confirm the reported session activity."""
 
     launch: int
     asked_ms: int
@@ -160,14 +161,15 @@ class ClaimMessage(NamedTuple):
 
     launch: int
     serial: int
-    """The `TermMessage.serial` of the current role; the peer ignores a claim for another role."""
+    """The number that the peer gave its current role; a claim for another role is ignored."""
     tag: int
     claims: list[tuple[int, int, int, Any, int]]
     """For each client: (connection number, session, timeout_ms, identities, flags like LOCAL)."""
 
 
 class SpareMessage(NamedTuple):
-    """Asks the peer to revive a session without ephemerals if it expires during a partition."""
+    """Asks the peer to recreate a session without ephemerals when its client reconnects, if the
+    session has expired while this server was cut off from the leader."""
 
     session: int
     until: float
@@ -175,8 +177,7 @@ class SpareMessage(NamedTuple):
 
 
 class RecallMessage(NamedTuple):
-    """Asks the peer whether a reconnecting client's session is valid. Sent only on an observer that
-    has no leader to ask."""
+    """Asks the peer of an observer without a leader if a reconnecting client's session is valid."""
 
     launch: int
     conn: int
@@ -223,7 +224,7 @@ class BeginMessage(NamedTuple):
     forget: bool
     """Whether the front-end must close each connection that awaits a reply, as none will come."""
     pending: list[Txn]
-    """The transactions above `committed`, which replace those that the front-end holds."""
+    """The uncommitted transactions. They replace the ones that the front-end has not applied."""
 
 
 class AnswersMessage(NamedTuple):
@@ -231,7 +232,7 @@ class AnswersMessage(NamedTuple):
 
     incarnation: int
     seq: int
-    """The `seq` of the peer's next TXNS, by which the front-end detects a missed batch."""
+    """The sequence number of the peer's next batch of transactions, to detect a missed batch."""
     answers: list[Answer]
 
 
@@ -266,15 +267,15 @@ class ConfiguredMessage(NamedTuple):
 
 
 class ConfirmedMessage(NamedTuple):
-    """The answer to CONFIRM: the leader knows of the session activity that the front-end reported
-    up to the time `asked_ms - late_ms`, and has had a quorum since that time."""
+    """The answer that renews the leases that a front-end asked for at `asked_ms`. The leader knows
+    of the session activity up to `late_ms` before that time, and has had a quorum since then."""
 
     asked_ms: int
     late_ms: int
 
 
 class TermMessage(NamedTuple):
-    """Precedes BEGIN with the epoch and kind of the peer's new role, unless that is read-only."""
+    """Tells a front-end the epoch and kind of a new role, before BEGIN. Not sent if read-only."""
 
     serial: int
     epoch: int
@@ -282,18 +283,18 @@ class TermMessage(NamedTuple):
     """Whether this server is connected to another member instead of directly to the leader."""
     observes: bool
     after: int
-    """The zxid before `BeginMessage.pending`, up to which the front-end must first catch up."""
+    """The zxid that the front-end must reach before it takes the transactions in the next BEGIN."""
 
 
 class FreshMessage(NamedTuple):
-    """Precedes each BEGIN and GRANT on an observer, to enforce `observer.maxStaleness`."""
+    """Tells an observer's front-end how fresh the data is, to enforce `observer.maxStaleness`."""
 
     at: float
     """The last monotonic time at which this server had all of the leader's commits."""
 
 
 class RecalledMessage(NamedTuple):
-    """The answer to RECALL: whether the session of the client on connection `conn` is valid."""
+    """A leaderless observer's answer to whether the client on `conn` may resume its session."""
 
     conn: int
     known: bool
@@ -366,7 +367,7 @@ class OpenedMessage(NamedTuple):
     """If not empty, the reason why this server must receive a snapshot before it votes. The log may
     then have lost transactions, so that `durable` is below `committed`."""
     committed: int
-    """The last zxid known to be committed, at least `tree_zxid`. A restart may lower it."""
+    """The last zxid known to be committed, at least the tree file's. A restart may lower it."""
 
 
 class DurableMessage(NamedTuple):

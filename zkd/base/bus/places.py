@@ -21,7 +21,7 @@ SOCKET_PATH_MAX = 107
 SOCKET_NAME_MAX = 27
 """The maximum length in bytes of a bus socket's file name, including the slash before it."""
 _descriptors: dict[Path, int] = {}
-"""The descriptors of directories whose paths are too long for a socket; forks inherit them."""
+"""The open directories whose paths are too long for a socket, which uses /proc/self/fd/N."""
 
 
 def short_enough(directory: Path) -> bool:
@@ -58,7 +58,7 @@ def place(runtime_dir: Path, name: str, launch: int) -> str:
 
 
 def direct_place(runtime_dir: Path, name: str, launch: int) -> str:
-    """Return the path of the Unix socket on which a process accepts `StreamOutbox` senders."""
+    """Return the path of a process's plain Unix socket (not ZeroMQ) for urgent messages."""
     return place(runtime_dir, name, launch) + "d"
 
 
@@ -78,7 +78,7 @@ def is_there(path: str) -> bool:
 
 
 def listen(runtime_dir: Path, name: str, launch: int) -> socket.socket:
-    """Create the Unix socket on which a process accepts `StreamOutbox` senders. The supervisor
+    """Create the plain Unix socket on which a process receives urgent messages. The supervisor
     calls this before it forks the process, so that no sender connects too early. Raises OSError."""
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
     try:

@@ -81,8 +81,8 @@ class Children(NamedTuple):
 
 
 class ListSessions(NamedTuple):
-    """Ask for the sessions of up to `limit` connections whose numbers are above `after`. The reply
-    includes the value of `after` for the next page, or 0 on the last page."""
+    """Ask for one page of sessions: those of up to `limit` connections with numbers above `after`.
+    The reply has the next page's `after`, or 0 on the last page."""
 
     after: int
     limit: int

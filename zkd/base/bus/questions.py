@@ -43,8 +43,7 @@ class Questions:
     def ask(
         self, query: Query, names: Iterable[str], then: Callable[[OpenQuestion], None]
     ) -> OpenQuestion:
-        """Send a query to the named processes. `then` is called once: when all have answered, or
-        when the question is ended early."""
+        """Query the named processes; call `then` once, when all have replied or the wait ends."""
         question = OpenQuestion(next(self._idents), names, then)
         self._open[question.ident] = question
         form = pack(query)

@@ -43,7 +43,7 @@ READ_BYTES: Final = 1 << 18
 SEND_BUFFER_BYTES: Final = 1 << 20
 """The SO_SNDBUF of a `StreamOutbox`. It is large, as a full buffer costs the sender wakeups."""
 APART_BYTES: Final = 1 << 16
-"""The minimum size of a message that is sent with sendmsg, not copied behind its length prefix."""
+"""From this size on, a message and its length prefix go out by sendmsg, to avoid a copy."""
 EVENTS_MAX: Final = 32
 """The number of sockets that one poll reports. By default, each poll allocates room for 1,023."""
 EMPTY: Final = b""
@@ -51,7 +51,8 @@ LENGTH_BYTES: Final = 4
 RING: Final = bytes(LENGTH_BYTES)
 """An empty frame, which only wakes the receiver."""
 UNHEARD: Final = 0xFFFFFFFF
-"""Sent in place of a length prefix: from now on, the sender's wakeups come on a second socket."""
+"""A length prefix that tells the receiver to stop polling this socket, so that a message need not
+wake it. The sender then wakes the receiver, when necessary, through a second socket."""
 LEAST_ROOM: Final = 1 << 14
 """The minimum free bytes in the inbox's buffer for a read; with fewer, a new one is allocated."""
 _LENGTH: Final = struct.Struct("<I")
@@ -99,7 +100,7 @@ class Inbox:
         self._full: dict[int, StreamOutbox] = {}
         """The outboxes that wait until their sockets are writable, by file descriptor."""
         self._unheard: list[_Stream] = []
-        """The streams whose senders use `send_unheard`: not polled, but read at each wakeup."""
+        """The senders' sockets that wake nobody; they are read whenever the inbox wakes up."""
         self._ready: list[Any] = []
         """The messages that have been read. The first `_taken` of them have been returned."""
         self._taken = 0
@@ -150,8 +151,7 @@ class Inbox:
         return self.read()
 
     def read(self) -> Any:
-        """Return the next encoded message that `recv` has already buffered, or b"". This method
-        reads no socket, so the caller must still call `recv` regularly."""
+        """Return the next buffered message, or b"". Only `recv` reads the sockets for new ones."""
         if not self._ready:
             return EMPTY
         message = self._ready[self._taken]
@@ -242,7 +242,7 @@ class Inbox:
             self._accept(self._listener)
 
     def _receive(self) -> None:
-        """Queue all messages from the ZeroMQ socket; epoll would not report any left behind."""
+        """Read the ZeroMQ socket until it is empty, because epoll reports only new messages."""
         with contextlib.suppress(zmq.Again):
             while True:
                 self._ready.append(self.socket.recv(zmq.DONTWAIT))
@@ -259,7 +259,7 @@ class Inbox:
         return True
 
     def wait_for(self, outbox: StreamOutbox, full: bool) -> None:
-        """Start (if `full`) or stop flushing the outbox whenever its socket becomes writable."""
+        """Watch an outbox whose socket is `full`, to flush it when writable; else stop watching."""
         fd = outbox.sock.fileno()
         if full and fd not in self._full:
             self._full[fd] = outbox
@@ -360,7 +360,7 @@ class StreamOutbox(Outbox):
             self._ring()
 
     def _get_bell(self) -> None:
-        """Open a second socket for wakeups, and tell the receiver to stop polling `sock`."""
+        """Move wakeups to a second socket, so that data on `sock` no longer wakes the receiver."""
         bell = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             bell.connect(self._place)

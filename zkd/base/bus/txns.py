@@ -1,5 +1,5 @@
-"""The layout of a transaction on the bus: a plain tuple, whose indexes this module defines. Across
-the bus, a NamedTuple takes twice as long, and a compiled class a third longer."""
+"""The indexes of a transaction on the bus. It is a plain tuple, because sending a NamedTuple takes
+twice as long, and sending a compiled class a third longer."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ RESULTS: Final = 7
 its error code (never positive) if the multi failed. None for any other transaction."""
 
 LARGE_BYTES: Final = 4096
-"""The average transaction size from which a batch is trimmed for each receiver. Znode data is in
-both BODY and EFFECTS, and for large values, sending it twice costs more than removing one copy."""
+"""From this average transaction size on, a batch carries znode data only once: in BODY for storage,
+in EFFECTS for front-ends. Sending large data twice costs more than removing one copy."""
 APART_BYTES: Final = 512
-"""The minimum size of a znode's data that `without_data` replaces with offsets into BODY."""
+"""From this size on, an effect's znode data may be sent as offsets into the transaction's bytes."""
 RECORD: Final = 32
 """The byte offset of the record in an encoded transaction, which is the size of the TxnHeader."""
 DATA: Final = 3
@@ -66,7 +66,7 @@ def without_bodies(batch: list[Txn]) -> list[Txn]:
 
 
 def without_data(batch: list[Txn]) -> list[Txn]:
-    """Replace large znode data in each transaction's first effect with its offsets in BODY."""
+    """Avoid sending large znode data twice: each first effect gets offsets into BODY instead."""
     return [_with_offsets(txn) for txn in batch]
 
 
@@ -82,7 +82,7 @@ def _with_offsets(txn: Txn) -> Txn:
 
 
 def with_data(batch: list[Txn]) -> list[Txn]:
-    """Undo `without_data`: copy the znode data from BODY back into each first effect."""
+    """Replace the offsets into BODY in each transaction's first effect with the znode data."""
     return [_with_bytes(txn) for txn in batch]
 
 

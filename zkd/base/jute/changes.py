@@ -17,7 +17,7 @@ MULTI: Final = "multi"
 CLOSED: Final = "session closed"
 EXPIRED: Final = "session expired"
 REAPED: Final = "container or TTL"
-"""The values of `TxnChange.cause`. REAPED is the automatic deletion of such a znode."""
+"""The `TxnChange.cause` when the server deletes an empty container or an expired TTL node."""
 
 _IN_MULTI: Final = ZNODE_WRITES | {Op.CHECK, Op.ERROR}
 
@@ -87,7 +87,7 @@ class TxnChange:
 
     @property
     def cause(self) -> str:
-        """What led to the change: MULTI, CLOSED, EXPIRED or REAPED; "" for a plain request."""
+        """A label for a multi, a session's end, or a container's or TTL node's expiry; else ""."""
         header = self.header
         if header.type == Op.CLOSE_SESSION:
             return CLOSED if header.cxid else EXPIRED

@@ -215,7 +215,7 @@ def wrap_long(value: int) -> int:
 
 
 def last_frame(data: bytes) -> int:
-    """Return where the last length-prefixed message in `data` begins; 0 if it is incomplete."""
+    """Return the offset of the last length-prefixed message in `data`; 0 if that one is cut off."""
     at = 0
     size = len(data)
     while True:

@@ -45,8 +45,9 @@ OVER: Final = 3
 CALL: Final = 4
 PRESENT: Final = 5
 ABSENT: Final = 6
-"""The kinds of `Doubt`. QUESTION: do you hear the leader? SILENT: no. OVER: its epoch has ended.
-CALL: do you have or expect the same leader as I do? PRESENT: yes. ABSENT: no."""
+"""The kinds of `Doubt`, by which members detect failures. QUESTION asks "do you hear the leader?";
+SILENT answers no, and OVER that the leader's epoch has ended. CALL asks "do you have or expect the
+same leader as I do?"; PRESENT answers yes, and ABSENT no."""
 
 _DOUBT = Struct(">4sBqiq")
 _DOUBT_MARK = b"lead"
@@ -67,8 +68,7 @@ class Initial(NamedTuple):
 
 
 def encode_initial(sid: int, addresses: Sequence[tuple[str, int]], *, many: bool) -> bytes:
-    """Encode the first message of a connection. With `many` (multiAddress.enabled) it has all
-    addresses, otherwise only the first."""
+    """Encode the first message: all addresses if `many` (multiAddress.enabled), else the first."""
     sent = addresses if many else addresses[:1]
     texts = [f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in sent]
     raw = "|".join(texts).encode()
@@ -175,8 +175,8 @@ class Doubt(NamedTuple):
     kind: int
     leader: int
     epoch: int
-    """The leader's epoch; for the kinds CALL, PRESENT and ABSENT, a flag instead: 1 if the server
-    that sent the CALL is connected to the leader."""
+    """The leader's epoch. A check that two servers have the same leader (CALL) and its answer carry
+    a flag instead: 1 if the asker is connected to the leader."""
     asked_ms: int
     """The time of the question by the asker's clock. The answer repeats it."""
 

@@ -30,7 +30,7 @@ COMPRESS_FROM_BYTES: Final = 4096
 TEXT_MAX: Final = 1000
 """The maximum number of characters in the explanation of why a member gave no answer."""
 FRAMES_AT_ONCE_MAX: Final = 128
-"""The maximum number of frames in one read from the socket; more count as a flood."""
+"""The maximum number of frames in one read from the socket; more are refused as malformed."""
 
 MARK: Final = b"\xffzkd-ask"
 """The first bytes of a connection for questions between members. As a long they are negative, so
@@ -136,7 +136,7 @@ def encode_greeting(sid: int) -> bytes:
 
 
 def read_greeting(data: bytes) -> tuple[Initial, int] | None:
-    """Decode a connection's greeting as (sender, length); None if bytes are missing."""
+    """Decode the first message of a connection for questions: (sender, length); None if partial."""
     end = len(MARK) + LONG.size
     return (Initial(*LONG.unpack_from(data, len(MARK))), end) if len(data) >= end else None
 

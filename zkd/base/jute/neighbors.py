@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from zkd.base.jute.codec import LONG, Malformed
 
 RELAYED_VERSION: Final = 0x17A40
-"""The protocol version with which an observer asks for a relay, in OBSERVERINFO."""
+"""The protocol version in OBSERVERINFO by which an observer asks a relay to feed it."""
 ANY_LEADER: Final = -1
 
 _STATUS = Struct(">qiqqqq??")
@@ -46,7 +46,7 @@ class Status(NamedTuple):
     """A number that changes each time the member tries again to follow or observe a leader."""
     voter: bool = False
     steady: bool = False
-    """Whether the member has been in Stage.SERVING for syncLimit without its process stalling."""
+    """Whether the member has served as its region's relay for syncLimit ticks without a stall."""
 
     def encode(self) -> bytes:
         return _STATUS.pack(*self)
@@ -84,12 +84,12 @@ def read_moved(data: bytes | None) -> tuple[int, int]:
 
 
 def delay(ms: int) -> bytes | None:
-    """Encode the data of a COMMIT or SYNC on a learner's second connection: how many ms old the
-    packet's information already is when it is sent. Return None (no data) for 0."""
+    """Encode the data of a COMMIT or SYNC on a side connection, a learner's extra connection for
+    leases and heartbeats. `ms` is the age of the reported commit or confirmation; 0 gives None."""
     return LONG.pack(ms) if ms else None
 
 
 def read_delay(data: bytes | None) -> int:
-    """Decode the ms that `delay` has encoded; 0 without data. The result is capped at 2**40."""
+    """Decode the age in ms that a COMMIT or SYNC gives for its news: 0 if absent, at most 2**40."""
     ms: int = LONG.unpack_from(data)[0] if data and len(data) >= LONG.size else 0
     return min(max(0, ms), 1 << 40)

@@ -170,7 +170,7 @@ class PacketDecoder:
         self.limit = limit
         """The limit in bytes for a packet's data, and for its authinfo (from jute.maxbuffer)."""
         self.stopped = False
-        """Whether decoding has stopped behind a SNAP, whose following bytes are not packets."""
+        """Whether decoding has paused after a SNAP packet, because a raw snapshot may follow."""
         self._buffer = bytearray()
         self._need = 1
         self._ids: Authinfo = None
@@ -327,13 +327,13 @@ def read_long(data: bytes | None, what: str) -> int:
 
 
 def beat(echo_ms: int, busy: bool) -> bytes:
-    """Encode a heartbeat's data. `echo_ms` is the timestamp of the last heartbeat received plus the
-    ms since its arrival, or -1. `busy` warns that long work may delay the next heartbeats."""
+    """Encode a heartbeat between leader and learner. `echo_ms` estimates the receiver's clock: its
+    last heartbeat's timestamp plus the ms since then, or -1. `busy`: the next ones may be late."""
     return _BEAT.pack(echo_ms, busy)
 
 
 def read_beat(data: bytes) -> tuple[int, bool]:
-    """Decode a heartbeat's data into the arguments of `beat`. Any further bytes are ignored."""
+    """Decode a heartbeat as (the receiver's estimated clock in ms, whether the sender is busy)."""
     if len(data) < _BEAT.size:
         raise Malformed(f"BEAT with {len(data)} bytes")
     echo_ms, busy = _BEAT.unpack_from(data)
@@ -410,7 +410,7 @@ def read_differs(data: bytes | None) -> int:
 
 
 def appoint(leader: int, zxid: int, round_: int, peer_epoch: int) -> bytes:
-    """Encode the data of HAND_OVER: a vote for the next leader, which replaces an election."""
+    """Encode HAND_OVER, the vote by which a leader names its successor to avoid an election."""
     return _VOTE.pack(leader, zxid, round_, peer_epoch)
 
 
@@ -423,6 +423,5 @@ def read_appointed(data: bytes) -> tuple[int, int, int, int]:
 
 
 def designate(leader: int, body: bytes = b"") -> bytes:
-    """Encode the data of COMMITANDACTIVATE, which names the next leader. With a transaction's
-    `body` it is the data of INFORMANDACTIVATE."""
+    """Encode the next leader's ID for COMMITANDACTIVATE, or with `body` for INFORMANDACTIVATE."""
     return LONG.pack(leader) + body

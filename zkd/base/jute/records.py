@@ -64,8 +64,8 @@ def _codec_of(hint: Any) -> Codec:
 
 @dataclass_transform(frozen_default=True)
 class Record:
-    """The base class of jute records: immutable values that encode their annotated fields. They are
-    not dataclasses, whose generated code would take a tenth of a server's start."""
+    """The base of jute records: immutable values that encode their annotated fields. They are not
+    dataclasses, because generating those would take a tenth of a server's startup time."""
 
     names: ClassVar[tuple[str, ...]] = ()
     """The names of the record's fields, in their order."""

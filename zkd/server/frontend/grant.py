@@ -30,7 +30,7 @@ class Grant:
         self.leases_due = float("inf")
         """The earliest time at which a connection's lease on its session may end."""
         self.writes: int = REFUSE
-        """How writes are treated: ACCEPT, HOLD_MULTIS, HOLD, REFUSE or READ_ONLY."""
+        """The peer's rule for writes: accept, delay all or only large multis, or refuse them."""
 
     def lapsed(self) -> bool:
         return time.monotonic() > self.deadline

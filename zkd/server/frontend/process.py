@@ -282,8 +282,7 @@ class FrontEndProcess:
         }
 
     def take_messages(self, timeout_s: float = 0.0) -> None:
-        """Handle the bus messages that have arrived, waiting up to `timeout_s` for the first. Then
-        apply the committed transactions."""
+        """Handle bus messages, waiting up to `timeout_s` for one; then apply what is committed."""
         inbox, handlers = self._inbox, self.handlers
         frame, left = inbox.recv(timeout_s), MESSAGES_AT_ONCE
         while frame:
@@ -300,8 +299,9 @@ class FrontEndProcess:
             self.commits.apply_ready()
 
     def _take_messages_early(self) -> None:
-        """Handle waiting bus messages during a client's request. Do nothing inside the handling of
-        a message or transaction, or while connections kept from the last role await the next."""
+        """Handle waiting bus messages in the middle of a client's request, to catch up with other
+        front-ends. Do nothing inside another message or transaction, or while connections that were
+        kept open through an election await the next role."""
         if not (self._is_handling or self.from_peer.applying or self.resumption.kept):
             self.take_messages()
 
@@ -469,12 +469,9 @@ class FrontEndProcess:
     # -- beginning and end ---------------------------------------------------------------------
 
     def start(self) -> None:
-        """Connect to the other processes. Clients get sessions after the peer's first BEGIN
-        message.
-
-        In an ensemble or during a long start, the client port opens before that message:
-        connections are closed with a reason, and four-letter words are answered.
-        """
+        """Connect to the other processes. Clients get sessions after the peer's first BEGIN. In an
+        ensemble or during a long start, the client port opens earlier, but answers only four-letter
+        words; other connections are closed with a reason."""
         if self.config.distributed:
             self.listener.begin()
         self.loop.add_reader(self._inbox.fd, self.take_messages)

@@ -55,7 +55,7 @@ class FrontEndLinks:
         """The link to each running front-end, by its launch."""
         self._reattaching: list[_Reattach] = []
         self.writes = messages.ACCEPT
-        """The rule for writes in the last grant, such as ACCEPT or HOLD."""
+        """The rule for writes in the last grant: accept, delay or refuse them."""
         self.grace_s = max(config.min_session_timeout, config.tick_time) / 2000
         """The duration of a grant on a standalone or read-only server."""
         self.grant_every_s = min(config.tick_time / 2000, self.grace_s / 4)
@@ -97,7 +97,7 @@ class FrontEndLinks:
             link.answers = []
 
     def ask_to_join(self, launch: int) -> None:
-        """Ask an unknown front-end that has sent requests to send JOIN first."""
+        """Ask an unknown front-end that has sent requests to register first (message JOIN)."""
         for name, present in self._bus.launches.items():
             if present == launch:
                 self._bus.send(name, launch, messages.RejoinMessage(self._storage.incarnation))
@@ -129,8 +129,8 @@ class FrontEndLinks:
     # -- sessions that change their connection -------------------------------------------------
 
     def evict(self, session: int) -> Conn | None:
-        """Have the session's current connection to this server closed, and return it. As in Apache
-        ZooKeeper, a reconnecting client causes this before its password is checked."""
+        """Close the session's current connection to this server, and return the connection. As in
+        Apache ZooKeeper, a reconnecting client causes this before its password is checked."""
         old = self._sessions.owners.get(session)
         if not isinstance(old, Conn):
             return None
@@ -197,8 +197,9 @@ class FrontEndLinks:
         alone: bool,
         forget: bool = False,
     ) -> None:
-        """Send a front-end BEGIN, with a grant (`until`, `writes`). `pending`: the transactions
-        above `committed`. `alone`: standalone. `forget`: its open requests will get no answer."""
+        """Let a front-end serve until the monotonic time `until`, with the rule for writes
+        `writes`. `pending` has the transactions after the zxid `committed`. `alone` is true on a
+        standalone server. `forget` says that the front-end's open requests will get no answer."""
         storage = self._storage
         link.outbox.send(
             messages.BeginMessage(

@@ -109,7 +109,7 @@ class PeerMetrics(Metrics):
         self._tree_opened_s = took_s
 
     def loaded(self, ephemerals: int, tree: TreeState, zxid: int, took_s: float) -> None:
-        """Record a load of the tree up to `zxid`. The tree file has `ephemerals` ephemerals."""
+        """Record that the tree was loaded up to `zxid`. `ephemerals`: the tree file's count."""
         self._zxid = zxid
         self._ephemerals_before = ephemerals
         self._replayed = (tree.ephemerals_created, tree.ephemerals_deleted)
@@ -120,8 +120,9 @@ class PeerMetrics(Metrics):
     def iterated(
         self, zxid: int, asked_ms: int, began: float, submitted_at: float, now: float
     ) -> None:
-        """Record an event loop iteration that has prepared the transactions up to `zxid`.
-        `asked_ms`: when a front-end sent the last requests."""
+        """Record the timing of an event loop iteration that prepared transactions up to `zxid`. A
+        front-end sent the last requests at `asked_ms`. The iteration started at `began`, submitted
+        its batch for logging at `submitted_at`, and ended at `now`."""
         before, self._zxid = self._zxid, zxid
         if zxid != before:
             fresh = counter_of(zxid)
@@ -150,7 +151,7 @@ class PeerMetrics(Metrics):
         )
 
     def steps(self, zxids: list[int]) -> dict[int, dict[str, float]]:
-        """Return when these transactions reached each stage, for the log of slow requests."""
+        """Return when each zxid was begun, prepared and committed, for the slow request log."""
         self._count()
         return known(self.marks, zxids)
 

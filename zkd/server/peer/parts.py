@@ -103,7 +103,7 @@ class Parts:
 
 AGAIN_S: Final = 60.0
 SCHEMES_MAX: Final = 16
-"""The most unknown auth schemes logged per AGAIN_S, since clients can invent any number."""
+"""The most unknown auth schemes logged in AGAIN_S seconds; clients can invent any number."""
 SCHEME_CHARS_MAX: Final = 64
 MEND: Final = "if other members have a plugin for this scheme, install and configure it here too"
 

@@ -33,7 +33,7 @@ SUBMIT_EFFECTS: Final = 256
 SUBMIT_BYTES: Final = 64 << 10
 """A transaction of this many bytes ends its batch, to be sent while it is in the CPU cache."""
 LONG_MULTI: Final = 16 << 10
-"""The size in bytes from which a multi is so slow that earlier transactions are submitted first."""
+"""The size in bytes from which a multi is slow to prepare, so earlier writes are sent on first."""
 EXPIRED_AT_ONCE: Final = 16
 """The maximum number of expired sessions that are ended before requests are handled again."""
 REREAD_S: Final = 1.0
@@ -174,11 +174,9 @@ class Primary(PeerRole):
             self._close_lost_sessions(now)
 
     def _close_lost_sessions(self, now: float) -> None:
-        """Repeat the closeSession of each session whose ephemeral znodes could not be read before.
-
-        The read error may have been temporary. The new transaction lists the znodes' paths, so a
-        server that has already deleted them ends up with the same tree.
-        """
+        """Repeat the closeSession of each session whose ephemeral znodes could not be read before,
+        because the read error may have been temporary. The new transaction lists the znodes' paths,
+        so a server that has already deleted them ends up with the same tree."""
         tree = self.validator.tree
         assert tree is not None
         for session in tree.closable_sessions():
@@ -201,8 +199,9 @@ class Primary(PeerRole):
         self.expiring = ended == EXPIRED_AT_ONCE
 
     def begin_renewed_epoch(self) -> None:
-        """Prepare an empty multi to begin the epoch after a restore or a recovery. Without it, a
-        client that has seen a discarded zxid would be refused and never learn of its expiry."""
+        """Prepare an empty multi as the first transaction after a restore or a recovery, to raise
+        the last zxid above the discarded ones. Otherwise a client that has seen a discarded zxid
+        would be refused as being ahead of the server, and never learn of its session's expiry."""
         self.validator.prepare(0, 0, 0, Op.REWRITE, b"", 0, (TRUSTED,))
 
     def close_ended_sessions(self) -> None:

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from zkd.zab.outputs import Synced, Touched
 
 NOBODY: Final = (0, 0, 0)
-"""The launch, connection and xid of a transaction for which no local client waits."""
+"""The (front-end launch, connection, xid) of a transaction for which no local client waits."""
 
 
 class PeerRole:
@@ -56,7 +56,7 @@ class PeerRole:
         """Clean up at the end of the role."""
 
     def resume(self) -> None:
-        """Do the work that was deferred while the Zab core's outputs were being executed."""
+        """Handle the requests that were queued while the Zab core's outputs were being executed."""
 
     def answered_by(self, applied: Applied) -> tuple[int, int, int, Any]:
         """Return (launch, connection, xid, results) for the client that waits for the transaction
@@ -64,7 +64,7 @@ class PeerRole:
         return (*NOBODY, applied.results)
 
     def before_commit(self, zxid: int) -> None:
-        """Queue the answers held for commits up to `zxid`, before front-ends get COMMITTED."""
+        """Queue the answers that waited for the commit of `zxid`, before front-ends learn of it."""
 
     def synced(self, output: Synced) -> None:
         """Answer a client's sync, which the Zab core has completed."""

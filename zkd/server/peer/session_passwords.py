@@ -25,10 +25,8 @@ KEY_BYTES_MIN = 16
 
 def session_key(config: Config) -> bytes | None:
     """Return the key from which session passwords are derived; None for Apache ZooKeeper's method.
-
-    A member uses a key only if one is configured, because all members must compute the same
-    passwords, and some may run Apache ZooKeeper.
-    """
+    An ensemble member uses a key only if `session.key` is set, because all members must compute the
+    same passwords, and some may run Apache ZooKeeper."""
     path = config.session_key
     if "session.key" not in config.raw:
         if config.servers:

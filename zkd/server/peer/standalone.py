@@ -103,11 +103,9 @@ class Standalone(Primary):
         link.answers.append((conn.number, xid, self.validator.zxid, messages.SYNCED, None))
 
     def submit(self) -> None:
-        """Send the queued answers, and then the prepared batch to storage and to all front-ends.
-
-        A front-end cannot use a batch before it is durable, so it is not woken for a small batch.
-        It is woken for a large batch, which it can then decode during storage's fsync.
-        """
+        """Send the queued answers, and then the prepared batch to storage and to all front-ends. A
+        front-end cannot use a batch before it is durable, so it is woken only for a large batch,
+        which it can then decode during storage's fsync."""
         frontends, validator = self.frontends, self.validator
         frontends.send_answers()
         if validator.batch:
@@ -184,8 +182,8 @@ class Standalone(Primary):
             self._begin(link, [], forget=True)
 
     def _drop_waiting(self) -> None:
-        """Drop the requests that wait for storage, except notices of logins and disconnects. Those
-        are handled, because a front-end expects no answer and would not notice their loss."""
+        """Drop the requests that wait for storage to restart. Still handle the notices of logins
+        and disconnects, because a front-end expects no answer and would not notice their loss."""
         waiting, self._waiting = self._waiting, []
         for link, items in waiting:
             for number, xid, op, payload in items:
@@ -321,7 +319,7 @@ class Standalone(Primary):
             self._begin(link, [], forget=True)
 
     def _adopt(self, link: FrontEndLink) -> None:
-        """Register the connections in a front-end's JOIN; close any with an unknown session."""
+        """Register a joining front-end's connections; close those of unknown sessions."""
         for number, session, identities in link.living:
             if not self.sessions.adopt(link.add(number, session, identities)):
                 link.outbox.send(messages.CloseConnMessage(number, "unknown session"))

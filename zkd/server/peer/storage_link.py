@@ -80,11 +80,8 @@ class _Batch:
 
 
 class HeldTxns:
-    """Transactions, oldest first, that the peer resends if storage or a front-end restarts.
-
-    They are kept as encoded messages and decoded only then, so that a batch's Python objects can be
-    freed while they are still in the CPU cache.
-    """
+    """Transactions, oldest first, that the peer resends if storage or a front-end restarts. They
+    are kept encoded, so that their Python objects can be freed while still in the CPU cache."""
 
     def __init__(self) -> None:
         self._batches: list[_Batch] = []

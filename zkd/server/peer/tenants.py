@@ -1,4 +1,4 @@
-"""The peer's accounting of tenants: the usage of their subtrees, and their refused writes.
+"""Tracks the usage and the refused writes of tenants, which are subtrees with limits.
 
 A subtree's usage is measured when the tree is loaded, or when a configuration reload adds the
 subtree. A thread queries the tree file for this, without the GIL, so writes do not wait.

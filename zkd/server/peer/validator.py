@@ -50,8 +50,9 @@ DIGEST_EVERY: Final = 128
 
 
 def writes_at(pinned_bytes: int, cache_bytes: int) -> int:
-    """Return the grant's rule for writes (ACCEPT, HOLD_MULTIS or HOLD), given the size
-    `pinned_bytes` of the tree's changes in memory. Multis are held first, to slow bulk imports."""
+    """Return whether front-ends accept all writes (ACCEPT), delay large multis (HOLD_MULTIS) or
+    delay all writes (HOLD). The answer depends on the share of `cache_bytes` that the tree's
+    changes in memory occupy (`pinned_bytes`). Multis are delayed first, to slow bulk imports."""
     held = cache_bytes // HOLD_SHARE
     if pinned_bytes < held:
         return ACCEPT
@@ -59,7 +60,7 @@ def writes_at(pinned_bytes: int, cache_bytes: int) -> int:
 
 
 def release_s(pinned_bytes: int, cache_bytes: int) -> float:
-    """Return the seconds that one `release` may take, when changes occupy `pinned_bytes`."""
+    """Return the seconds for one round of freeing tree changes; longer if they use more memory."""
     share = min(HOLD_SHARE * pinned_bytes / cache_bytes, 1.0)
     return max(RELEASE_S, RELEASE_MAX_S * share)
 
@@ -92,7 +93,7 @@ class Validator:
         self.submitted_at = 0.0
         """When the last batch was submitted for logging, by the monotonic clock."""
         self.backlog = False
-        """Whether memory still holds changes that the tree file has; `release` frees them."""
+        """Whether memory holds changes that are already in the tree file and can be freed."""
         self.digests: deque[tuple[int, int]] = deque(maxlen=DIGESTS_MAX)
         """Recent zxids, with the tree's digest after each."""
         self._has_dropped = False
@@ -193,7 +194,7 @@ class Validator:
             self.backlog = tree.nodes.release(RELEASE_PATHS)
 
     def writes(self) -> int:
-        """Return the grant's rule for writes, judging by the size of the changes in memory."""
+        """Return whether front-ends must delay writes, given the memory used by tree changes."""
         assert self.tree is not None
         return writes_at(self.tree.nodes.pinned_bytes, self._config.cache_bytes)
 

@@ -1,10 +1,9 @@
 """The storage process's work on its files before and after its main loop.
 
-Before the loop, the process runs any restore that was requested while the server ran: the admin
-process has written the snapshot to restore-ID.pending, and the supervisor has restarted the
-front-ends, the peer and storage. A failed restore leaves the old data; an interrupted one is
-repeated. A standalone server also gives its data an ensemble ID, which members get by election.
-After the loop, the process rewrites data files that were removed or moved while open.
+Before the loop, the process restores any snapshot that the admin process has left as
+restore-ID.pending. A failed restore leaves the old data; an interrupted one is repeated. A
+standalone server also gives its data an ensemble ID, which members get by election. After the loop,
+the process rewrites data files that were removed or moved while open.
 """
 
 from __future__ import annotations
@@ -46,8 +45,8 @@ POLL_S: Final = 0.02
 def run_pending_restores(
     config: Config, settings: StorageSettings, log: Log, alive: Callable[[], None]
 ) -> dict[str, Any]:
-    """Restore from each restore-ID.pending in dataDir, before the engine opens. Returns the last
-    result, {"ident", "zxid", "before"} or {"ident", "error"}, or {} if no restore was pending."""
+    """Restore from each snapshot restore-ID.pending in dataDir, before the engine opens. Returns
+    the last result, {"ident", "zxid", "before"} or {"ident", "error"}, or {} without one."""
     if (config.data_dir / JOURNAL).exists():
         from zkd.storage.snapshots.restore import roll_back_interrupted
 
@@ -112,8 +111,8 @@ def _restore(
 
 
 def seal_before_fork(config: Config) -> None:
-    """If a standalone server starts on an ensemble member's data, complete the member's history
-    archive from the log, before a new timeline begins. This process must have no database open."""
+    """If a standalone server starts on an ensemble member's data, first copy the rest of the
+    member's log to its history archive. This process must have no database open."""
     with suppress(OperatorError):  # `settle_identity` reports it
         if _is_of_member(config.data_dir, identity.read(config.data_dir)):
             from zkd.ops.archive.recording import seal_history

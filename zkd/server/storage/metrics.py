@@ -53,7 +53,7 @@ class StorageMetrics(Metrics):
         transactions, the age of the first one in ms, the last zxid, and the monotonic end time."""
         self._marks = {"append": Marks(), "durable": Marks()}
         self._took_ms = 0
-        """The duration of the previous log commit, the longest that the next batch has queued."""
+        """The duration of the previous log commit: an upper bound on the next batch's wait."""
         self.stalls = Stalls(self, config, log)
         self._flushes = 0
         self._free: dict[Path, deque[tuple[float, int]]] = {path: deque() for path in self._folders}
@@ -72,9 +72,9 @@ class StorageMetrics(Metrics):
         self._samples = config.metrics_sampling
         self._shares, self._pace = Shares(self._paths), Pace()
         self._unsampled = self._gap = 0
-        """The transactions since the last sample of written paths, and how many to let pass."""
+        """The writes since the last sample for `zkd_top_path_writes`, and between two samples."""
         self._in_tick = 0
-        """The transactions that samples of written paths have covered in this TICK_S period."""
+        """The transactions that samples for `zkd_top_path_writes` have stood for in this TICK_S."""
         self._tick_began = -math.inf
         self.gauge_set("zkd_top_path_writes", lambda: self._paths.top(time.monotonic()))
         self.gauge_set("zkd_top_path_writes_rate", lambda: self._paths.rates(time.monotonic()))
@@ -117,7 +117,8 @@ class StorageMetrics(Metrics):
         self._top_log.look(now)
 
     def _sample(self, batch: list[Txn], now: float) -> None:
-        """Sample a batch's paths for `zkd_top_path_writes`, weighted by the unsampled writes."""
+        """Pick some of a batch's paths for the metric of the most written paths. Together, the
+        picks stand for all transactions since the previous sample."""
         picks, offset = self._pace.picks(len(batch)), random()
         places = [min(int((n + offset) * len(batch) / picks), len(batch) - 1) for n in range(picks)]
         self._shares.picked([self._pick(batch[place]) for place in places])

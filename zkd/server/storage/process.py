@@ -1,13 +1,12 @@
 """The main loop of the storage process, and its handlers of bus messages.
 
 The loop appends all waiting transactions (TXNS) to the log with one fsync, and announces DURABLE.
-Between batches, it updates the tree file and purges the log in short slices.
+Between batches, it updates the tree file and purges the log in short slices. After an append has
+failed on a full disk, nothing is accepted until the next incarnation.
 
 On a standalone server, a durable transaction is committed. In an ensemble, the peer sends
 COMMITTED, and orders new epochs, a truncation, or the installation of a snapshot. Each order is
 answered when it and everything before it is durable.
-
-After an append has failed on a full disk, nothing is accepted until the next incarnation.
 """
 
 from __future__ import annotations
@@ -99,7 +98,7 @@ class StorageProcess:
         self.accepting = False
         """Whether transactions of the current incarnation are appended to the log."""
         self.committed = 0
-        """The zxid of the peer's latest COMMITTED until it is passed to the engine; then 0."""
+        """The zxid in the peer's last COMMITTED message; 0 once the engine has been given it."""
         self.slow_commits = 0
         self.delay_s = self.poll_s = 0.0
         """flushDelay and maxWriteQueuePollTime: the waits to fill a batch and for each message."""
@@ -205,8 +204,8 @@ class StorageProcess:
             pass
 
     def _work(self, *, quiet: bool) -> bool:
-        """Do one slice of background work. Returns True if more is ready. `quiet` means that no
-        message was waiting."""
+        """Update the tree file, checkpoint or purge the log for about SLICE_S; return True if more
+        is ready. `quiet` means that no message was waiting."""
         engine = self.engine
         more = engine.work(SLICE_S, quiet=quiet)
         if engine.tree_version != self.subscribers.tree_version:

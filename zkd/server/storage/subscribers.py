@@ -91,7 +91,7 @@ class Subscribers:
         self.announce()
 
     def announce(self) -> None:
-        """Announce the durable zxid. Call this after each append and each new tree version."""
+        """Send the durable zxid. Call this after each append and each change of the tree file."""
         engine = self._engine
         self._sequence += 1
         tree_changed = self.tree_version != engine.tree_version

@@ -1,8 +1,7 @@
-"""Warnings that the storage process logs long before anything fails.
+"""Warnings that the storage process logs long before anything fails, when a condition worsens.
 
-They cover a disk that is filling up, a sequential-znode counter near overflow, files that every
-user can access, and a history archive that lags behind the log (the archive's own thread may get no
-CPU time to report that). Each is logged when the condition worsens.
+They cover a filling disk, a sequential-znode counter near overflow, files open to every user, and a
+history archive that lags behind the log (its own thread may get no CPU time to report that).
 """
 
 from __future__ import annotations
@@ -24,13 +23,13 @@ COUNTER_STEPS = (80, 90, 95, 99)
 """The percentages of its maximum at which a sequential-znode counter causes a warning."""
 LOW_SHARE = 0.05
 LOW_BYTES_MAX = 1 << 30
-"""The free bytes below which a disk causes a warning, unless LOW_SHARE of its size is less."""
+"""A disk causes a warning when its free bytes are below both this and LOW_SHARE of its size."""
 ENOUGH = 1.2
 """The multiple of the low-space threshold at which a disk counts as having enough room again."""
 LAG_BYTES = 128 << 20
 """The bytes of log not yet copied to the history archive above which a warning is logged."""
 CAUGHT_UP = 4
-"""The archive's lag warning is rearmed when the backlog falls to 1/CAUGHT_UP of its threshold."""
+"""The history archive's lag is logged again only after it fell to 1/CAUGHT_UP of the threshold."""
 
 EXPOSED_EVERY_S: Final = 10.0
 

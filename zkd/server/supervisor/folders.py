@@ -59,7 +59,7 @@ class SocketFolder:
         self._write_holder()
 
     def _write_holder(self) -> None:
-        """Write into the socket directory which server owns it, to outlast a loss of dataDir."""
+        """Record in the socket directory which server uses it, in case dataDir is deleted."""
         with contextlib.suppress(OSError):
             holder.state(self.path, self._config.data_dir)
             holder.state_whereabouts(self.path, self._config)
@@ -85,7 +85,7 @@ class SocketFolder:
         return all(map(os.path.exists, paths))
 
     def check(self, now: float) -> bool:
-        """Recreate the socket directory if it is gone, and return True. Checks once a second."""
+        """At most once a second, recreate a missing socket directory; return True if recreated."""
         if now < self._next_check:
             return False
         self._next_check = now + CHECK_EVERY_S
@@ -170,10 +170,8 @@ _USUAL_TEMPORARY = ("/tmp", "/var/tmp", "/usr/tmp")
 @contextlib.contextmanager
 def temporary_folder(data_dir: Path) -> Iterator[None]:
     """Provide a directory for temporary files in dataDir if the usual ones are read-only or full.
-
-    Enter this context before the first use of `tempfile`. It sets TMPDIR and SQLITE_TMPDIR. The
-    directory is locked while in use, so that the next start can remove what a killed server left.
-    """
+    Enter this context, which sets TMPDIR and SQLITE_TMPDIR, before the first use of `tempfile`. The
+    directory is locked while in use, so that the next start can remove a killed server's files."""
     _remove_stale_temporary_folders(data_dir)
     if _has_temporary_folder():
         yield

@@ -56,7 +56,7 @@ STOP_LIMIT_S = 1.7
 """The seconds that each kind of child has to stop before it is killed. The sum for all kinds stays
 below the 10 s that the systemd unit and Docker allow."""
 STORAGE_PATIENCE = 3
-"""Storage may be silent this many times longer than other children, as it may wait for the disk."""
+"""The factor on the watchdog's heartbeat timeout for storage, which may wait for the disk."""
 LONG_START_S = 2.0
 """The seconds after which storage's startup progress is sent to the other processes for display."""
 QUICK_DEATH_S = 1.0
@@ -518,8 +518,8 @@ class Supervisor:
         return True
 
     def _can_be_reached(self, due: list[Worker], now: float) -> bool:
-        """Return whether the children `due` may start: the running children's bus sockets exist, or
-        the wait for those sockets to be recreated has timed out."""
+        """Return whether the children `due` for a restart could connect to the running ones, whose
+        socket files may have been removed. After waiting SOCKETS_WITHIN_S, return True anyway."""
         living = {worker.name: worker.launch for worker in self.workers if worker.pid}
         if self.sockets.has_sockets_of(living) or now - due[0].restart_at > SOCKETS_WITHIN_S:
             return True
@@ -537,7 +537,7 @@ class Supervisor:
             worker.restart_at = time.monotonic() + RESTART_DELAY_MAX_S
 
     def _patience_s(self) -> dict[str, float]:
-        """Return the seconds that each kind of child may be silent before it is killed."""
+        """Return the seconds without a heartbeat after which each kind of child is killed."""
         limit_s = self.config.watchdog_timeout / 1000
         return dict.fromkeys(STOP_ORDER, limit_s) | {"storage": limit_s * STORAGE_PATIENCE}
 
@@ -634,8 +634,8 @@ def _catch(
     more: Iterable[signal.Signals] = (),
     handler: Callable[[int, FrameType | None], object] = _nothing,
 ) -> None:
-    """Install `handler` for UNUSED_SIGNALS and `more`; ignore SIGTTIN and SIGTTOU. The default
-    handler does nothing. Unlike SIG_IGN, it is not inherited by programs that zkd executes."""
+    """Install `handler` for UNUSED_SIGNALS and `more`; ignore SIGTTIN and SIGTTOU. An empty handler
+    is used instead of SIG_IGN, which the programs that zkd executes would inherit."""
     for number in (*UNUSED_SIGNALS, *more):
         signal.signal(number, handler)
     for number in _TERMINAL_SIGNALS:

@@ -28,7 +28,7 @@ from zkd.telemetry.logs.format import conceal
 ANSWERS_WITHIN_S: Final = 25.0
 """The seconds that children have to reload their plugins. Keep it below `zkd reload`'s timeout."""
 KEYS_BYTES_MAX: Final = 60_000
-"""The maximum JSON size of the old plus new `plugin.*` keys, which must fit in one packet."""
+"""The most JSON bytes of old plus new `plugin.*` keys; they go to a child in one packet."""
 
 
 class ReloadRound:
@@ -73,7 +73,7 @@ class ReloadRound:
 
     @property
     def in_force(self) -> dict[str, str]:
-        """The resulting `plugin.*` keys. A plugin keeps its old ones unless all children agreed."""
+        """The `plugin.*` keys after the reload: new for a plugin only if every child took them."""
         keys = self._before
         for plugin, outcomes in self._outcomes.items():
             if outcomes == {RELOADED} and self.refusal is None:

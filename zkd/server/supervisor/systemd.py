@@ -18,7 +18,7 @@ from zkd.base.system.files import replace_bytes
 from zkd.server.supervisor.workers import Worker
 
 QUICK_DEATHS_MAX: Final = 10
-"""The number of failed starts in a row of one child at which systemd's watchdog is left to fire."""
+"""After this many failed starts in a row of one child, systemd's watchdog is no longer fed."""
 STATUS_EVERY_S: Final = 5.0
 EXTENSION_S: Final = 60
 """The seconds by which systemd's start timeout is extended while the children make progress."""
@@ -107,7 +107,8 @@ class Systemd:
     def feed_watchdog(
         self, now: float, workers: Iterable[Worker], patience_s: Mapping[str, float]
     ) -> None:
-        """Feed systemd's watchdog if due, unless a child is dead or silent beyond `patience_s`."""
+        """Feed systemd's watchdog when due, if all children run and their heartbeats are recent.
+        `patience_s` has the maximum age of a heartbeat for each kind of child."""
         due = self._every_s and now >= self._feed_at
         if due and all(alive(worker, now, patience_s) for worker in workers):
             self._feed_at = now + self._every_s
@@ -121,7 +122,8 @@ class Systemd:
 
 
 def alive(worker: Worker, now: float, patience_s: Mapping[str, float]) -> bool:
-    """Return whether a child runs, is not silent beyond `patience_s`, and does not keep dying."""
+    """Return whether a child runs, has sent a heartbeat within the `patience_s` of its kind, and
+    has failed to start fewer than QUICK_DEATHS_MAX times in a row."""
     return (
         worker.pid != 0
         and worker.quick_deaths < QUICK_DEATHS_MAX

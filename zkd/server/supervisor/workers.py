@@ -37,10 +37,10 @@ class Worker:
     started: float = 0.0
     heard: float = 0.0
     killed: float = 0.0
-    """The monotonic time at which the supervisor last killed the child for being silent."""
+    """The monotonic time at which the child was last killed for sending no heartbeat."""
     ready: bool = False
     reloads_plugins: bool = False
-    """Whether the child has plugins that must be asked in a reload."""
+    """Whether the child runs plugins, which must accept their new settings in a reload."""
     loading: tuple[str, ...] = ()
     """The plugins that the child is loading, except built-in ones."""
     hung_plugins: tuple[str, ...] = ()

@@ -56,7 +56,7 @@ def write_tree_file(
 
     `log_follows` means that the caller will replay the log: the tree gets the zxid at which the
     snapshot began, missing ACLs get a placeholder, and quota usage is recounted. Otherwise the tree
-    gets the zxid at which the snapshot ended. `more_sessions` are (session, timeout in ms).
+    gets the zxid at which the snapshot ended. `more_sessions` are (session, timeout in ms) to add.
     `watched` wraps the znodes, for a progress bar. Raises OperatorError and apsw errors.
     """
     with GenerationWriter(folder, 0, os.urandom(16), settings) as writer:

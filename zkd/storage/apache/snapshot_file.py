@@ -76,8 +76,8 @@ class SummingReader:
     def __init__(
         self, file: Readable, name: str, field_max: int = FIELD_MAX, advice: str = ""
     ) -> None:
-        """Read `file`, called `name` in errors. A string or buffer longer than `field_max` bytes is
-        an error, to whose message `advice` is added."""
+        """Read `file`, called `name` in errors. A field over `field_max` bytes raises FormatError,
+        with `advice` added to the message."""
         self._advice = advice
         self._file = file
         self.name = name

@@ -41,7 +41,8 @@ MEND_LOG = (
 
 
 def tree_fault(meta: LogMeta, tree_zxid: int, generation: int, claims: MarkClaims | None) -> str:
-    """Return why the log cannot continue from a tree at `tree_zxid`, or "" if it can."""
+    """Return why replaying the log cannot update the tree file at `tree_zxid`, or "" if it can: the
+    rows are purged, or the file is older than `claims`, the record of what was durable."""
     if tree_zxid < meta.purged_to:
         return f"the tree is at 0x{tree_zxid:x}, but the log starts after 0x{meta.purged_to:x}"
     if (
@@ -57,15 +58,15 @@ def tree_fault(meta: LogMeta, tree_zxid: int, generation: int, claims: MarkClaim
 def was_copied_before_tree(
     meta: LogMeta, end: int, tree_zxid: int, claims: MarkClaims | None
 ) -> bool:
-    """Whether the log was copied from a running server earlier than the tree file. The tree is then
-    beyond `end`, the log's last zxid, yet the log has all that `claims` records as durable."""
+    """Whether a backup of a running server seems to have copied the log before the tree: the tree
+    is beyond `end`, the log's last zxid, yet the log has all that `claims` calls durable."""
     agree = claims is not None and claims.cut == meta.cut and not missing(meta, end, 0, claims)[0]
     return agree and tree_zxid > end
 
 
 def missing(meta: LogMeta, end: int, tree_zxid: int, claims: MarkClaims | None) -> tuple[str, int]:
-    """Return a description of the durable data that the log lacks, and the zxid that it should
-    reach; ("", 0) if it lacks nothing."""
+    """Return what durable data the log lacks, and the zxid that it should reach, or ("", 0). `end`,
+    its last zxid, is compared with the tree file and `claims`, the record of what was durable."""
     if tree_zxid > end:
         return f"the log ends at 0x{end:x}, before its own tree (0x{tree_zxid:x})", tree_zxid
     if meta.incomplete_at == meta.cut:

@@ -1,8 +1,8 @@
-"""Moves a server's files aside and back atomically, even across a crash.
+"""Moves a server's files into backup subdirectories and back, atomically even across a crash.
 
-A restore moves the files that it replaces into a subdirectory `replaced-DATE-TIME` of each
-directory that has some; an undo uses `undone-DATE-TIME`. Subdirectories of one name form a *set*.
-The moves are listed in JOURNAL until all are done. A start or restore that finds it rolls back.
+A restore moves the files that it replaces into a subdirectory `replaced-DATE-TIME` of their own
+directory; undoing a restore uses `undone-DATE-TIME`. Subdirectories of one name form a *set*. The
+file JOURNAL lists the moves until all are done. A start or restore that finds it reverses them.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Folders:
         return tuple({folder.resolve(): folder for folder in folders}.values())
 
     def sets(self, *kinds: str) -> list[str]:
-        """Return the names of the KIND-DATE-TIME subdirectories of these kinds, newest first."""
+        """Return the names of backup subdirectories, KIND-DATE-TIME, of `kinds`, newest first."""
         names = {
             (match[2], int(match[3] or 1)): path.name
             for path in self._asides()
@@ -54,7 +54,7 @@ class Folders:
         return [names[key] for key in sorted(names, reverse=True)]
 
     def new_set(self, kind: str) -> str:
-        """Return a new KIND-DATE-TIME directory name that sorts last, whatever the clock says."""
+        """Return a backup directory name, KIND-DATE-TIME, that sorts after all existing ones."""
         matches = [_NAME.fullmatch(path.name) for path in self._asides()]
         last = max(((match[2], int(match[3] or 1)) for match in matches if match), default=("", 0))
         stamp = time.strftime("%Y%m%d-%H%M%S")

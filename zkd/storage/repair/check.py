@@ -159,7 +159,8 @@ def _check_agreement(
     log: LogReader, meta: LogMeta, path: Path, tree_zxid: int, claims: MarkClaims | None
 ) -> list[FileFinding]:
     """Return any mismatch between the log, the tree file and `claims` (the record of what was
-    durable) that prevents a start. The caller must read the arguments in agreement.py's order."""
+    durable) that prevents a start. Read `claims`, `meta` and `tree_zxid` in this order, or a
+    running server's writes can look like a mismatch."""
     fault = tree_fault(meta, tree_zxid, meta.generation, claims)
     if fault:
         return [

@@ -1,8 +1,8 @@
-"""Recovery of a member that has lost its log, from its own tree and then from the leader.
+"""Lets an ensemble member that has lost its log start from its tree file and rejoin.
 
-The lost log may have held acknowledged transactions, so the new log is flagged as incomplete, and
-the member does not vote until it has a leader's snapshot. The tree file stays, and the new log gets
-the tree's ID, so an operator can still put the old log back until that snapshot arrives.
+The lost log may have held acknowledged transactions, so the member gets a new log that is flagged
+as incomplete, and does not vote until it has a leader's snapshot. Until then the tree file stays,
+and the new log has the same ID as the lost one, so an operator can still put the lost log back.
 """
 
 from __future__ import annotations

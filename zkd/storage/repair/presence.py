@@ -1,5 +1,5 @@
-"""Detects open files that have been removed or moved. Such a file stays intact, but no process can
-open it by its name, and a removed one vanishes when the last process closes it."""
+"""Detects open files that were removed or moved; a removed file's data is lost once it is
+closed."""
 
 from __future__ import annotations
 
@@ -68,8 +68,7 @@ def _links() -> Iterable[tuple[Path, str]]:
 
 
 def touch_live_files(folders: Iterable[Path]) -> None:
-    """Update the modification times of a running server's old files, so that jobs which remove old
-    files spare them. Snapshots and foreign files keep their times."""
+    """Touch a running server's old files, except snapshots, so that cleanup jobs spare them."""
     before = time.time() - YOUNG_S
     for folder in folders:
         for pattern in LIVE_FILES:

@@ -1,7 +1,7 @@
-"""Startup recovery, which opens a server's log and tree or explains why it cannot.
+"""Startup recovery, which opens a server's log and tree file or explains why it cannot.
 
-The log names the tree's generation. A first start creates the log with generation 0, then the tree,
-and then names the tree in the log, so a crash leaves nothing that could be mistaken for data.
+The log records the N of its tree-N.db. A first start creates the log with N = 0, then the tree
+file, and only then records the real N, so a crash leaves nothing that could be mistaken for data.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ class Opened:
     migration: Migration | None = None
     """The result of converting the tree file to the current format; None if not needed."""
     ends_sessions: bool = False
-    """Whether all sessions must be ended after the log is replayed, as a restore has ordered."""
+    """Whether a restore has asked that all sessions be ended once the log is replayed."""
 
 
 @contextmanager
@@ -305,8 +305,8 @@ def _check_tree(opened: Opened, settings: StorageSettings, progress: Progress | 
 def _require_sound(
     opened: Opened, settings: StorageSettings, fault: str, progress: Progress | None
 ) -> None:
-    """Check the whole tree, and raise TreeDamaged for any defect. A digest is required, because
-    only that shows that all pages belong to one moment."""
+    """Check all of a tree file that is suspect for the reason `fault`; raise TreeDamaged for any
+    defect. A missing digest is a defect: only the digest shows that all pages are of one moment."""
     tree, rows = opened.tree, max(1, opened.log.count(opened.tree.zxid))
 
     def report(_what: str, _done: int, _total: int) -> None:
@@ -393,7 +393,7 @@ def _accept(opened: Opened, settings: StorageSettings, reason: str, promised: in
 
 
 def _forget_damaged(log: LogWriter, tree_zxid: int) -> int:
-    """Purge the log through the last damaged row that needs no replay; return its zxid, or 0."""
+    """Purge the log through its last damaged row up to `tree_zxid`; return its zxid, or 0."""
     forgotten = 0
     while True:
         try:

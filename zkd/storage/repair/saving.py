@@ -1,11 +1,10 @@
-"""Saves the contents of open databases to new files.
+"""Copies open databases to new files.
 
-If a running server's files are removed or moved, `OpenFiles` writes them back. SQLite's backup
-reads through the open connection, so the copy has every commit. The old connections can then be
-closed safely: SQLite neither removes nor checkpoints anything for a file that has lost its name.
-
-Before a leader's snapshot replaces committed data, `rescue` copies the member's tree to a snapshot
-in `dataDir/rescued-DATE-TIME`, which stays until an operator removes it.
+If a running server's files are removed or moved, `OpenFiles` writes them back by SQLite's backup,
+which reads through the open connection and so has every commit. Closing the old connections is then
+safe: SQLite neither removes nor checkpoints anything for a file that has lost its name. `rescue`
+copies a member's tree before a leader's snapshot replaces committed data. That copy stays in
+`dataDir/rescued-DATE-TIME` until an operator removes it.
 """
 
 from __future__ import annotations
@@ -88,8 +87,9 @@ class OpenFiles:
         return lost
 
     def save(self, claims: MarkClaims, alive: Callable[[], None]) -> list[Path]:
-        """Recreate lost files durably, while no thread uses the databases. Other files found at
-        their paths are moved to new directories, which are returned. A failure may be retried."""
+        """Recreate removed or moved files durably, while no thread uses the databases. Files in the
+        way are moved to new directories, which are returned. `claims` records what is durable, and
+        `alive` is a heartbeat. A failure may be retried."""
         lost = set(self._presence.lost()) - self._saved
         moved: list[Path] = []
         for folder, device in self._volumes.items():
@@ -125,7 +125,7 @@ def require_same_volume(folder: Path, device: int) -> None:
 
 
 def save(db: apsw.Connection, path: Path, alive: Callable[[], None]) -> None:
-    """Copy the open database to `path` durably, or raise OperatorError and change nothing."""
+    """Copy `db` to `path` durably, calling the heartbeat `alive`. OperatorError means no change."""
     fresh = path.with_name(path.name + SAVED)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)

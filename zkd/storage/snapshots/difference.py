@@ -48,7 +48,7 @@ _NODE_STAT: Final = 1
 """The index of the stat in a znode's tuple of (data, stat, ACL)."""
 
 Leaves = Callable[[Row | None, Row | None], bool]
-"""A filter that takes a znode's live and target rows (None if absent); True skips the znode."""
+"""A filter that takes a znode's current and desired rows (None if absent); True skips the znode."""
 END: Final[Row] = ("\U0010ffff", "", None, b"", None)
 """A row whose key is above all others. It marks the end of a tree during the walk."""
 
@@ -131,20 +131,20 @@ class Difference:
         self.replaced: set[str] = set()
         """The paths of znodes that are deleted and recreated because their type differs."""
         self.ephemerals: dict[str, int] = {}
-        """The session, by path, of each live ephemeral that blocks a deletion or replacement."""
+        """Maps the path of each existing ephemeral that blocks a deletion to its session ID."""
         self.omitted: list[str] = []
         """The paths that are not restored, because the history archive omits their data."""
         self._absent: set[str] = set()
         """The paths that stay missing from the live tree, because the archive omits their data."""
         self._spared: set[str] = set()
-        """The ancestors of the live ephemerals that stay, which cannot be deleted."""
+        """The paths that cannot be deleted, because an ephemeral below them is being kept."""
         self._parent = "?"
         self._parents_counter: int | None = None
-        """The raw cversion of `_parent` in the wanted tree; None if missing or ephemeral there."""
+        """The child-create count of `_parent` in the desired tree; None if absent or ephemeral."""
         self._filled = "?"
         """The parent path of the last generated create; "?" before the first."""
         self._next_counters: Iterator[int] = iter(())
-        """The raw cversion that each further create below the path `_filled` gives that parent."""
+        """The values for the next creates to set as the sequence counter of parent `_filled`."""
 
     def parts(self) -> Iterator[bytes]:
         """Yield the encoded writes in the order in which they must be applied."""
@@ -208,8 +208,8 @@ class Difference:
             yield from parts
 
     def _without_value(self, live_row: Row | None, wanted_row: Row) -> list[bytes]:
-        """Return the writes for a znode whose wanted data is missing from the history archive.
-        Unless the live znode still has that data, return none and add the path to `omitted`."""
+        """Return the writes that restore a znode whose data the history archive did not record. If
+        the live znode does not still have that data, return none and add the path to `omitted`."""
         if live_row is not None and is_same_write(live_row[_STAT], wanted_row[_STAT]):
             return self._in_both(live_row, (*wanted_row[:2], live_row[_DATA], *wanted_row[3:]))
         self.omitted.append(path := _path(wanted_row))
@@ -276,7 +276,7 @@ class Difference:
             parent = split(parent)[0]
 
     def _recreate(self, top: str) -> Iterator[bytes]:
-        """Yield the writes that recreate the target subtree at `top`, after its deletion."""
+        """Yield the writes that create the deleted subtree at `top` as the desired tree has it."""
         for row in subtree(self._wanted, top):
             if not self._is_ephemeral(row):
                 self.differing += 1
@@ -286,8 +286,9 @@ class Difference:
                 )
 
     def _replaced(self, live_row: Row, wanted_row: Row) -> list[bytes]:
-        """Return the writes that recreate a znode with another type, and with versions above the
-        old ones. If a new child has prevented its deletion, the writes update the old znode."""
+        """Return the writes that recreate a deleted znode with its desired type (such as
+        container), and with versions above the old ones. If a client has meanwhile created a child,
+        the deletion fails, and these writes update the old znode instead."""
         version, counter, aversion, _, _ = _numbers(live_row[_STAT])
         wanted_version, wanted_counter, wanted_aversion, _, _ = _numbers(wanted_row[_STAT])
         if self._kind(wanted_row)[0] != CONTAINER or _numbers(wanted_row[_STAT]).children:
@@ -329,9 +330,9 @@ class Difference:
         return bool(children) and kind(owner, self._settings) == CONTAINER
 
     def _counters_for(self, parent: str) -> Iterator[int]:
-        """Return the raw cversions that successive creates give `parent`. A newly created parent
-        gets the wanted tree's value. An existing parent gets increasing values, because a leader of
-        release 1.0.0 does not increase them itself."""
+        """Return the values to which successive creates below `parent` set its counter for
+        sequential names. A newly created parent gets the desired tree's value. An existing parent
+        gets increasing values, because a zkd 1.0.0 leader does not increase the counter."""
         live, wanted = self._live.node(parent or ROOT), self._wanted.node(parent or ROOT)
         counter = self._counter_of(parent) or 0
         if live is not None:

@@ -1,5 +1,4 @@
-"""Recognizes a snapshot's type by its first bytes: zkd's SQLite file or Apache ZooKeeper's format,
-plain or compressed. For any other file, the error says what the file resembles."""
+"""Recognizes a snapshot's format and compression by its first bytes, or what else the file is."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""Keeps fencing tokens valid when a restore makes a stopped server discard newer data.
+"""Keeps zxids, which clients use as fencing tokens, growing when a restore discards newer data.
 
-The data gets a *renewed* identity: a new ensemble ID, and a minimum epoch above every known zxid.
-Its sessions are marked as ended, and the first server that orders transactions closes them. That
-changes neither znodes nor the digest, so members restored from one source have equal trees.
-The file END_SESSIONS_NAME requests the marking after a replay, for sessions created in the log.
+The data gets a new ensemble ID, and a minimum epoch above that of every known zxid. Its sessions
+are only marked as ended, which changes neither znodes nor the digest, so members restored from one
+source have equal trees. The first leader or standalone server then closes the sessions. For
+sessions that are created in the log, the file END_SESSIONS_NAME requests the marking after replay.
 """
 
 from __future__ import annotations
@@ -44,11 +44,11 @@ _DAMAGE: Final = (apsw.Error, OperatorError, OSError, UnicodeDecodeError)
 
 @dataclass(frozen=True, slots=True)
 class Renewal:
-    """The inputs, besides the server's own files, for the new ensemble identity of restored data.
+    """What a restore needs, besides the server's files, to choose a new ensemble ID and epoch.
 
-    `source` overrides the identity in the snapshot. `highest_zxid` is the highest zxid known to an
-    archive or the operator. `given_up` are the identities of archived data that the restore
-    discards. `archived` are the archive's other identities, discarded only if related to `source`.
+    `source` overrides the identity in the snapshot. `highest_zxid` is the highest zxid known to the
+    history archive or the operator. The restore discards the archived data with the identities
+    `given_up`, and with those in `archived` that belong to the same ensemble as `source`.
     """
 
     source: EnsembleIdentity = field(default_factory=EnsembleIdentity)
@@ -62,8 +62,8 @@ class Renewal:
         return in_snapshot if self.source == EnsembleIdentity() else self.source
 
     def of_restore(self, source: EnsembleIdentity, folders: Folders, zxid: int) -> EnsembleIdentity:
-        """Return the new ensemble identity for data of `source`, restored to `zxid` in `folders`. A
-        server that was forked from `source` remains a separate ensemble. Raises OperatorError."""
+        """Return a new ensemble ID and minimum epoch for data of `source` that is restored to
+        `zxid` in `folders`. A fork of `source` stays a separate ensemble. Raises OperatorError."""
         source = self.source_of(source)
         highest = max(zxid, self.highest_zxid, highest_zxid(folders))
         lineage = lineage_of(source)

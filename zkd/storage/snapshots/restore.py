@@ -1,11 +1,10 @@
 """Creates the files of a stopped server from a snapshot, for `zkd restore`.
 
-`KEEP_LOG` rebuilds the tree from the snapshot and the server's own log, whose digests show that the
-two belong together. `REPLACE` starts a new log, gives the data a new ensemble ID and ends the
-sessions. If the snapshot has a log of its own, the new log begins with its later transactions.
-
-Everything is written and checked beside the existing files, then made valid atomically. The old
-files move to a directory `replaced-...`, from which undo.py can bring them back.
+`--keep-log` rebuilds the tree from the snapshot and the server's own log, whose digests show that
+the two belong together. `--replace` gives the data a new ensemble ID, ends the sessions, and starts
+a new log, which begins with the later transactions of any log that came with the snapshot. The new
+files are written and checked first, and then take effect atomically. The old files move to a
+directory `replaced-...`, from which undo.py can bring them back.
 """
 
 from __future__ import annotations
@@ -182,7 +181,7 @@ def restore(
 
 
 def require_restorable(job: RestoreJob, name: str, existing: ExistingData) -> None:
-    """Raise OperatorError if `job` would fail its checks. `name` names the snapshot in errors."""
+    """Raise OperatorError if the snapshot `name` or the existing data prevents a restore."""
     _refuse(job.data_dir, job.log_dir, existing)
     _check(job.reader.path, None, job.settings, job.progress, f"{name} is damaged")
     if existing is ExistingData.KEEP_LOG:
@@ -291,7 +290,7 @@ def writing(data_dir: Path) -> Iterator[None]:
 
 
 def _refuse(data_dir: Path, log_dir: Path, existing: ExistingData) -> None:
-    """Raise OperatorError if Apache ZooKeeper data exists, or zkd data that `existing` refuses."""
+    """Raise OperatorError for Apache ZooKeeper's data, or for zkd's if `existing` is REFUSE."""
     for folder in (data_dir, log_dir):
         old = folder / "version-2"
         if old.is_dir() and any(old.iterdir()):
@@ -406,7 +405,7 @@ class RestoreJob:
         return count
 
     def _given_up(self) -> list[Path]:
-        """Return the server's snapshots later than the restored one; all if it is unrelated."""
+        """Return the server's snapshots above the restored one; all if it is another ensemble's."""
         if self.unrelated is None:
             return later_snapshots(self.data_dir, self.reader.zxid)
         return [p for p in later_snapshots(self.data_dir, -1) if not p.samefile(self.unrelated)]
@@ -538,8 +537,8 @@ class RestoreJob:
             raise _unidentified(log)
 
     def _replay(self, log: LogWriter, number: int, upto: int) -> int:
-        """Write tree generation `number`, replay the log up to `upto` into it, check it, and name
-        it in the log. Returns the number of replayed transactions."""
+        """Write the snapshot as tree-`number`.db, replay the log into it up to `upto`, check it,
+        and make the log refer to it. Returns the number of replayed transactions."""
         path = self._write_tree(number, log.meta.id)
         mark = Mark(self.log_dir)
         tree = TreeWriter(path, self.settings)
@@ -568,8 +567,8 @@ class RestoreJob:
 
 
 def later_snapshots(data_dir: Path, zxid: int) -> list[Path]:
-    """Return the server's snapshots above `zxid`, and the files that mark them as manual. They
-    contain discarded transactions, so a server that continues from `zxid` must not find them."""
+    """Return the snapshots above `zxid`, with the marker files of those taken by hand. A server
+    that is restored to `zxid` must not find them, because they contain discarded transactions."""
     snapshots = (data_dir / SNAPSHOTS_NAME).glob("snapshot.*")
     later = sorted(path for path in snapshots if path.is_file() and zxid_of(path.name) > zxid)
     return later + [mark for path in later if (mark := by_hand_mark(path)).exists()]

@@ -1,9 +1,8 @@
 """Snapshot retention: a pure function that selects the snapshots to keep.
 
 It keeps the newest snapshots, the last of each recent hour, day and week, and recent manual ones.
-To meet the space limit, it first drops the snapshot whose neighbors are closest, relative to age.
-Snapshots are ordered by zxid, and only differences between their times are used, so a clock that
-jumps expires none of them.
+If they take too much space, it first drops the one that leaves the smallest gap for its age. It
+orders snapshots by zxid and uses only differences of their times, so a clock jump expires none.
 """
 
 from __future__ import annotations
@@ -20,7 +19,8 @@ WEEK_S: Final = 7 * DAY_S
 MONDAY_S: Final = 3 * DAY_S
 """The time from the preceding Monday to the Unix epoch, a Thursday."""
 GAP_MAX_S: Final = 2 * DAY_S
-"""The most that the time between two snapshots adds to a manual snapshot's age; clocks can jump."""
+"""A manual snapshot's age is the sum of the gaps between later snapshots. Each gap counts at most
+this much, so that a jump of the clock does not expire the snapshot."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +104,7 @@ def _thinned(
     room: float,
 ) -> set[int]:
     """Return the snapshots `staying`, minus enough of `removable` to fit in `room` bytes. The sets
-    hold indexes into `times` and `sizes`. Snapshots close to their neighbors are removed first."""
+    hold indexes into `times` and `sizes`. The first to go leaves the smallest gap for its age."""
     left = sorted(staying)
     used = sum(sizes[number] for number in left)
 

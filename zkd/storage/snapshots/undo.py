@@ -1,8 +1,7 @@
-"""Undoes a restore on a stopped server by moving back the files that it put aside.
+"""Undoes a restore on a stopped server by moving the replaced files back.
 
 The log comes back with its WAL, so no acknowledged transaction is missing. The current files are
-moved aside, and can come back too. If they have served clients, the data gets a new ensemble ID and
-its sessions end, as in any restore.
+kept too. If they have served clients, the data gets a new ensemble ID and its sessions end.
 """
 
 from __future__ import annotations
@@ -186,8 +185,8 @@ def _exchange(
 
 
 def _keep_promise(log_dir: Path, path: Path, settings: StorageSettings) -> None:
-    """Raise the accepted epoch in the old log at `path` to the member's present accepted epoch.
-    Otherwise the member could follow an older leader after the undo."""
+    """Raise the accepted epoch in the log at `path`, which undoing a restore brings back, to the
+    member's present accepted epoch. Otherwise the member could follow an older leader."""
     claims, _ = read_mark(log_dir / MARK_NAME)
     if claims is None or not claims.accepted_epoch:
         return

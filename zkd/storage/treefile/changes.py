@@ -1,8 +1,8 @@
-"""The net effect of many transactions, which the next flush writes to the tree file.
+"""The net effect of many transactions, which is later written to the tree file in one commit.
 
 `Changes.nodes` has each path's last state as an effect, whose kind tells which columns are known:
 CREATED all, CHANGED stat and data, ACL stat and ACL, STAT only the stat. `fold` runs for every
-write, so it does one dict lookup for each effect and leaves the splitting of paths to the flush.
+write, so it does only one dict lookup for each effect; paths are split when they are written.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Tracks the znodes with the highest sequence counters, to warn before one overflows.
 
-A sequential name takes its number from the parent's raw cversion, which wraps after 2147483647.
-Every counter that is not tracked is at most `floor`. When all tracked znodes have been deleted, or
-a tree comes from elsewhere, the tree is scanned again in slices.
+A sequential name takes its number from the parent's raw cversion, which wraps after 2147483647. The
+tree file is rescanned if all tracked znodes are deleted, or if it has no stored list of them.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ class TopCounters:
     def __init__(self, stored: object) -> None:
         """Load the counters from `stored`, the text that `store` returned, or else start a scan."""
         self.floor = LOWEST
-        """The threshold (4 bytes, big-endian) that a sequence counter must exceed to be noted."""
+        """Only sequence counters above this are tracked. It is 4 bytes, big-endian."""
         self._top: dict[str, bytes] = {}
         self._place: tuple[str, str] | None = ("", "")
         if isinstance(stored, str):

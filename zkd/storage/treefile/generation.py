@@ -1,7 +1,7 @@
-"""Writes a whole tree into a new file, for SNAP, restore and import.
+"""Writes a whole tree into a new tree-N.db, for a leader's snapshot, a restore or an import.
 
-The file is unused until the log names it, so it is written without a journal or lock, and synced
-once at the end. After a crash, the next start removes it. `Engine.switch_generation` installs it.
+The file is unused until `Engine.switch_generation` makes the log refer to it. So it is written
+without a journal or lock, and synced once at the end. After a crash, the next start removes it.
 """
 
 from __future__ import annotations

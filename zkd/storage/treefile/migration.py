@@ -1,9 +1,8 @@
 """Converts a tree file from an earlier storage format, at server startup.
 
-Every row is copied into the next tree-N.db, which is synced, read back and compared. One
-transaction of the log then names the new file; until then, a crash changes nothing. Checksums are
-copied as they are, so a damaged row stays detectable. If the disk is too full or a page is
-unreadable, the server continues with the old file.
+All rows are copied to the next tree-N.db, with their old checksums, so damage stays detectable. The
+copy is synced and compared, and takes effect with one commit of the log; an earlier crash changes
+nothing. If the disk is too full or a page is unreadable, the server keeps the old file.
 """
 
 from __future__ import annotations

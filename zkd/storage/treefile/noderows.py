@@ -1,7 +1,7 @@
-"""Writes the changed znodes of one flush to the tree file with as few statements as possible.
+"""Writes a batch of changed znodes to the tree file with as few statements as possible.
 
 Keeping the tree's total size current costs a lookup of each row's old data. A znode created since
-the last flush is inserted without that lookup, unless its path has the row of a deleted znode.
+the last batch is inserted without that lookup, unless its path has the row of a deleted znode.
 """
 
 from __future__ import annotations
@@ -22,8 +22,9 @@ OLD: Final = (
     " SELECT total(count), total(size - ifnull(length(data), 0))"
     " FROM k CROSS JOIN node ON parent = p AND name = n"
 )
-"""The query for how overwriting rows changes the znode count and total size. Over the tuples
-(parent, name, count, size) that have a row, it sums `count`, and `size` minus the old data size."""
+"""The query for how overwriting rows changes the tree's znode count and total size. It takes tuples
+(parent, name, count, size). For those whose row exists, it returns the sum of `count`, and the sum
+of `size` minus the length of the old data."""
 ROWS_AT_ONCE: Final = 32
 """The maximum number of znodes in one INSERT. Batching saves a quarter of the time."""
 MORE_VALUES: Final = "," + PUT_NODE[PUT_NODE.rindex("(") :]

@@ -1,8 +1,7 @@
-"""Reads tree-N.db at one zxid, while its writer continues.
+"""Reads tree-N.db at one zxid, while its writer continues. A damaged row raises RowDamaged.
 
-A `TreeReader` always holds a read transaction, which keeps the WAL from being reused. So call
-`refresh` whenever storage announces a new `Engine.tree_version`, even at the same zxid. A row that
-does not match its checksum is never returned: the reader raises RowDamaged.
+A `TreeReader` always holds a read transaction, which keeps SQLite from reusing the WAL. So call
+`refresh` whenever storage announces a new `Engine.tree_version`, even at the same zxid.
 """
 
 from __future__ import annotations
@@ -300,7 +299,7 @@ class TreeReader:
         return {session: timeout for session, timeout, _ in rows}
 
     def specials(self) -> list[tuple[str, int]]:
-        """Return (path, raw owner) of all container and TTL znodes."""
+        """Return (path, the stat's stored ephemeralOwner) of all container and TTL znodes."""
         sql = "SELECT path, owner FROM special ORDER BY path"
         rows: list[Any] = self._execute(sql).fetchall()
         return rows
@@ -329,7 +328,7 @@ class TreeReader:
 
 def main_zxid(path: Path, vfs: str = "") -> int | None:
     """Return the zxid in a tree's main file, ignoring its WAL, or None if it is unreadable. This
-    process must not have the file open (database.py)."""
+    process must not have the database open, or it would lose its POSIX locks on the file."""
     uri = path.absolute().as_uri() + "?immutable=1"
     try:
         with closing(apsw.Connection(uri, flags=_READ_ONLY, vfs=vfs or None)) as db:

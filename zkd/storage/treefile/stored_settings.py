@@ -92,8 +92,8 @@ def _is_copy(data_dir: Path, original: object, log_dir: Path) -> bool:
 
 def settle_owners(db: apsw.Connection, settings: TreeSettings) -> None:
     """Move znodes between the tables `ephemeral` and `special` (containers and TTL znodes) if
-    `emulate353TTLNodes`, which decides what a negative ephemeralOwner means, has changed or was not
-    recorded. In files of earlier versions, `extendedTypesEnabled` also affected the choice."""
+    `emulate353TTLNodes` has changed or was not recorded. That setting decides whether a negative
+    ephemeralOwner is a session or a TTL; in earlier versions, `extendedTypesEnabled` did too."""
     emulated = int(settings.emulate_353 and settings.extended_types_enabled)
     if read_meta(db).get(_EMULATED) == emulated:
         return

@@ -2,15 +2,12 @@
 
     synced (durable) <= zxid (visible to readers) <= taken (buffered)
 
-A flush is one SQLite transaction, so readers always see the tree at one zxid. Flush, sync and
-checkpoint run in a thread, which then has the connection to itself, so that the log's appends do
-not wait. Transactions that arrive meanwhile are buffered for the next flush.
+A flush writes the buffer in one SQLite transaction, so readers always see the tree at one zxid.
+Flush, sync and checkpoint run in a thread with sole use of the connection, so that appends to the
+log do not wait. The members of an ensemble take turns at this work (stagger.py).
 
-A WAL can restart from its beginning only when all of it is in the main file and no reader uses it.
-So after a flush `version` grows, and readers refresh. A checkpoint follows a moment later,
-`version` grows again, and readers refresh to the main file. The next flush then reuses the WAL.
-
-The members of an ensemble take turns at flushes and checkpoints (stagger.py).
+SQLite reuses a WAL only when all of it is checkpointed and no reader uses it. So `version` grows,
+which tells readers to refresh, both after a flush and after the checkpoint that follows.
 """
 
 from __future__ import annotations
@@ -42,9 +39,9 @@ from zkd.tree.paths import CONFIG as CONFIG_PATH
 
 FRAME_BYTES = database.FRAME_HEADER_BYTES + database.PAGE_BYTES
 CHUNK = 32
-"""The number of rows that a flush writes between two checks whether it was halted."""
+"""The number of rows written to the tree file between two checks for an order to stop."""
 TRASH = 1000
-"""The number of written changes that are freed from memory between two checks of the deadline."""
+"""The number of already written changes that `work` frees between two checks of its deadline."""
 RUN = 512
 """The number of changed paths that a flush sorts in one step, to write znodes in key order."""
 SAMPLED = 32
@@ -96,7 +93,7 @@ class TreeWriter:
         self._fuzzy_upto = meta.fuzzy_upto
         values = schema.read_meta(self.db)
         self.based: Any = values.get("based", 0)
-        """The zxid of the last complete checkpoint. An older main file does not fit the WAL."""
+        """The zxid of the last full checkpoint, to detect an old main file beside a newer WAL."""
         self.synced = self.zxid
         """The last zxid that is durable in the tree file. The log may be purged up to it."""
         self.version = 0
@@ -104,7 +101,7 @@ class TreeWriter:
         self.taken = self.zxid
         """The last zxid whose changes this writer has received, whether written yet or not."""
         self.full = False
-        """Whether the last flush or checkpoint failed on a full disk. A flush is retried."""
+        """Whether the last write or checkpoint of the tree file failed on a full disk."""
         self.refusals = 0
         """The number of flushes and checkpoints that have failed on a full disk."""
         self.flushes = self.checkpoints = 0
@@ -115,7 +112,7 @@ class TreeWriter:
         """The Unix time at which the oldest unwritten change was buffered."""
         self._planned_by: StorageSettings | None = None
         self._after_s = 0.0
-        """The result of `_flush_after_s`, cached for the settings in `_planned_by`."""
+        """How long changes are buffered (`_flush_after_s`), cached until the settings change."""
         self._flushing: Changes | None = None
         self._began = 0.0
         self.counters = TopCounters(values.get("counters"))
@@ -130,7 +127,7 @@ class TreeWriter:
         self._hurried = False
         """Whether a caller is waiting for the background thread, which then skips its pauses."""
         self._halted = False
-        """Whether a running flush must stop without committing."""
+        """Whether the background thread must abandon its write to the tree file."""
         self._worker = ThreadPoolExecutor(1, thread_name_prefix="tree")
 
     def _wal_hook(self, db: apsw.Connection, name: str, frames: int) -> int:
@@ -193,7 +190,7 @@ class TreeWriter:
     @property
     def fuzzy(self) -> bool:
         """Whether the tree came from a fuzzy snapshot, and has yet to receive all transactions that
-        the snapshot may partly contain. No flush is due until then."""
+        the snapshot may partly contain. Until then, `work` does not write the tree file."""
         return self.taken < self._fuzzy_upto
 
     @property
@@ -215,8 +212,8 @@ class TreeWriter:
         )
 
     def _flush_after_s(self) -> float:
-        """Return the age of the oldest buffered change at which the tree file is written: the flush
-        interval, or less, so that an ensemble member writes at the start of its turn."""
+        """Return how long the oldest buffered change waits to be written: `flush_interval_s`, or
+        less in an ensemble, whose members write in turns so that they are not all slow at once."""
         interval_s, ranked = self.settings.flush_interval_s, self.settings.rank
         if ranked is None:
             return interval_s
@@ -225,7 +222,8 @@ class TreeWriter:
         return interval_s - since_slot(rank, members, slot_s, self._since_unix + interval_s)
 
     def _may_checkpoint(self, now: float) -> bool:
-        """Whether a due checkpoint may begin. A member awaits its turn unless that is urgent."""
+        """Whether a due checkpoint may begin. Ensemble members take turns, so a member waits unless
+        its disk is full, it has waited two cycles, or its WAL is OVERDUE_WALS times the limit."""
         ranked = self.settings.rank
         if ranked is None or self.full or now >= self._checkpoint_at + 2 * CYCLE_S:
             return True
@@ -237,8 +235,8 @@ class TreeWriter:
     # -- work ----------------------------------------------------------------------------------
 
     def work(self, deadline: float) -> bool:
-        """Start a due flush or checkpoint; free memory and scan counters until `deadline`. Returns
-        True if work remains. Raises the background thread's errors, except a full disk."""
+        """Start writing or checkpointing the tree file if due; do housekeeping until `deadline`.
+        Returns True if work remains. Raises the thread's errors, except a full disk."""
         self._collect()
         while self._trash:
             for _ in range(min(TRASH, len(self._trash))):
@@ -337,7 +335,7 @@ class TreeWriter:
         failpoints.hit("tree.after-commit")
 
     def _write(self, changes: Changes) -> Iterator[None]:
-        """Run all statements of a flush except its COMMIT. Yields wherever it may be halted."""
+        """Write `changes` to the tree file without committing; yield where it may be aborted."""
         self._counts = (self.node_count, self.data_bytes, self.digest)
         rows = self._rows
         rows.count, rows.size = self.node_count, self.data_bytes
@@ -415,7 +413,8 @@ class TreeWriter:
         return zxid
 
     def _patience(self) -> float:
-        """Return a background sync's ratio of pause to write time; it falls as changes pile up."""
+        """Return how long a background sync pauses after each piece, as a fraction of the piece's
+        write time. The pauses let the log's syncs pass, and shrink as unwritten changes pile up."""
         return 0.0 if self._hurried else 1.0 - self._new.bytes / (2 * self.settings.flush_bytes)
 
     def _synced(self, zxid: int) -> None:
@@ -444,7 +443,7 @@ class TreeWriter:
             self._checkpoint_at = time.monotonic() + 1.0
 
     def halt(self) -> None:
-        """Stop the background thread, and roll back a running flush. The log can repeat it."""
+        """Stop the background thread, and roll back its write; the log still has those changes."""
         self._hurried = self._halted = True
         self._worker.shutdown()
         self._discard_job()
@@ -463,8 +462,7 @@ class TreeWriter:
 
 
 def in_order(runs: list[list[str]]) -> Iterator[list[str]]:
-    """Merge sorted lists of paths, and yield the result in sorted lists of about RUN paths. This is
-    ten times as fast as `heapq.merge`."""
+    """Merge sorted lists of paths into lists of about RUN, ten times as fast as `heapq.merge`."""
     if len(runs) < 2:
         yield from runs
         return

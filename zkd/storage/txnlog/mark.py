@@ -2,7 +2,7 @@
 
 It is written after every commit, but not synced: after a power loss it may be older, but it never
 claims more than was durable. Two checksummed slots are written in turn, so a torn write leaves one.
-A mark with an older `cut` (the count of the log's truncations) says nothing about the log's end.
+`cut` counts the log's truncations, so that a zxid recorded before a truncation is ignored.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Passes committed transactions from the log to the tree file's writer, in zxid order.
 
-To *fold* a transaction is to add its effects to the changes of the next flush. A transaction from
-the peer brings its effects along. A *pending row*, found in the log at startup or received with a
-snapshot, does not: it is read again when committed, and its effects are computed over the tree.
+To *fold* a transaction is to add its effects to the writer's buffer. A transaction from the peer
+brings its effects along. A *pending row*, found in the log at startup or received with a snapshot,
+does not: it is read again when committed, and its effects are computed from the tree.
 """
 
 from __future__ import annotations

@@ -82,7 +82,7 @@ class ZkdLog:
     def rows(self, after: int, upto: int, on_fault: OnFault) -> Iterator[Row]:
         position = max(after, self._log.meta().purged_to)
         chain: tuple[int, set[int]] | None = None
-        """The previous row's zxid and its possible CRCs: stored and, after damage, computed."""
+        """The previous row's zxid and its possible CRCs, to which this row's CRC is chained."""
         while True:
             try:
                 part = self._slice(position, upto)
@@ -111,8 +111,8 @@ class ZkdLog:
     def _check_row(
         self, chain: tuple[int, set[int]], row: tuple[int, Any, int], on_fault: OnFault
     ) -> tuple[bool, tuple[int, set[int]]]:
-        """Return whether a log row (zxid, body, CRC) is intact, and the `chain` for the next row.
-        `chain` is the previous row's zxid and the CRCs that it may have had (empty if unknown)."""
+        """Return whether a log row (zxid, body, CRC) is intact, and the `chain` for the next row. A
+        CRC continues the previous row's, so `chain` has that row's zxid and possible CRCs."""
         (before, values), (zxid, body, stored) = chain, row
         fits = not values or follows(zxid, before)
         if not isinstance(body, bytes) or len(body) < HEADER_BYTES or zxid_of(body) != zxid:

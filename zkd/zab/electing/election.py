@@ -37,7 +37,7 @@ CUT_OFF_POLL: Final = 4
 """An observer, or a voter that reaches no quorum, lets its notification timeout grow only by this
 factor, because such a server learns of a leader only by asking."""
 YIELD_POLLS: Final = 2
-"""The number of notification timeouts after which a candidate may withdraw."""
+"""The number of notification timeouts before a candidate without a quorum may withdraw."""
 RETURN_POLLS: Final = 4
 """The number of notification timeouts after which a withdrawn candidate stands again."""
 
@@ -93,7 +93,8 @@ class SeenLooking:
 
     sid: int
     moved_on: bool = False
-    """The voter runs zkd and is in a later round, so it joins only a leader that has a quorum."""
+    """The voter runs zkd and has begun a later election round, so it will join this leader only if
+    a quorum already follows."""
 
 
 Output = (
@@ -140,7 +141,7 @@ class Election:
         self._polls = 0
         """The number of notification timeouts in this election."""
         self._founds_at_ms: int | None = None
-        """When a server without data may found an ensemble without hearing from every voter."""
+        """Until this time, electing a leader without data requires having heard every voter."""
         self._ensemble_exists = False
         """This server has no data, and has just heard of a running ensemble with another member
         list. New servers must then not found a second ensemble, even if they are a majority."""
@@ -197,11 +198,8 @@ class Election:
         empty: bool = False,
         lost: int | None = None,
     ) -> list[Output]:
-        """Look for a leader, in a new round.
-
-        `candidate`: False if this server must not lead. `empty`: it may have lost transactions that
-        it acknowledged. `lost`: the leader under which it has served until now.
-        """
+        """Look for a leader in a new round. `candidate`: this server may lead. `empty`: it may have
+        lost transactions that it acknowledged. `lost`: its previous leader."""
         self._current_epoch, self._may_lead = current_epoch, candidate
         self._empty, self._lost_leader = empty, lost
         if self._founds_at_ms is None:
@@ -260,7 +258,7 @@ class Election:
         return actions
 
     def tick(self, now_ms: int, delivered: bool) -> list[Output]:
-        """Handle the election's timeout if it is due. `delivered`: some send queue is empty."""
+        """Handle the timeout if it is due. `delivered`: some queue of notifications is empty."""
         fle = self.fle
         if fle.deadline_ms is None or now_ms < fle.deadline_ms:
             return []
@@ -319,7 +317,7 @@ class Election:
     # ---- `Additions`: the algorithm calls these
 
     def may_answer(self, sid: int) -> bool:
-        """Whether to answer non-voter `sid` again. A limit prevents an endless exchange."""
+        """Count an answer to non-voter `sid`. False beyond ANSWERS_A_POLL, to end an exchange."""
         self._answers[sid] = self._answers.get(sid, 0) + 1
         return self._answers[sid] <= ANSWERS_A_POLL
 
@@ -335,14 +333,14 @@ class Election:
         return None
 
     def may_elect(self, proposal: Vote) -> bool:
-        """Whether the vote `proposal` may win. Empty servers must not outvote one with data."""
+        """Whether `proposal` may win. Servers without data must not outvote one that has data."""
         has_data = self._empty and self.identities.has_data(self.electorate.voters)
         if _is_blank(proposal) and (has_data or self._ensemble_exists):
             return False
         return not self._empty or self._best_vote() == proposal
 
     def trusts_leader(self, sid: int) -> bool:
-        """Whether to follow `sid` on its word alone, because this voter reaches no quorum."""
+        """Whether to follow `sid` without seeing its quorum, as this voter reaches no quorum."""
         return self._cut_off and not self._has_strangers and not self.electorate.unlike(sid)
 
     def finalize_ms(self) -> int:
@@ -419,8 +417,9 @@ class Election:
         return NewerConfiguration(theirs.config, newer, restart, lists)
 
     def _is_to_change_candidature(self) -> bool:
-        """Whether this server should withdraw as a candidate or, if withdrawn, stand again. It
-        withdraws if its supporters are a quorum only by another voter's member lists."""
+        """Whether this server should withdraw as a candidate or, after a wait, stand again. It
+        withdraws if its supporters are no quorum for it, but would be for a voter whose
+        configuration file lists other members."""
         fle = self.fle
         if not fle.candidate:
             return self._polls >= RETURN_POLLS
@@ -438,7 +437,7 @@ class Election:
         return outputs
 
     def missed_lists(self) -> frozenset[int]:
-        """The voters of the earlier member lists whose majority this election still lacks."""
+        """The voters of earlier leaders' member lists in which this election lacks a majority."""
         agreed = self.fle.supporters().acked
         reported = [kept for kept in self.electorate.kept if kept.voters in self._missed]
         return voters_of([kept for kept in reported if not kept.contains_quorum(agreed)])
@@ -462,7 +461,7 @@ class Election:
         return best
 
     def awaited(self) -> frozenset[int]:
-        """The absent voters that must be awaited, because some present voters have no data."""
+        """The absent voters to wait for, since they may have commits that present ones lost."""
         best, votes = self._best_vote(), self.fle.votes
         if best.peer_epoch <= 0:  # no ensemble has begun
             return frozenset()
@@ -472,8 +471,8 @@ class Election:
         return awaited_voters(lists, present, empty)
 
     def _notice_ensemble(self, sid: int, theirs: Notification) -> None:
-        """Note that an ensemble exists if this server is empty and `sid` serves with a different
-        member list."""
+        """If this server has no data and `sid` serves under a different member list, record that an
+        ensemble is already running, so that this server does not help to start a second one."""
         empty = _is_blank(self.fle.own_vote) and not self.electorate.lists
         settled = theirs.state is not ServerState.LOOKING and theirs.peer_epoch > 0
         if empty and settled and self.electorate.unlike(sid):
@@ -481,8 +480,8 @@ class Election:
             self.fle.recount()
 
     def _is_early_to_found(self, now_ms: int) -> bool:
-        """Whether empty servers should wait for a voter that has sent nothing yet before they found
-        an ensemble. When servers start together, the one with data tends to start last."""
+        """Whether to delay electing a leader without data, because a voter has not been heard yet.
+        When servers start together, the one with data tends to start last."""
         founds = self._empty and _is_blank(self.fle.proposal)
         early = self._founds_at_ms is not None and now_ms < self._founds_at_ms
         others = self.electorate.voters - {self.sid}

@@ -52,9 +52,8 @@ class Heard:
 
 
 class ReportedLists:
-    """The member lists that other servers use for quorums, according to their notifications. Only
-    lists of this server's configuration version are recorded; they differ if operators edit
-    them."""
+    """The member lists that other servers name in their notifications. They differ from this
+    server's list while an operator edits the files. Other configuration versions are ignored."""
 
     def __init__(self) -> None:
         self._heard: dict[int, Heard] = {}
@@ -148,9 +147,8 @@ class Electorate:
     def configured(
         self, committed: Membership, last_seen: Membership | None, lists: tuple[Served, ...]
     ) -> bool:
-        """Set the voters: by the committed configuration, a newer proposed one (`last_seen`), and
-        the `lists` that were last served with. Return whether the committed configuration has
-        changed."""
+        """Set the voters from the committed configuration, an uncommitted one (`last_seen`), and
+        the member `lists` of recent leaders. True if the committed configuration has changed."""
         changed = not same_configuration(committed, self.committed)
         if committed.version != self.committed.version:
             self._reported.forget()
@@ -198,9 +196,8 @@ class Electorate:
         return verifier
 
     def _find_known(self) -> None:
-        """Compute who votes and who can lead, by the member lists of this server and, transitively,
-        its voters. A pending reconfig's new voters count, since only they may have the whole
-        log."""
+        """Compute who votes and who can lead, by this server's member lists and those that its
+        voters report. A pending reconfig's new voters count: only they may have the whole log."""
         differ = any(self.unlike(sid) for sid in self.voters)
         named = self.lists if self.kept or differ else ()
         own = others((self.verifier,), named)  # as others hear them, so that all rank votes alike
@@ -237,8 +234,9 @@ class Electorate:
         return self.sid in voters_of(lists)
 
     def heirs(self) -> frozenset[int]:
-        """The servers to which this leader may hand over: both its member list and their own let
-        them lead. If some of them are voters in every reported list, only those are returned."""
+        """The servers to which this leader may hand over: those that may lead by both this server's
+        member list and their own. Servers that every reported list names as voters are
+        preferred."""
         files = {
             sid: lists[:1] for sid in self._reported.sids() if (lists := self._reported.of(sid))
         }
@@ -280,11 +278,9 @@ class Electorate:
         return tally(votes, vote, (*self.verifiers, *self.unlike(vote.leader)))
 
     def followers(self, votes: Mapping[int, Vote], vote: Vote) -> Tracker | None:
-        """The servers whose `votes` agree with `vote` on the leader; None if they are no quorum.
-
-        To follow another server, a quorum of one member list of either server suffices, except an
-        uncommitted list. To lead, this server needs a quorum of each of its committed lists.
-        """
+        """The servers whose `votes` name the same leader as `vote`; None if they are no quorum. If
+        that leader is this server, each of its committed member lists needs a quorum. Otherwise one
+        committed list of either server suffices."""
         if vote.leader == self.sid:
             return _sufficient(tally(votes, vote, (self.verifier, *self.kept)))
         for verifier in (self.verifier, *self.kept, *self._reported.of(vote.leader)):
@@ -301,9 +297,9 @@ class Electorate:
         return any(tally(votes, vote, verifiers).has_all_quorums() for verifiers in lists)
 
     def served_by(self, leader: int, *, heard: bool) -> list[Verifier]:
-        """The verifiers whose quorums may have committed transactions that candidate `leader`
-        lacks. `heard`: its vote has arrived, so if it named no member lists, it has this
-        server's."""
+        """The quorum rules under which transactions may have been committed without candidate
+        `leader`. `heard`: its vote has arrived, so it uses our member lists unless it named
+        others."""
         if leader != self.sid and leader in self._reported.sids():
             kept, upcoming = self._reported.kept_by(leader), self._reported.next_of([leader])
         elif heard:

@@ -59,7 +59,7 @@ class Additions(Protocol):
         ...
 
     def count_instead(self, sid: int, theirs: Notification) -> list[Action] | None:
-        """Count a LOOKING vote by another rule, or return None for the usual rule. Apache: None."""
+        """Count a looking server's vote in place of the usual rule; None to use the usual rule."""
         ...
 
     def may_elect(self, proposal: Vote) -> bool:

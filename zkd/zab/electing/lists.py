@@ -32,14 +32,16 @@ class Served:
 
 
 def begun(lists: Sequence[Served], membership: Membership, epoch: int) -> tuple[Served, ...]:
-    """The member lists to store when `epoch` begins: the earlier `lists`, then `membership`."""
+    """The member lists to store when a leader begins `epoch`: the `lists` of earlier leaders, whose
+    majorities are still required, and then its own (`membership`)."""
     verifier = verifier_of(membership)
     before = [kept for kept in lists if not counts_alike(verifier, verifier_of(kept.membership))]
     return (*before, *established(lists, membership, epoch))
 
 
 def established(lists: Sequence[Served], membership: Membership, epoch: int) -> tuple[Served, ...]:
-    """The member lists to store once `epoch` is established: only `membership`."""
+    """The member lists to store once a quorum has joined `epoch`: only that of its leader,
+    `membership`. Earlier leaders' `lists` no longer need a majority."""
     if len(lists) == 1:
         (before,) = lists
         if counts_alike(verifier_of(membership), verifier_of(before.membership)):
@@ -48,8 +50,8 @@ def established(lists: Sequence[Served], membership: Membership, epoch: int) -> 
 
 
 def without_superseded(lists: tuple[Served, ...], theirs: Sequence[Served]) -> tuple[Served, ...]:
-    """Return `lists` without the obsolete member lists. If another server has stored only one list
-    (`theirs`) and `lists` contains that list, then all lists of earlier epochs are obsolete."""
+    """Remove obsolete entries from `lists`, the member lists of recent leaders. If another server
+    stores only one of them (`theirs`), that list is established, and older ones are obsolete."""
     if len(theirs) != 1:
         return lists
     verifier, epoch = verifier_of(theirs[0].membership), theirs[0].epoch
@@ -114,7 +116,7 @@ def _commented(membership: Membership) -> list[str]:
 
 
 def _uncommented(lines: Iterable[str]) -> Membership:
-    """Parse a member list that is written as comment lines. Raises ValueError without quorums."""
+    """Parse a member list written as comment lines. Raises ValueError if it is invalid."""
     membership = parse_membership("\n".join(line.removeprefix("#") for line in lines))
     if not membership.voters():
         raise ValueError("a member list without a participant")

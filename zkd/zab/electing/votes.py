@@ -68,7 +68,7 @@ class Notification:
     identity: EnsembleIdentity | None = None
     """The identity of the sender's ensemble; None if the sender has no such feature."""
     roll_call: bool = False
-    """The sender answers liveness checks (CALL) on the election port."""
+    """The sender answers queries (CALL) whether it is alive and has the caller's leader."""
 
     def vote(self) -> Vote:
         return Vote(self.leader, self.zxid, self.round, self.peer_epoch, self.state, self.version)
@@ -81,8 +81,8 @@ def is_better(
     lists: AbstractSet[int] = frozenset(),
     proposed: AbstractSet[int] = frozenset(),
 ) -> bool:
-    """Whether vote `one` beats `other` (totalOrderPredicate). Its candidate needs a weight, or must
-    be able to lead by an edited member list (in `lists`) or pending reconfig (in `proposed`)."""
+    """Whether vote `one` beats `other` (totalOrderPredicate). A candidate of weight 0 loses, unless
+    an edited member list (it is in `lists`) or a pending reconfig (`proposed`) lets it lead."""
     if verifier.weight(one.leader) == 0 and one.leader not in lists | proposed:
         return False
     without_weight = {sid for sid in proposed - lists if verifier.weight(sid) == 0}

@@ -42,7 +42,7 @@ class AwaitingQuorum:
         self.zxid = zxid
         """The last proposal when the request arrived. A sync also waits for its commit."""
         self.question = question
-        """The number of the first quorum check that is sent after the request arrived."""
+        """The number of the next check that a quorum still follows, which the request awaits."""
         self.conn = conn
         """The connection of the learner that has asked; None if this server has asked."""
         self.tag = tag
@@ -202,12 +202,14 @@ class Broadcast:
     # ---- syncs and reports
 
     def sync(self, conn: int | None, tag: int) -> None:
-        """Answer a sync when all present proposals are committed, and a quorum still follows."""
+        """Answer a client's sync() once all present proposals are committed and a quorum has shown
+        that it still follows. `conn`: the forwarding learner; None for this server's client."""
         self.syncs.append(AwaitingQuorum(self.proposed, self._question + 1, conn, tag))
         self.ask_quorum()
 
     def report(self, side: int | None, tag: int) -> None:
-        """Confirm the session report `tag` once a quorum shows that it still follows."""
+        """Confirm report `tag` of active sessions once a quorum shows that it still follows.
+        `side`: the reporting learner's second connection; None for this server's own report."""
         self._reports.append(AwaitingQuorum(self.proposed, self._question + 1, side, tag))
         self.ask_quorum()
 
@@ -235,7 +237,7 @@ class Broadcast:
             self._confirm_reports(self._quorum_answered())
 
     def _quorum_answered(self) -> int:
-        """The number of the last quorum check (QUESTION or PING) that a quorum has answered."""
+        """The number of the last "do you still follow?" query that a quorum has answered."""
         learners = self._learners
         answers = {
             handler.sid: min(handler.answered, self._question)
@@ -320,7 +322,7 @@ class Broadcast:
         return joint_point(learners.with_oracle(state.verifiers), heard)
 
     def tick_pings(self) -> None:
-        """Update the age of the local data; twice per tickTime, send PING and the last commit."""
+        """Send PING and the last commit twice per tickTime; record when a quorum was heard."""
         state, now_ms = self._state, self._state.now_ms
         heard_ms = self.quorum_heard_ms()
         if heard_ms + state.settings.sync_ms >= now_ms:

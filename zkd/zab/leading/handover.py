@@ -28,7 +28,7 @@ from zkd.zab.outputs import AskNeighbor
 from zkd.zab.state import PeerState
 
 PROBES: Final = 1
-"""A follower sends this as the zxid of its HAND_OVER answer to show that it supports REACH."""
+"""A follower's HAND_OVER answer has this zxid if it can test its connection to the successor."""
 PROBE_MS: Final = 2000
 """The time limit in ms for a quorum to connect to the successor, unless tickTime is longer."""
 MOVE_WITHIN_MS: Final = 1000
@@ -103,7 +103,7 @@ class LeadershipTransfer:
         self._heirs = heirs
         """The preferred successors: servers that the known member lists allow to lead."""
         self._strict = strict
-        """Only one of the preferred successors (`_heirs`) may become the leader."""
+        """The leadership may go only to a server that the known member lists allow to lead."""
         tick_ms = state.settings.tick_ms
         within_ms = max(tick_ms, MOVE_WITHIN_MS) if stays else min(tick_ms, STOP_WITHIN_MS)
         self.deadline_ms = state.now_ms + within_ms
@@ -134,7 +134,7 @@ class LeadershipTransfer:
             handler.send((Kind.HAND_OVER, 0, None, None))
 
     def answered(self, handler: LearnerHandler, zxid: int) -> int | None:
-        """Record a follower's consent to the handover. Returns the successor once it is final."""
+        """Record a follower's consent to a handover. Returns the successor, None if undecided."""
         if handler.sid is None or not is_electable(self._state, handler.sid):
             return None
         self._willing[handler.sid] = handler.acked
@@ -188,7 +188,8 @@ class LeadershipTransfer:
             self._own_probe = SuccessorProbe(self._state, candidate)
 
     def reached(self, sid: int | None, candidate: int) -> int | None:
-        """Record that `sid` can connect to `candidate`. Returns the successor once it is final."""
+        """Record that `sid` reaches the intended successor, `candidate`. Returns the successor once
+        the handover can be completed."""
         if sid is None or sid not in self._asked or candidate != self._candidate:
             return None
         self._reached.add(sid)
@@ -200,7 +201,8 @@ class LeadershipTransfer:
         return self._advance()
 
     def probed(self, sid: int, status: Status | None) -> int | None:
-        """Record the leader's own connection test. Returns the successor once it is final."""
+        """Record whether this leader reaches server `sid` (`status` is None if not). Returns the
+        successor once the handover can be completed."""
         if self._own_probe is not None and self._own_probe.succeeds(sid, status):
             return self.reached(self._state.sid, sid)
         return None

@@ -220,7 +220,7 @@ class Leader:
         self._end(reason, dead=True)
 
     def awaited(self) -> frozenset[int]:
-        """The absent voters that discovery must wait for, because some present ones lack data."""
+        """The absent voters to wait for, since they may have commits that present ones lost."""
         counts_logs = self.phase in (LeaderPhase.DISCOVERY, LeaderPhase.EPOCH_ACK)
         if not counts_logs or self.state.identity is None or self._history_epoch == 0:
             return frozenset()
@@ -248,7 +248,7 @@ class Leader:
             state.identify(own.named(own.id or state.new_id, settled=False, epoch=self.epoch))
 
     def _settle_identity(self) -> None:
-        """Make the ensemble identity final if a quorum has stored it, or a learner's is final."""
+        """Make the ensemble ID permanent once a quorum stores it, or a learner has it as such."""
         state, own = self.state, self.state.identity
         if own is None or own.settled:
             return
@@ -514,8 +514,8 @@ class Leader:
             self.broadcast.sync(conn, tag)
 
     def report(self, side: int | None, tag: int) -> None:
-        """Confirm the session report `tag` once a quorum shows that it still follows. `side`: the
-        reporting learner's second connection; None for this server's own report."""
+        """Confirm report `tag` of active sessions once a quorum shows that it still follows.
+        `side`: the reporting learner's second connection; None for this server's own report."""
         if self.phase is not LeaderPhase.BROADCAST:
             raise DriverFault("a report before the leader serves")
         self.broadcast.report(side, tag)
@@ -532,7 +532,7 @@ class Leader:
         return verifier_of(membership).contains_quorum(synced)
 
     def _tree_differs(self, handler: LearnerHandler, zxid: int, digest: int) -> None:
-        """Record a follower's differing tree digest, and halt if a quorum has the same digest."""
+        """Record a follower's digest that differs from this tree's. Halt if a quorum shares it."""
         if handler.observer or handler.sid is None:
             return
         handler.warn(f"its tree differs after {text(zxid)}: {digest:016x}")
@@ -555,8 +555,8 @@ class Leader:
         heirs: frozenset[int] = frozenset(),
         strict: bool = False,
     ) -> None:
-        """Begin to transfer the leadership to `to`, or to any follower; `HandOverRefused` reports
-        failure. `stays`: this server remains a follower. `heirs` are preferred, or required if
+        """Begin to transfer the leadership to `to`, or to any follower if None. `stays`: this
+        server remains as a follower. `heirs`: the preferred successors, or the only ones if
         `strict`."""
         state, running = self.state, self._transfer
         if self._step_back_reason is not None and running is not None:
@@ -581,7 +581,7 @@ class Leader:
             transfer.ask(handler)
 
     def retire(self, round_: int, heirs: frozenset[int]) -> None:
-        """Hand over to one of `heirs`, because the member list no longer lets this server lead."""
+        """Pass the leadership to one of `heirs`, as the member list bars this server from it."""
         if heirs and self.phase is LeaderPhase.BROADCAST and self._transfer is None:
             self.hand_over(None, round_, heirs=heirs, strict=True)
 

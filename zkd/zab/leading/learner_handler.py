@@ -52,7 +52,7 @@ class PendingPing:
 
     def __init__(self, question: int, sent_ms: int, committed: int) -> None:
         self.question = question
-        """The number of the leader's last quorum check when the PING was queued."""
+        """The number of the leader's last check that a quorum still follows, at this PING."""
         self.sent_ms = sent_ms
         self.committed = committed
         """The last zxid whose commit was queued before the PING."""
@@ -98,7 +98,7 @@ class LearnerHandler:
         self.read = 0
         """The learner is known to have received everything up to this zxid."""
         self.answered = 0
-        """The number of the leader's last quorum check that the learner has answered."""
+        """The number of the leader's last "do you still follow?" query that has its answer."""
         self.pings: deque[PendingPing] = deque()
         self.oldest: TimedProposal | None = None
         self._newest: TimedProposal | None = None
@@ -143,7 +143,7 @@ class LearnerHandler:
     # ---- discovery
 
     def take_identity(self, sid: int, stated: bytes, *, named: bool) -> None:
-        """Store and check the ensemble identity that learner `sid` sent. Raises PeerFault."""
+        """Store the ensemble ID that learner `sid` sent, and pass it to `check_identity`."""
         if self._state.identity is not None and stated:
             self.identity = read_identity(stated)
             self.check_identity(sid, named=named)

@@ -68,7 +68,7 @@ class Learners:
         ]
 
     def with_oracle(self, verifiers: tuple[Verifier, ...]) -> tuple[Verifier, ...]:
-        """The verifiers, each majority with the oracle's answer if `oraclePath` is set."""
+        """The `verifiers`, changed so that the `oraclePath` file can let one of two voters lead."""
         answer = self._state.oracle
         if answer is None:
             return verifiers
@@ -249,8 +249,8 @@ class PhaseQuorum:
         self.tracker = Tracker(self._state.verifiers, (self._state.sid,))
 
     def count(self, handler: LearnerHandler) -> None:
-        """Count a learner's answer if any member list in use gives the learner a vote. An empty
-        server at a new address does not count, because the old server with its ID may still run."""
+        """Count a voter's answer toward the new leader's quorum. A voter without data does not
+        count if its address has changed, because the old server with its ID may still run."""
         state, sid = self._state, handler.sid
         if sid is None:
             return
@@ -274,7 +274,7 @@ class PhaseQuorum:
         return all(verifier.contains_quorum(self.tracker.acked) for verifier in verifiers)
 
     def awaited(self) -> frozenset[int]:
-        """The absent voters that must be awaited, because some counted voters have no data."""
+        """The absent voters to wait for, since they may have commits that present ones lost."""
         state = self._state
         lists = [served.membership for served in state.lists] or [state.committed]
         if state.last_seen.version > state.committed.version:
@@ -285,10 +285,9 @@ class PhaseQuorum:
 class Disputes:
     """The mismatches of tree digests that followers have reported to one leader.
 
-    A follower whose digest differs from a proposal's sends DIFFERS and leaves without logging it.
-    If a quorum reports the same digest, the leader's tree is wrong. If a quorum logs the proposal,
-    as Apache ZooKeeper always does, the follower's tree is wrong. Until then the follower is
-    refused, because a snapshot might give it the wrong tree.
+    Such a follower leaves without logging the proposal. If a quorum reports the same digest, the
+    leader's tree is wrong. If a quorum logs the proposal, the follower's tree is wrong. Until then
+    the follower is refused, because a snapshot might give it the wrong tree.
     """
 
     def __init__(self) -> None:

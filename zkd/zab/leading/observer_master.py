@@ -40,7 +40,7 @@ from zkd.zab.state import PeerState
 from zkd.zab.zxid import counter_of, epoch_of, start_of, text
 
 HERE: Final = -1
-"""The pseudo connection number for a client of the observer master itself."""
+"""Stands for a client of the observer master itself, in place of an observer's connection."""
 
 _TYPE_OFFSET: Final = txn.HEADER_BYTES - 4
 _CLOSE_SESSION: Final = Op.CLOSE_SESSION.to_bytes(4, "big", signed=True)
@@ -58,7 +58,7 @@ class ForwardedSessions:
         """The connection that has last created or revalidated each session; HERE if local."""
 
     def admits(self, session: int, op: int, conn: int) -> bool:
-        """Whether `conn` may send this request. A createSession makes `conn` own `session`."""
+        """Whether `conn` may write for `session`. A createSession makes `conn` the owner."""
         if op == Op.CREATE_SESSION:
             self.known[session] = conn
         return op == Op.SYNC or self.known.get(session, conn) == conn

@@ -92,11 +92,9 @@ def decide(
     force_snapshot: bool = False,
     across_epochs: bool = False,
 ) -> Decision:
-    """Choose the synchronization for a learner whose last zxid is `peer`.
-
-    `end`: the last zxid of the log that may be sent as committed. `processed`: Apache's
-    lastProcessedZxid, which is `end`, or the beginning of the leader's epoch if that is higher.
-    `across_epochs`: the learner runs zkd, so rows of a later epoch may follow a TRUNC."""
+    """Choose DIFF, TRUNC or SNAP for a learner whose last zxid is `peer`. `end`: the last zxid that
+    may be sent as committed. `processed`: `end`, or the start of the leader's epoch if that is
+    higher. `across_epochs`: the learner runs zkd, so rows of a later epoch may follow a TRUNC."""
     if force_snapshot:
         return _SNAP
     if processed == peer:

@@ -190,8 +190,8 @@ class CatchUp:
             )
 
     def _is_newcomer(self) -> bool:
-        """Whether this server's data may be another ensemble's, which a leader without IDs cannot
-        detect: the data has a final ensemble ID, but never served with any present member."""
+        """Whether this server's data may be another ensemble's, although the leader sends no ID to
+        show it: the data has a final ID, but was never used with any other present member."""
         state = self._state
         if self.identified or state.identity is None or not state.identity.settled:
             return False

@@ -1,8 +1,8 @@
-"""The broadcast phase of a follower or an observer: acks, syncs, heartbeats and its own observers.
+"""The broadcast phase of a follower or an observer: acks, sync(), heartbeats and its own observers.
 
-A follower acknowledges every proposal in order, once it is durable. Syncs are answered in order,
-each when the commits before the leader's answer are visible here; that order also shows which
-answers are for this server's observers.
+A follower acknowledges every proposal in order, once it is durable. A client's sync() goes to the
+leader, which answers in order. So each answer belongs to the oldest waiting sync(), of a client or
+of an observer of this server. It is passed on once the commits before it are visible here.
 
 Source: `Follower.java`, `Observer.java`, `SendAckRequestProcessor.java`.
 """
@@ -30,7 +30,7 @@ RELAY_TIMEOUTS: Final = 2
 SIDE_TIMEOUTS: Final = 2
 """A learner leaves if its second (side) connection is silent for this many heartbeat timeouts."""
 SIDE_DOUBLINGS: Final = 6
-"""Each stall of the side connection doubles its timeout, at most this many times."""
+"""The timeout of the second connection doubles each time it expires, at most this many times."""
 
 
 class Following:
@@ -49,7 +49,7 @@ class Following:
         via_relay: bool,
         began_ms: int,
     ) -> None:
-        """`offer`: the leader's token for a side connection. `began_ms`: when the role began."""
+        """`offer`: the leader's token with which to open a second connection, for pings."""
         self._state = state
         self._leader = leader
         self._epoch = epoch
@@ -61,7 +61,7 @@ class Following:
         self.acked = acked
         """The last zxid that is acknowledged, or that needs no ack."""
         self._answered: deque[ForwardedSync] = deque()
-        """The syncs that the leader has answered, and that wait for this server's disk."""
+        """The sync() calls that the leader has answered, and that wait for this server's disk."""
         self._probe: SuccessorProbe | None = None
 
         self.heartbeats: Heartbeats | None = None
@@ -78,7 +78,7 @@ class Following:
             state.mark(state.positions.committed, state.now_ms)
 
     def serve_observers(self, proposals: list[Txn], *, relay: bool) -> None:
-        """Become an observer master. `proposals` must include all that clients cannot see yet."""
+        """Become an observer master. `proposals` must include all that are not yet applied."""
         state = self._state
         self.master = ObserverMaster(state, self._epoch, self.upstream, self.reports, relay=relay)
         self.master.proposed([t for t in proposals if t[TXN_ZXID] > state.positions.delivered])

@@ -176,7 +176,7 @@ class Learner:
         return None if self.following is None else self.following.heartbeats
 
     def serving(self) -> Following:
-        """The broadcast phase, which forwards requests. Raises DriverFault before UPTODATE."""
+        """The state of the broadcast phase. Raises DriverFault before UPTODATE."""
         if self.following is None:
             raise DriverFault("a request before this server serves")
         return self.following
@@ -252,8 +252,8 @@ class Learner:
             state.save_epochs(epoch, state.current)
 
     def _acknowledge_epoch(self, current: int) -> None:
-        """Send ACKEPOCH. `current` is the currentEpoch, or -1 if the epoch was accepted before. The
-        leader does not count a -1, so a server can then claim an empty log to get a snapshot."""
+        """Send ACKEPOCH with the currentEpoch, or -1 if the epoch was accepted before. A -1 counts
+        toward no quorum, so a server with a wrong tree may then claim no log, to get a snapshot."""
         zxid = -1 if current == -1 and self.catch_up.wants_tree else self.state.last_zxid
         self._send((Kind.ACK_EPOCH, zxid, current.to_bytes(4, "big", signed=True), None))
         self._enter(LearnerPhase.HEAD)
@@ -545,7 +545,7 @@ class Learner:
             master.learners.disconnected(conn)
 
     def neighbor_heard(self, sid: int, status: Status | None, *, answered: bool) -> None:
-        """Record the status of server `sid`, from its query or (`answered`) from its answer."""
+        """Record the status of `sid` in this region, from its query or (`answered`) its answer."""
         if answered and self.following is not None:
             self.following.probed(sid, status)
         if self.neighbors is not None:

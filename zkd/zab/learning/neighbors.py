@@ -1,7 +1,7 @@
 """The choice of a region's relay, the member that passes the leader's stream to its observers.
 
-A member that uses a relay never offers to be one, so there are no cycles. A member's `rank` falls
-only after a hang, so two members never choose each other. See docs/development/regions.md.
+A member that uses a relay never offers to be one, so there are no cycles. A member's rank falls
+only if its process stalls, so two never choose each other. See docs/development/regions.md.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from zkd.zab.state import PeerState
 ANSWER_MS: Final = 250
 """The minimum time in ms for which an observer waits for the status of its region's members."""
 ATTEMPTS: Final = 3
-"""An observer waits for a would-be relay through at most this many attempts to synchronize."""
+"""An observer waits for a future relay until that has tried this often to join the leader."""
 DOUBLINGS: Final = 6
 """A failed relay is avoided for a period that doubles per failure, at most this many times."""
 
@@ -32,7 +32,7 @@ class NeighborFailures:
         """The better relay for which this observer has left the leader. Its answer is awaited."""
         self._attempts: dict[int, list[int]] = {}
         self._avoided: dict[int, tuple[int, int, int]] = {}
-        """By relay: its `Status.attempt`, its failure count, and the time until it is avoided."""
+        """By failed relay: its attempt number, its failure count, and when it may be used again."""
 
     def may_await(self, other: Status) -> bool:
         """Whether to wait for `other` to synchronize and become the relay. Only its first ATTEMPTS
@@ -107,7 +107,7 @@ class Neighbors:
     # ---- this server
 
     def status(self) -> Status:
-        """The status that this server reports to its region. Also detects that it has hung."""
+        """The status to report to the region. A stall of this process clears `steady` in it."""
         now_ms, settings = self._state.now_ms, self._state.settings
         stood_ms, self._ran_ms = now_ms - self._ran_ms, now_ms
         timeout_ms = settings.heartbeat_timeout_ms or settings.sync_ms // 2

@@ -35,7 +35,7 @@ SYNC_REQUEST: Final = request(0, 0, Op.SYNC, b"\0\0\0\1/")
 """The data of a REQUEST for a sync that belongs to no session."""
 SYNC: Final[Packet] = (Kind.REQUEST, -1, SYNC_REQUEST, None)
 FOR_REPORTS: Final = -1
-"""Replaces the connection number in a sync that was sent only to confirm a session report."""
+"""Marks a sync that a learner sent only to learn that the leader has its active sessions."""
 
 
 class ForwardedSync:
@@ -82,7 +82,7 @@ class ReportSync:
         self.number = number
         self.sent_ms = sent_ms
         self.prompts = prompts
-        """The value of `SessionReports._prompts` when the sync was sent."""
+        """The count of the leader's PINGs and proposals when the sync was sent."""
 
 
 class SessionReports:
@@ -191,7 +191,7 @@ class SessionReports:
         self._upstream.send_sync(SYNC, FOR_REPORTS, 0)
 
     def synced(self) -> None:
-        """Confirm the session reports covered by the sync that the leader has just answered."""
+        """Confirm the reports of active sessions that preceded the sync() just answered."""
         sync = self._syncs.popleft()
         self._confirm(sync.number, self._late_ms)
         if not self._may_ping and sync.prompts == self._prompts():
@@ -216,7 +216,7 @@ class SessionReports:
         self._report()
 
     def disconnected(self) -> None:
-        """Record the loss of the second connection. No session report is confirmed afterward."""
+        """Record the loss of the second connection; session activity is no longer confirmed."""
         self.side, self.side_lost_ms = None, self._state.now_ms
 
     def received(self, conn: int, packets: Sequence[Packet]) -> None:

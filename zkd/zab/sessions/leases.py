@@ -71,13 +71,13 @@ class Leases:
         self._due: list[tuple[int, int]] = []
         """A heap of (earliest possible end of the lease, connection)."""
         self._waiting: dict[int, tuple[int, int]] = {}
-        """By reconnecting client: its session timeout, and the time of the `ask` before it came."""
+        """By reconnecting client: its session timeout, and the last renewal request before it."""
         self._timeouts: dict[int, int] = {}
         """The number of leases and reconnecting clients for each session timeout."""
         self._shortest_ms = 0
         self._heard: dict[int, int] = {}
         self._reported: deque[tuple[int, dict[int, int]]] = deque()
-        """Unconfirmed reports to the leader: each one's time, and when its clients were heard."""
+        """The session activity that the leader has not confirmed, by the time of its report."""
         self._asked_ms = -1
         self._confirmed_ms = -1
         self._expected = False
@@ -93,7 +93,7 @@ class Leases:
     # ---- connections
 
     def wait(self, key: int, timeout_ms: int) -> None:
-        """Make a reconnecting client wait until the leader has proved its quorum (`confirmed`)."""
+        """Make a reconnecting client wait until the leader shows that it still has a quorum."""
         self._waiting[key] = (timeout_ms, self._asked_ms)
         self._count(timeout_ms, 1)
 
@@ -179,7 +179,8 @@ class Leases:
     # ---- replies
 
     def replies_until(self, key: int) -> int:
-        """The time until which connection `key` may get replies if its session owns a lock."""
+        """The time until which `key` may get replies if its session may hold a lock. A later reply
+        could make the client rely on the lock after the leader has expired the session."""
         lease = self._leases[key]
         confirmed_ms, timeout_ms = max(self._confirmed_ms, lease.began_ms), lease.shortest_ms
         safe_ms = min(lease.heard_ms, confirmed_ms) + int(timeout_ms * REPLY_SHARE) + PING_LATE_MS
@@ -189,7 +190,7 @@ class Leases:
 
     @property
     def replies_due_ms(self) -> int:
-        """The earliest time at which replies may have to be held back for lack of a renewal."""
+        """The earliest time at which lock owners may get no more replies without a renewal."""
         if not self._leases:
             return NEVER
         return 0 if self._lost else self._confirmed_ms + int(self._shortest_ms * PATIENCE_SHARE)

@@ -1,10 +1,8 @@
 """Local sessions, which only one member knows and which appear in no transaction.
 
-A local session costs the ensemble nothing, cannot move to another server, and owns no ephemerals.
-If upgrading is allowed, the session is upgraded before its first ephemeral: the server asks the
-leader for a createSession with the same ID, and after that commit the session is global. A server
-that is cut off grants only local sessions. The caller passes the time, in milliseconds of a clock
-that never goes back.
+A local session cannot move to another server, and owns no ephemerals. If upgrading is allowed, a
+createSession with the same ID makes the session global before its first ephemeral. A server that is
+cut off grants only local sessions. Times are milliseconds of a monotonic clock.
 
 Source: `LocalSessionTracker.java`, `UpgradeableSessionTracker.java`, `LearnerSessionTracker.java`,
 `QuorumZooKeeperServer.checkUpgradeSession` of Apache ZooKeeper.

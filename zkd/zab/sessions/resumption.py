@@ -29,7 +29,8 @@ UNKNOWN: Final = -2
 
 
 def present_until(heard_ms: int, answered_ms: int, timeout_ms: int) -> int:
-    """The time until which a client will not disconnect, provided that no reply was lost."""
+    """The time until which a client will not disconnect if no reply was lost. `heard_ms` and
+    `answered_ms` are the times of its last request and of its last reply."""
     return min(heard_ms, answered_ms) + int(timeout_ms * PRESENT_SHARE)
 
 
@@ -75,11 +76,9 @@ def has_moved(err: int, results: Sequence[int] | None) -> bool:
 
 
 def answered(requests: Sequence[tuple[int, int]], cxid: int, kind: int) -> int:
-    """The index in `requests` of the request that a transaction answers, NO_REQUEST or UNKNOWN.
-
-    `requests`: xid and opcode of the session's forwarded requests, oldest first. `cxid` and `kind`
-    are the transaction's. Any requests before the index are syncs, which are complete too.
-    """
+    """The index of the request that transaction (`cxid`, `kind`) answers, NO_REQUEST or UNKNOWN.
+    `requests`: xid and opcode of the session's forwarded requests, oldest first. Any requests
+    before the index are syncs, which are complete too."""
     if kind == Op.CREATE_SESSION:
         return NO_REQUEST
     skipped = False

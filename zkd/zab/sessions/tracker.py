@@ -80,7 +80,7 @@ class TrackedSession:
         self.expiry = 0
         """The time of expiry, on a clock that excludes the server's stalls."""
         self.filed = 0
-        """The expiry time of the session's current bucket, or 0. Other buckets ignore it."""
+        """The expiry under which the session is queued, or 0. Its other entries are stale."""
 
 
 class SessionTracker:

@@ -93,8 +93,7 @@ class ClientAcceptor:
         return True
 
     def act_for(self, client: ClientConnection, user: bytes) -> None:
-        """Make a connection of the admin process act as a console user, with only that user's
-        permissions. `user` is the JSON array [host, port, identities]."""
+        """Give an admin connection only the rights of `user`: JSON [host, port, identities]."""
         host, port, identities = json.loads(user)
         self._admission.disconnect(client.address[0])
         self._admission.counter.add(host)
@@ -130,8 +129,7 @@ class ClientProtocol(asyncio.Protocol):
             self._pipeline.receive(self.client, data)
 
     def eof_received(self) -> bool:
-        """Return whether to keep the socket open after the client's end of file: only to answer a
-        four-letter word, because Java's clients and `nc -N` shut down their side first."""
+        """Keep the socket open only for a four-letter word: Java and `nc -N` half-close it."""
         return self.client.state == states.WORD
 
     def pause_writing(self) -> None:

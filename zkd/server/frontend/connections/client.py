@@ -109,8 +109,7 @@ class ClientConnection:
         # Logins.
         self.identities: tuple[Identity, ...] = ()
         self.reported: object = None
-        """The value of `identities` that the admin process last received in order to attribute this
-        connection's writes; None before the first report."""
+        """The `identities` last reported to admin as the author of writes; None before that."""
         self.login: AuthExchange | None = None
         """The SASL exchange that is in progress, if any."""
         self.login_ends = 0.0
@@ -129,7 +128,7 @@ class ClientConnection:
         self.pending: list[PendingRequest] = []
         """The unanswered requests, oldest first. Not a deque, which takes 600 bytes when empty."""
         self.drains = False
-        """Whether new requests are held back until at most `resume_at` requests are pending."""
+        """Whether new requests are buffered until at most `resume_at` are unanswered."""
         self.resume_at = 0
         self.yielded = False
         """Whether read requests are suspended until replies can be sent or others had a turn."""
@@ -184,11 +183,11 @@ class ClientConnection:
         return [request for request in self.pending if isinstance(request, Forwarded)]
 
     def hold(self) -> None:
-        """Handle no further requests until `Pipeline.resume`."""
+        """Buffer the client's further requests, without handling them, until `Pipeline.resume`."""
         self.state = states.HELD
 
     def hold_until_drained(self) -> None:
-        """Handle no further requests until at most `resume_at` requests are pending."""
+        """Buffer the client's further requests until at most `resume_at` are unanswered."""
         self.drains = True
         self.state = states.HELD
 
@@ -239,7 +238,7 @@ class ClientConnection:
             self.transport.write(data)
 
     def is_blocked(self) -> bool:
-        """Return whether `flush` must store replies: the socket is full, or a lease is overdue."""
+        """Return whether replies must wait: for room in the socket, or for a lease renewal."""
         return self.write_paused or self.withheld
 
     def pause_writing(self) -> None:
@@ -255,7 +254,7 @@ class ClientConnection:
             self.hold_until_drained()
 
     def send_stored(self) -> None:
-        """Write the replies that `flush` had to store, unless they still cannot be sent."""
+        """Send the replies that waited for a full socket or a lease, if the wait is over."""
         if self.state != states.CLOSED and not self.is_blocked():
             self._context.unread.write_stored(self)
 
@@ -377,7 +376,7 @@ class Clients:
         self.unflushed: set[ClientConnection] = set()
         """The connections to flush after the present batch of transactions is applied."""
         self._sent_before = 0
-        """The number that `packets_sent` adds to the counts of the open connections."""
+        """The packets sent on closed connections or before `crst`, less those before `srst`."""
         self._last_number = 0
 
     def next_number(self) -> int:

@@ -22,7 +22,7 @@ PIECE_BYTES: Final = 32 << 10
 BACKLOG_BYTES_MAX: Final = 1 << 20
 """The bytes of rate-limited requests above which a connection's socket is no longer read."""
 PICKED_AMONG: Final = 512
-"""For speed, `picked_frames` samples only among this many frames at the start of a buffer."""
+"""The number of a buffer's first requests from which the sample for the metrics is drawn."""
 
 
 def frame_end(data: bytes, start: int, frame_max: int) -> int:

@@ -126,8 +126,8 @@ class Handshakes:
             self._proceed(client)
 
     def _admit(self, client: ClientConnection, session: int) -> bool:
-        """Check a handshake against the memory limit and the connection throttle. Return False if
-        it is refused and closed. `session` is the session to resume, or 0."""
+        """Return whether the memory limit and the connection throttle admit a handshake. If not,
+        close the connection. `session` is the session to resume, or 0."""
         admission, metrics = self._admission, self._metrics
         if admission.is_memory_full and not session and not client.trusted:
             client.refuse("memory.full")
@@ -157,7 +157,8 @@ class Handshakes:
             client.close("client has seen a later zxid")
 
     def _ask_peer(self, client: ClientConnection, number: int) -> None:
-        """Ask the peer for the client's session, if it is still connected under this `number`."""
+        """Ask the peer for the client's session. Do nothing if the connection has closed, or if
+        `number`, its ID in messages to the peer, has changed since this call was scheduled."""
         if client.state == states.CLOSED or client.number != number:
             return
         session, timeout_ms = client.asked_session, client.asked_timeout_ms
@@ -257,7 +258,7 @@ class Handshakes:
             self._stop_waiting(client)
 
     def close_sessionless(self, now: float) -> None:
-        """Close the connections that have been without a session for too long."""
+        """Close the connections that have no session after the timeout for a handshake."""
         limit_s = self._config.sessionless_cnxn_timeout / 1000
         for client in [c for c in self._clients.sessionless if now - c.heard_at > limit_s]:
             self._metrics.sessionless.value += 1
@@ -275,7 +276,8 @@ class Handshakes:
             self._close_not_serving(client)
 
     def take_recalled(self, message: RecalledMessage) -> None:
-        """Let a waiting client connect for stale reads if the peer says it knows the session."""
+        """Handle the peer's answer on whether it knows the session of a client that has waited in
+        vain for a leader. If it does, connect the client, which may then only read stale data."""
         client = self._clients.connections.get(message.conn)
         if client is None or client not in self._waiting:
             return

@@ -96,7 +96,7 @@ class Pipeline:
     # -- from bytes to frames ------------------------------------------------------------------
 
     def receive(self, client: ClientConnection, data: bytes) -> None:
-        """Handle bytes from a client's socket, or buffer them if the connection is not OPEN."""
+        """Handle a client's bytes, or only buffer them while it waits, as for a login."""
         if client.state != states.OPEN:
             self._buffer(client, data)
             return
@@ -113,7 +113,7 @@ class Pipeline:
             self._feed(client, data)
 
     def _buffer(self, client: ClientConnection, data: bytes) -> None:
-        """Keep the bytes of a connection that is not OPEN, or drop them if it is closing."""
+        """Buffer bytes whose requests cannot be handled yet; drop them after a closeSession."""
         if client.state >= states.CLOSING:
             return
         client.buffer.append(data)
@@ -162,7 +162,7 @@ class Pipeline:
         self._handle(client, data)
 
     def _handle(self, client: ClientConnection, data: bytes) -> None:
-        """Handle the requests in `data`, once this front-end has caught up with the other ones."""
+        """Handle the requests in `data`, once the highest zxid on the board is applied here."""
         others = self._other_frontends
         is_behind = others.are_ahead()
         if client.state != states.OPEN:  # `are_ahead` has handled messages of the peer
@@ -263,7 +263,8 @@ class Pipeline:
     def _queue_prepared(
         self, client: ClientConnection, ready: BytesWriter, data: bytes, last: int
     ) -> None:
-        """Queue the cached replies in `ready`. `last` is the offset of their last request."""
+        """Queue the cached replies in `ready`. `last` is the offset in `data` of the last request
+        that they answer, which `cons` shows."""
         client.out.append(ready.getvalue())
         op, xid = read_i32_be(data, last + 8), read_i32_be(data, last + 4)
         client.record_prepared(op, xid, self._replica.applied)
@@ -301,8 +302,7 @@ class Pipeline:
             self._reporters.metrics.queued_buffer.add(length + 4)
 
     def _refuse_length(self, client: ClientConnection, data: bytes, start: int) -> None:
-        """Close a connection because of the length of the frame at `start`. For an overlong frame
-        the log names the operation and the path, if they have arrived."""
+        """Close a connection for an illegal frame length at `start`, and log what was asked."""
         length: int = read_i32_be(data, start)
         fields: dict[str, Any] = {}
         if length > self._frame_max:
@@ -396,8 +396,8 @@ class Pipeline:
     # -- requests that have waited -------------------------------------------------------------
 
     def run_deferred(self, client: ClientConnection) -> None:
-        """Answer the reads that no longer wait for a write, for at most one time slice. Resume the
-        connection if it was held for its pending requests. The caller must flush."""
+        """Answer the reads that no longer wait for a write, for up to TURN_S. If few requests then
+        remain unanswered, handle the buffered ones. The caller must call `client.flush`."""
         pending = client.pending
         room = TURN_BYTES
         until = monotonic() + TURN_S
@@ -435,7 +435,8 @@ class Pipeline:
                 client.flush()
 
     def long_read_ended(self, client: ClientConnection, has_held: bool) -> None:
-        """Continue a client's requests after a multi-step read. See `LongRead.has_held`."""
+        """Continue a client's requests after a read that ran in steps, such as a large listing.
+        `has_held` says whether that read made the connection buffer its later requests."""
         if client.state != states.CLOSED:
             client.pending.pop(0)
             self.run_deferred(client)
@@ -473,13 +474,14 @@ class Pipeline:
         self.continue_reads(client)
 
     def resume_held(self, client: ClientConnection) -> None:
-        """Handle a connection's buffered requests and flush, if its state is still HELD."""
+        """Handle a connection's buffered requests and send the replies, if it still buffers."""
         if client.state == states.HELD:
             self.resume(client)
             client.flush()
 
     def resume(self, client: ClientConnection) -> None:
-        """Handle the requests buffered during a handshake or a hold. The caller must flush."""
+        """Handle the requests that were buffered while the connection waited, as for its session, a
+        login or earlier replies. The caller must send the replies with `client.flush`."""
         client.resume_at = 0
         if client.is_blocked():  # `continue_reads` tries again
             client.hold_until_drained()
@@ -514,8 +516,8 @@ class Pipeline:
             client.flush()
 
     def serve_backlog(self, client: ClientConnection, limit: int) -> bool:
-        """Handle up to `limit` requests that a tenant's rate limit has delayed. Return whether the
-        caller must schedule the client again: False if it is done, or a limit has requeued it."""
+        """Handle up to `limit` requests that a tenant's rate limit has delayed. Return True if some
+        remain, unless the client is already back in a tenant's queue for lack of tokens."""
         backlog = client.backlog
         if backlog is None or (self._grant.needs_check(monotonic()) and self._grant_lapsed()):
             return False

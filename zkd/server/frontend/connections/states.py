@@ -20,7 +20,7 @@ UNPROVEN: Final = 2
 OPEN: Final = 3
 """The state of a connection whose requests are handled as they arrive."""
 HELD: Final = 4
-"""The state of a connection whose requests are only buffered, until `Pipeline.resume`."""
+"""The state in which requests are only buffered, as during a login or a large listing."""
 CLOSING: Final = 5
 """The state of a connection for which a closeSession has been submitted."""
 CLOSED: Final = 6

@@ -114,8 +114,7 @@ class MemoryGuard:
         admission: Admission,
         read: Callable[[], Memory | None],
     ) -> None:
-        """Guard the memory of `replica` and `admission`. `read` returns the cgroup's limit and
-        usage."""
+        """`read` returns the memory limit and the memory usage of the process's cgroup."""
         self._config = config
         self._log = log
         self._replica = replica

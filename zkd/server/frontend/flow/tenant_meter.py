@@ -67,7 +67,8 @@ class TenantMeter:
         """(time, `requests`) at the last `report`, and at the last update of `per_second`."""
 
     def take_reports(self, others: list[Report]) -> None:
-        """Set `rate` and `watches_elsewhere` from the tenant's use of the other front-ends."""
+        """Recompute this front-end's share of the tenant's request rate, and the tenant's watch
+        count elsewhere, from the usage that the other front-ends report."""
         self.rate = share(self.tenant.requests, others) if self.tenant.requests else 0.0
         self.watches_elsewhere = sum([watches for _, _, watches in others])
 
@@ -85,7 +86,7 @@ class TenantMeter:
             self.bucket.tokens -= count
 
     def pause_s(self) -> float:
-        """Return the seconds from the last `has_token` until the next token."""
+        """Return the seconds until the tenant may send again, as of the last `has_token` call."""
         return max(1.0 - self.bucket.tokens, 0.0) / self.rate if self.rate else 0.0
 
     def report(self, now: float) -> Report:

@@ -333,8 +333,9 @@ class Tenants:
             self._count_watch(client, path, change)
 
     def _ceiling(self, limit: int) -> int:
-        """Return a tenant's watch limit for reconnects: `limit` times the number of servers. The
-        factor is at least 2, because a session's old connection may still hold its watches."""
+        """Return how many watches a tenant with the watch limit `limit` may have when its clients
+        restore theirs after reconnecting: `limit` for each server, as all clients may move here.
+        The factor is at least 2, because a session's old connection may still hold its watches."""
         return limit * max(len(self._config.servers), 2)
 
     def check_watch(self, client: ClientConnection, path: str, kind: int) -> None:
@@ -350,9 +351,8 @@ class Tenants:
             raise ClientRefusal(Err.QUOTA_EXCEEDED)
 
     def may_restore(self, client: ClientConnection, path: str, kind: int) -> bool:
-        """Return whether the tenant's watch limit lets setWatches restore this watch. Reconnecting
-        sessions may together exceed the limit, because the clients of every server may move to this
-        one. A new session may not."""
+        """Return whether the tenant's watch limit lets setWatches restore this watch. Only sessions
+        that reconnect may together exceed the limit, as every server's clients may move here."""
         queue = self._queue_of_watch(client, path)
         if queue is None or not queue.meter.tenant.watches:
             return True

@@ -14,14 +14,15 @@ from typing import Any, Final, Protocol
 from zkd.server.frontend.connections import states
 
 OUT_LIMIT_BYTES: Final = 64 << 20
-"""The limit on one connection's unread bytes. Stalled clients are closed if the sum exceeds it."""
+"""The limit on one connection's unread bytes. If the sum over all connections exceeds it, clients
+that have read nothing for STALLED_S are disconnected."""
 STALLED_S: Final = 5.0
 """The time without reading after which a client with unread replies counts as stalled."""
 TOTAL_BYTES: Final = 128 << 20
-"""The sum of all connections' unread bytes above which BEHIND_BYTES applies to each connection."""
+"""The sum of all connections' unread bytes above which clients far behind are disconnected."""
 BEHIND_BYTES: Final = 1 << 20
-"""The maximum bytes that may wait for room in one transport, once TOTAL_BYTES is exceeded. Bytes
-already in the transport do not count: many healthy clients may read a large znode at once."""
+"""The output that may wait for room in a client's transport while all clients' unread bytes exceed
+TOTAL_BYTES. Bytes in the transport do not count: healthy clients may read a large znode."""
 LINGER_S: Final = 30.0
 """The maximum time that a closed connection keeps its replies while the client reads nothing."""
 
@@ -42,7 +43,7 @@ class _Output:
         self.writing = 0
         """The bytes in the transport's buffer, when they were last measured."""
         self.behind = bytearray()
-        """The bytes that wait for room in the transport, where each write would cost 700 more."""
+        """The output that waits for room in the transport, which takes 700 extra bytes a write."""
         self.in_kernel = 0
         """The bytes in the socket's send queue at the last check. They fall if the client reads."""
         self.idle_s = 0.0
@@ -97,9 +98,8 @@ class Unread:
             self.total -= output.size
 
     def tick(self, tick_s: float) -> None:
-        """Abort connections whose clients have stopped reading, starting with the most unread
-        bytes. `tick_s` is the nominal time between calls, so a server stall is not blamed on
-        clients."""
+        """Abort connections whose clients have stopped reading, the largest backlog first. Each
+        call counts as `tick_s` of idle time, so that a server stall is not blamed on clients."""
         for client, output in self._outputs.items():
             before, output.in_kernel = output.in_kernel, _in_kernel(client)
             output.idle_s = 0.0 if output.in_kernel < before else output.idle_s + tick_s

@@ -143,8 +143,8 @@ class Authenticator:
             timer.cancel()
 
     def _answer_pings(self, client: ClientConnection) -> None:
-        """Answer the pings that have arrived during a login, so that the client does not give up.
-        An unrequested ping reply would be fatal to kazoo while it resends its credentials."""
+        """Answer the pings that arrive during a login, so that the client does not give up. Send no
+        ping reply unasked: that would be fatal to kazoo while it resends its credentials."""
         if client.state != states.HELD or client.backlog is not None:
             return
         rest, pings = without_pings(b"".join(client.buffer))
@@ -279,7 +279,7 @@ class Authenticator:
 
     def identify(self, client: ClientConnection, origin: api.Origin) -> bool:
         """Give a new connection its identities from the auth plugins' `on_connect`. Return False to
-        refuse the connection, if a plugin has timed out and a tenant is defined by its scheme."""
+        refuse it if its tenant is unknown: a plugin timed out whose scheme identifies a tenant."""
         client.identities = self._auth.on_connect(origin)
         schemes = undecided_schemes(client.identities)
         if not schemes:
@@ -292,8 +292,8 @@ class Authenticator:
         return True
 
     def retry_undecided(self, now: float) -> None:
-        """Retry the auth plugins' `on_connect` for connections where it timed out. A timeout
-        suspends the plugin for all clients, so a connection that causes another waits OFF_S."""
+        """Retry the auth plugins' `on_connect` for connections where it timed out. Each timeout
+        suspends the plugin for all clients, so after another one that connection waits a minute."""
         if not self.undecided or not self._auth.asks_on_connect():
             return
         due = [

@@ -56,7 +56,7 @@ class ClientLogins:
     ) -> None:
         """Unless `required` is empty, each client needs an identity of one of these schemes."""
         self.expired: dict[ClientConnection, bool] = {}
-        """The clients that sent expired credentials, each with whether it was denied setWatches."""
+        """The clients that sent expired credentials; True if a setWatches was then refused."""
         self._config = config
         self._loop = loop
         self._log = log
@@ -69,7 +69,7 @@ class ClientLogins:
         self._queues: dict[tuple[str, str], CallQueue] = {}
         self._retries: dict[ClientConnection, list[Retry]] = {}
         self._next: dict[Owner, Callable[[], None]] = {}
-        """The function that cancels the pending provider call or timer of each `Owner`."""
+        """For each login or retry, the function that cancels its timer or provider call."""
         self._end_timers: dict[ClientConnection, asyncio.TimerHandle] = {}
 
     def remove(self, client: ClientConnection) -> None:
@@ -166,14 +166,15 @@ class ClientLogins:
         return client.identities if book is None else book.lasting
 
     def set_lasting(self, client: ClientConnection, identities: tuple[Identity, ...]) -> None:
-        """Replace a client's identities that never expire. Disconnect it if it has too many."""
+        """Replace a client's non-expiring identities; disconnect above IDENTITIES_BYTES_MAX."""
         if book := self._books.get(client):
             book.lasting = identities
             identities = book.identities()
         self._identify(client, identities)
 
     def grant(self, client: ClientConnection, scheme: str, login: Login, asked: float) -> None:
-        """Give a client a login that was requested at `asked`. Disconnect it if it has too many."""
+        """Add a login that an auth provider has accepted to the client; `asked` is the time of the
+        call to the provider. Disconnect a client with more than LOGINS_MAX logins."""
         if login.state is calls.PLAIN:
             lasting = dict.fromkeys((*self.lasting(client), *login.identities))
             self.set_lasting(client, tuple(lasting))

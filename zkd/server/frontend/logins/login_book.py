@@ -9,7 +9,7 @@ from typing import Final
 from zkd.plugins.api import Identity, Login
 
 LOGINS_MAX: Final = 32
-"""The maximum number of `LoginEntry` objects per connection."""
+"""The maximum number of logins that are tracked for expiry or recheck on one connection."""
 RETRIES_MAX: Final = 8
 """The maximum number of expired credentials per connection that are retried in the background."""
 IDENTITIES_BYTES_MAX: Final = 64 << 10
@@ -35,7 +35,8 @@ class LoginEntry:
         return self.scheme, self.user or frozenset(self.login.identities)
 
     def update(self, login: Login, ends: float) -> None:
-        """Renew the login. Ignore `ends` if `expires_at` is the same: the clock may have jumped."""
+        """Renew the login, with the monotonic expiry time `ends`. If the provider's wall-clock
+        expiry is unchanged, keep the old time, so that a jump of the wall clock cannot move it."""
         if login.expires_at != self.login.expires_at:
             self.ends = ends
         self.login = login
@@ -85,7 +86,8 @@ def monotonic_end(login: Login, wall_now: float, now: float) -> float:
 
 
 def recheck_at(since: float, recheck_s: float, chance: float) -> float:
-    """Return a login's recheck time: `recheck_s` after `since`, less jitter by `chance` (0-1)."""
+    """Return when to ask the auth provider again whether a login is valid: `recheck_s` after
+    `since`, but earlier by a random part of that interval. `chance` is a random number, 0 to 1."""
     return since + recheck_s * (1 - SPREAD * chance)
 
 

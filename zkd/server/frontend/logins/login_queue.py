@@ -18,8 +18,7 @@ from zkd.plugins.api import AuthFailed, Disconnect, Unavailable
 
 @dataclass(eq=False, slots=True)
 class ProviderCall:
-    """A call to an auth provider. `work` runs in a thread, and `done` gets its result or exception
-    in the event loop."""
+    """A call to an auth provider: `work` runs in a thread, then `done` in the event loop."""
 
     work: Callable[[], object]
     done: Callable[[Any], None]

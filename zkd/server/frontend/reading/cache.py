@@ -27,12 +27,12 @@ REPLY_COST: Final = 135
 NEXT_KEYS: Final = 2000
 """The number of keys listed for eviction at once: finding a dict's first key can take 1 ms."""
 TABLE_SHARE: Final = 8
-"""Once the main table exceeds 1/TABLE_SHARE of the cache's limit, short replies are packed."""
+"""Short replies are stored compactly once other entries take 1/TABLE_SHARE of the cache."""
 RARELY: Final = 8
-"""When the main table is full, one read in RARELY adds its reply, which favors frequent reads."""
+"""Once the cache's dicts are full, one read in RARELY caches its reply, favoring frequent reads."""
 GET_DATA, EXISTS, CHILDREN, CHILDREN2 = (op.to_bytes(4, "big") for op in (4, 3, 8, 12))
 ALL_REPLIES: Final = 0xFFFF
-"""The value of `Node.prepared` for a znode whose replies to any opcode might be in the cache."""
+"""A bit mask of opcodes that selects all cached replies about a znode."""
 
 
 class Bucket:
@@ -108,7 +108,7 @@ class Cache:
         self.bytes = 0
         """An estimate of the memory that all entries take."""
         self.table_bytes = 0
-        """The part of `bytes` taken by entries in the dicts, as opposed to `PackedReplies`."""
+        """The part of `bytes` taken by ordinary entries, not by compactly stored replies."""
         self.young: dict[Any, Any] = {}
         self.old: dict[Any, Any] = {}
         self.last: dict[Any, Any] = {}
@@ -123,8 +123,8 @@ class Cache:
         return self.older(key) if entry is None else entry
 
     def older(self, key: Any) -> Any:
-        """Look up a key that is not among the recently used entries (`young`); None if not cached.
-        A found entry moves to `young`, but a packed reply does so only once in RARELY hits."""
+        """Return the entry for a key that was not used recently, or None. Mark it as recently used;
+        do so only once in RARELY hits for a compactly stored reply, which then grows."""
         entry = self._take_older(key)
         if entry is not None:
             self.young[key] = entry
@@ -144,7 +144,7 @@ class Cache:
         return self._chances % RARELY == 0
 
     def is_table_full(self) -> bool:
-        """Return whether the unpacked entries take more than 1/TABLE_SHARE of the cache's limit."""
+        """Return whether the entries not stored compactly exceed 1/TABLE_SHARE of the limit."""
         return self.table_bytes > self.limit // TABLE_SHARE
 
     def keep(self, key: Any, entry: Any) -> None:
@@ -153,7 +153,8 @@ class Cache:
         self.add(key, entry)
 
     def keep_rarely(self, key: bytes, reply: bytes) -> None:
-        """Cache a reply, but only once in RARELY calls while the main table is full."""
+        """Cache a reply. While `is_table_full`, do so only once in RARELY calls, so that mostly the
+        replies that are requested often get cached."""
         self.drop(key)
         if not self.is_table_full() or self._rarely():
             self.add(key, reply)
@@ -174,7 +175,7 @@ class Cache:
         return True
 
     def _put(self, key: Any, entry: Any) -> None:
-        """Add an entry to the main table as recently used, and evict other entries if necessary."""
+        """Store an entry uncompacted, as recently used; evict other entries if necessary."""
         size = cost(key, entry)
         if size > self.limit // 2:  # it would evict everything else
             return
@@ -199,8 +200,7 @@ class Cache:
         return entry
 
     def drop_replies(self, path: str, kinds: int = ALL_REPLIES) -> bytes | None:
-        """Remove the cached replies about a znode, for the opcodes in the bit mask `kinds`. Return
-        the getData reply, if one was removed."""
+        """Drop a znode's replies to the opcodes in mask `kinds`; return any getData reply."""
         request = path_record(path)
         data: bytes | None = None
         if kinds & 1 << 4:

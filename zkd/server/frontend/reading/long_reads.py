@@ -64,7 +64,7 @@ class LongReads:
         reporters: Reporters,
         ended: Callable[[ClientConnection, bool], None],
     ) -> None:
-        """`ended` is called after each read, with the read's client and `LongRead.has_held`."""
+        """`ended` gets each finished read's client, and whether its requests were suspended."""
         self._loop = loop
         self._clients = clients
         self._replica = replica

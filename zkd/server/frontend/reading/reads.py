@@ -170,8 +170,7 @@ class Reads:
             raise ClientRefusal(Err.NO_AUTH)
 
     def _prepare(self, frame: bytes, path: str, stop: int, node: Node, body: bytes) -> None:
-        """Cache `body` as the reply to the request `frame`, if anyone may read the znode. `stop` is
-        the offset in `frame` at which the path ends."""
+        """Cache `body` as the reply to `frame` if anyone may read it. The path ends at `stop`."""
         if node.acl is None and len(body) < HOT_MAX and len(frame) == stop + 1 and path.isascii():
             self._replica.prepare(frame, body)
             node.prepared |= 1 << frame[3]

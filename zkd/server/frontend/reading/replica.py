@@ -34,7 +34,7 @@ READER_CACHE_BYTES: Final = 4 << 20
 
 
 def cache_share(cache_bytes: int, frontends: int) -> int:
-    """Return the bytes of `cache.bytes` that each front-end gets, after the peer's smaller part."""
+    """Return one front-end's share of `cache.bytes`. The peer gets a smaller share first."""
     return (cache_bytes - cache_bytes // (frontends + 1) // 2) // frontends
 
 

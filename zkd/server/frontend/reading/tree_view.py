@@ -42,15 +42,15 @@ LIST_COST: Final = 200
 PINNED_COST: Final = 600
 """The approximate bytes of memory that a changed znode takes beside its path, data and ACL."""
 BUCKET_TXNS: Final = 512
-"""The maximum number of transactions whose in-memory changes are freed together, as a `Bucket`."""
+"""The maximum number of consecutive transactions whose in-memory changes are freed together."""
 BUCKET_BYTES: Final = 1 << 20
-"""The size in bytes at which a `Bucket` is full, even with fewer than BUCKET_TXNS transactions."""
+"""The bytes of in-memory changes at which a group that is freed together (`Bucket`) is closed."""
 UNPIN_AT_ONCE: Final = 32
-"""The number of changed znodes that one call of `unpin` examines; more if many are in memory."""
+"""The base number of changed znodes examined in one step of freeing those now in the tree file."""
 SETTLED_A_READ: Final = 1024
 """The maximum number of changed znodes that a read checks for eviction after loading znode data."""
 NAMES_A_PATH: Final = 16
-"""The number of child names that take as long to free as one changed znode."""
+"""For sizing a step of freeing memory: this many child names count as one changed znode."""
 COUNT_AT_ONCE: Final = 10_000
 """The maximum number of descendants counted in the tree file in one step of a long read."""
 EVICTED_A_CHANGE: Final = 8
@@ -60,7 +60,7 @@ PREPARED_DATA: Final = 1 << 4
 NOT_LISTED: Final = 1 << 3 | PREPARED_DATA
 """The bits in `Node.prepared` for replies that list no children: exists and getData."""
 CACHE_SHARE: Final = 8
-"""The cache keeps at least 1/CACHE_SHARE of the memory budget, however much has changed."""
+"""The cache keeps at least 1/CACHE_SHARE of the memory that it shares with changed znodes."""
 SETTLED_SHARE: Final = 16
 """Changed znodes that are already in the tree file may use 1/SETTLED_SHARE of the cache memory."""
 
@@ -87,7 +87,7 @@ def is_leaf(stat: bytes) -> bool:
 
 
 def node_of(reply: bytes) -> Node:
-    """Build a `Node` from a getData reply. The znode must be world-readable and pass `is_leaf`."""
+    """Build a `Node` from the getData reply of a world-readable znode that never had children."""
     data = None if reply[:4] == NULL else reply[4:-STAT_BYTES]
     return Node(reply[-STAT_BYTES:], data, None, 0)
 
@@ -125,7 +125,7 @@ class TreeView:
         self._bucket = Bucket()
         self._bucket_end = 0
         self._buckets: deque[Bucket] = deque()
-        """The full buckets of changes that are not freed yet, oldest first."""
+        """The closed groups of in-memory changes, oldest first. Each is freed as a whole."""
         self.pinned_bytes = 0
         self._configuration: tuple[bytes, int, int] | None = None
         """The text, version and time (ms) of /zookeeper/config. A newer one on disk prevails."""
@@ -280,8 +280,7 @@ class TreeView:
         yield [name for name, zxid in changed.items() if zxid > 0]
 
     def page(self, path: str, after: str, limit: int) -> tuple[list[str], bool]:
-        """Return at most `limit` names of children after `after`, in the order of their UTF-8
-        bytes, and whether there are more."""
+        """Return up to `limit` child names past `after` in UTF-8 order, and whether more exist."""
         changed = self._changed_names(path)
         created = sorted(name for name, zxid in changed.items() if zxid > 0 and name > after)
         read: list[str] = []
@@ -297,8 +296,8 @@ class TreeView:
         return merged[:limit], more or len(merged) > limit
 
     def descendants(self, path: str, slice_names: int) -> Iterator[int]:
-        """Yield numbers whose sum is the number of znodes below `path` at the first step. The
-        caller must increment `holds` until the end, so that the reader does not advance."""
+        """Yield partial counts that add up to the descendants of `path` when the iteration began.
+        The caller must increment `holds` meanwhile, which keeps the same tree file version open."""
         reader = self.reader
         below = "/" if path == "/" else path + "/"
         latest = {
@@ -330,7 +329,7 @@ class TreeView:
         return paths
 
     def may_own_ephemerals(self, owner: int) -> bool:
-        """Return whether a session has ephemeral znodes; True if damage leaves that unknown."""
+        """Return whether a session has ephemerals; True if a damaged tree file cannot tell."""
         try:
             return bool(self.ephemerals(owner))
         except RowDamaged:
@@ -378,7 +377,7 @@ class TreeView:
         self._make_room(EVICTED_A_CHANGE)
 
     def _count(self, path: str, node: Node, bucket: Bucket) -> None:
-        """Recompute the memory of a changed znode, and charge it to `bucket`."""
+        """Recompute a changed znode's memory; charge it to `bucket`, its group of changes."""
         self._uncount(node)
         node.bucket = bucket
         cost = node.cost = PINNED_COST + len(path) + payload(node)
@@ -483,8 +482,8 @@ class TreeView:
         return _drop_marks(self._owned, self._owned_pins, zxid, max(limit, 0)) == 0
 
     def _settle(self, limit: int) -> int:
-        """Move changed znodes that are now in the tree file to the cache, until they fit into
-        1/SETTLED_SHARE of the budget. Examine at most `limit`; return what is left of `limit`."""
+        """Move changed znodes that are now in the tree file to the cache, until those left take
+        1/SETTLED_SHARE of the memory. Examine up to `limit` znodes; return the unused `limit`."""
         while self._changed_bytes - self.pinned_bytes > self._settled_max and limit > 0:
             limit -= 1
             path: str = self._turns.popleft()
@@ -499,7 +498,7 @@ class TreeView:
         return limit
 
     def _release(self, path: str, node: Node) -> None:
-        """Cache a znode whose change is now in the tree file, unless deleted or incomplete."""
+        """Cache a changed znode that is now on disk, unless it is deleted or only partly read."""
         if node.stat and node.data is not UNKNOWN and node.acl is not UNKNOWN:
             if (
                 node.prepared & PREPARED_DATA

@@ -28,9 +28,9 @@ from zkd.tree.effects import ACL, KIND
 OPEN: Final = (1 << 63) - 1
 """The upper bound of a writer's zxid range while its connection is still open."""
 ENDED_KEPT: Final = 1024
-"""The number of finished `Report` tuples that are kept to be resent if admin restarts."""
+"""The number of finished records of who wrote which zxids, kept to resend if admin restarts."""
 RECENT_KEPT: Final = 1024
-"""The number of recent `Report` tuples that commands can query before admin has stored them."""
+"""The number of recent records of who wrote which zxids, for queries before admin stores them."""
 LEFT_MAX: Final = 10_000
 """The maximum number of remembered connections that have closed with unanswered writes."""
 NAMES_MAX: Final = 1000
@@ -92,14 +92,14 @@ class CallerReports:
             self._send(report)
 
     def wrote_elsewhere(self, txn: Txn) -> None:
-        """End the report of a session's old connection, because `txn` came through a new one."""
+        """End the zxid range attributed to a session's old connection: a new one wrote `txn`."""
         if _changes_znodes(txn):
             client = self.writers[txn[BODY][: LONG.size]]
             self._end(client.number, txn[ZXID] - 1)
             client.reported = False
 
     def disconnected(self, client: ClientConnection, applied: int) -> None:
-        """End a closed connection's report at zxid `applied`; `wrote_later` may extend it."""
+        """End the zxid range that the history attributes to a closed connection, at `applied`."""
         report = self._end(client.number, applied)
         if not client.forwarded() or not client.session or not self._config.history_retain:
             return
@@ -110,7 +110,7 @@ class CallerReports:
         self._left[client.number] = report
 
     def wrote_later(self, txn: Txn) -> None:
-        """Extend a connection's report to `txn`, a write applied after the connection closed."""
+        """Attribute `txn` in the history to its connection, which closed before it applied."""
         known = self._left.get(txn[CONN])
         if known is not None and _changes_znodes(txn):
             session, first, _, address, identity, server = known

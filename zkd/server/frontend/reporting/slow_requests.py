@@ -73,8 +73,7 @@ class SlowRequestLog:
         zxid: int = 0,
         now: float = 0.0,
     ) -> None:
-        """Log a request that took longer than slow.request.ms. For a write, give its `zxid` and the
-        time `now` of its reply."""
+        """Log a request slower than slow.request.ms; a write needs `zxid` and reply time `now`."""
         fields = {
             "ms": round(took_ms),
             "op": OP_LABELS.get(op, UNKNOWN_LABEL),

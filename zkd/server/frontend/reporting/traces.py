@@ -77,7 +77,7 @@ class Traces:
         self._chosen: dict[ClientConnection, Chosen] = {}
         self._samples: list[tuple[Any, ...]] = []
         self._fraction = 0.0
-        """The fractional part of the number of requests that trace.rate allows to be traced now."""
+        """The fraction of a trace that trace.rate has accrued, carried over to the next tick."""
         self._ticked = time.monotonic()
 
     def tick(self, now: float) -> None:

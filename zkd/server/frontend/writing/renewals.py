@@ -126,7 +126,8 @@ class Renewals:
 
     def withholds(self, client: ClientConnection, now: float) -> bool:
         """Return whether a client's replies must wait for a lease renewal. A reply restarts the
-        client's timeout, so a late one could let it rely on expired ephemerals."""
+        client's own timeout, so after a reply late in the lease the client could still believe that
+        it owns its ephemerals when the session has already expired."""
         if self.is_withheld(client):
             return True
         applied = self._replica.applied

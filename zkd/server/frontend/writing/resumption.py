@@ -84,7 +84,7 @@ class Resumption:
         self._ended_at = 0.0
         """The time at which the last role ended."""
         self._last_term: messages.TermMessage | None = None
-        """Like `term`, but not cleared during an election that connections may wait through."""
+        """The member's latest role, remembered while connections wait through an election."""
         self._config = config
         self._launch = launch
         self._loop = loop
@@ -214,8 +214,8 @@ class Resumption:
             self._grant.deadline = until if self.kept else messages.NO_GRANT
 
     def reassure(self, now: float) -> None:
-        """Send a ping reply to clients whose requests have waited for so long that they would give
-        up. A client does not ping while it sends requests."""
+        """Send an unrequested ping reply to each client whose write has waited so long that the
+        client would soon time out. A client that keeps sending requests sends no pings itself."""
         for client in list(self._clients.sessions.values()):
             oldest = client.pending[0] if client.pending else None
             if not isinstance(oldest, states.Forwarded):
@@ -270,8 +270,7 @@ class Resumption:
         return True
 
     def admit(self, client: ClientConnection, *, local: bool) -> None:
-        """Let a connection read stale data until a leader confirms its session. `local` says
-        whether the session is a local session."""
+        """Let a connection read stale data until a leader confirms its session, local or not."""
         assert self._last_term is not None
         self._metrics.cut_off.value += 1
         self.kept[client] = KeptConnection(self._last_term, local=local)
@@ -282,8 +281,7 @@ class Resumption:
             self._grant.deadline = self.stale_at()
 
     def _may_be_stale(self, client: ClientConnection) -> bool:
-        """Return whether the client may read stale data, which requires that its session neither
-        owns nor is creating an ephemeral znode."""
+        """Allow stale reads only if the session neither owns nor is creating an ephemeral."""
         if not self.serves_old_data() or client.trusted or client.state >= states.CLOSING:
             return False
         for request in client.forwarded():
@@ -331,8 +329,8 @@ class Resumption:
         self._claim()
 
     def jumped(self, *, back: bool) -> None:
-        """Close the waiting connections whose writes may be among transactions that the replica has
-        skipped. If the replica went `back` to an earlier zxid, close all waiting connections."""
+        """Close connections kept through an election, because the replica has skipped transactions:
+        those whose writes may be among the skipped, or all if it went `back` to an earlier zxid."""
         for client, kept in list(self.kept.items()):
             if back:
                 self._drop(client, "the client has seen a later zxid")
@@ -383,8 +381,8 @@ class Resumption:
     def addressed(
         self, txn: messages.Txn, answer: Callable[[messages.Answer], None]
     ) -> messages.Txn:
-        """If `txn` is the result of a write sent before the election, return a copy addressed to
-        that write's connection; else return `txn`. Call `answer` for earlier syncs."""
+        """If `txn` is the result of a write sent before the election, return a copy that names the
+        write's connection; else return `txn`. Syncs ahead of the write are answered by `answer`."""
         session, cxid, _, _, kind = HEADER.unpack_from(txn[BODY])
         client = self._clients.sessions.get(session)
         kept = None if client is None else self.kept.get(client)

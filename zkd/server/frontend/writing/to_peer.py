@@ -47,7 +47,7 @@ class ToPeer:
     # -- sending -------------------------------------------------------------------------------
 
     def ask(self, client: ClientConnection, xid: int, op: int, payload: Any) -> None:
-        """Send the peer an internal request: `op` is NEW_SESSION, REATTACH, IDENTITIES or GONE."""
+        """Tell the peer of a new or resumed session, changed identities, or a disconnection."""
         if self.throttle.limit and self._throttles(client, xid, op, payload):
             return
         if op == NEW_SESSION:
@@ -97,12 +97,12 @@ class ToPeer:
         return self.in_flight + len(self.throttle.queue)
 
     def add_in_flight(self, count: int) -> None:
-        """Add `count`, which may be negative, to `in_flight`, for requests held in an election."""
+        """Count `count` more (or fewer) requests as in flight: they wait for an election's end."""
         self.in_flight = max(self.in_flight + count, 0)
 
     def count_answer(self, number: int, ends_request: bool) -> None:
-        """Note an answer of the peer for connection `number`. It reduces `in_flight` if
-        `ends_request` is set, or if the connection's createSession was unanswered."""
+        """Count a request of connection `number` as no longer in flight, if the peer's answer
+        completes one: a write or sync (`ends_request`), or the connection's createSession."""
         if self._opening and number in self._opening:
             self._opening.discard(number)
             ends_request = True

@@ -81,7 +81,7 @@ class BulkyBudget:
             self._one_may_pass = False
 
     def let_one_pass(self) -> None:
-        """Let one bulky write ignore the limit on unflushed bytes, so that it cannot starve."""
+        """Let one large write pass the limit on bytes not yet in the tree file, lest it starve."""
         self._one_may_pass = True
 
     def is_exhausted(self, outstanding: int, unflushed_bytes: int) -> bool:
@@ -161,7 +161,8 @@ class WriteQueue:
         self._queued: dict[ClientConnection, deque[QueuedWrite]] = {}
         """The unsent writes of each connection. The connection whose turn is next comes first."""
         self._had_last_write: set[ClientConnection] = set()
-        """The connections that have used up the one extra write each gets when memory is full."""
+        """The connections that have sent the one write that each may still send while the changes
+        not yet in the tree file exceed their memory limit."""
         self._bytes_without_role = 0
         """The bytes of the writes that have arrived since connections began to wait for a role."""
         self._large_above = 1 << 62
@@ -189,7 +190,7 @@ class WriteQueue:
         return length <= self._large_above or self.large.could_admit(length)
 
     def submit(self, client: ClientConnection, xid: int, op: int, body: bytes) -> None:
-        """Accept a write or a sync, and send or queue it. A refusal closes the connection."""
+        """Send or queue a write or a sync; disconnect if writes are refused or it is too large."""
         lacks_role = client.session_state == states.WAITING
         if self._grant.writes == REFUSE and not lacks_role:
             client.refuse("server.not_accepting", opcode=op)
@@ -267,19 +268,21 @@ class WriteQueue:
         return True
 
     def _exceeds_in_flight(self, client: ClientConnection, xid: int, body: bytes) -> bool:
-        """Return whether too many requests or bytes are in flight for a client's next write."""
+        """Return whether a write must wait for globalOutstandingLimit or for `BulkyBudget`."""
         outstanding = self._to_peer.outstanding()
         if len(body) >= BULKY and self._bulky.is_exhausted(outstanding, self._replica.pinned_bytes):
             return True
         return outstanding > self.in_flight_max and client.pending[0].xid != xid
 
     def _is_memory_full(self) -> bool:
-        """Return whether changes not yet in the tree file fill the memory here or in the peer."""
+        """Return whether the changes not yet in the tree file exceed this front-end's share of
+        `cache.bytes`, or the peer's grant says that writes must wait."""
         replica = self._replica
         return self._grant.writes == HOLD or replica.pinned_bytes > replica.cache_bytes
 
     def _multi_has_room(self, client: ClientConnection, unsent: int, body: bytes) -> bool:
-        """Return whether a large multi may be sent now and still leave memory for other writes."""
+        """Return whether a large multi may be sent now and still leave memory for other writes.
+        `unsent` is the number of the client's queued large multis, including this one."""
         replica = self._replica
         return (
             self._grant.writes not in (HOLD, HOLD_MULTIS)

@@ -1,8 +1,8 @@
 """Handles the front-ends' requests to reclaim sessions in a new role, and to renew their leases.
 
 A front-end can keep client connections through an election. A learner then revalidates their
-sessions, so that the leader refuses their older writes, and waits for a sync before it answers. See
-docs/development/elections.md and `zkd/server/frontend/writing/resumption.py`.
+sessions with the leader, which from then on refuses their writes from before the election. The
+learner answers after a sync() with the leader. See docs/development/elections.md.
 """
 
 from __future__ import annotations
@@ -54,8 +54,8 @@ class SessionClaims:
         self._sessions.spare(message.session, message.until, monotonic())
 
     def on_recall(self, message: messages.RecallMessage) -> None:
-        """Tell a front-end whether a returning client's session is known and its password is right.
-        An observer without a leader then lets the client read stale data."""
+        """Tell a front-end whether a reconnecting client's session is known and its password right.
+        An observer without a leader relies on this check to let the client read stale data."""
         session = message.session
         service, sessions, link = (
             self._service,
@@ -100,8 +100,8 @@ class SessionClaims:
         identities: Any,
         how: int,
     ) -> Claim:
-        """Make connection `number` its session's owner if possible, and return the `Claim`. `how`
-        has the front-end's flags for the session, such as LOCAL and REVIVE."""
+        """Try to give a session back to connection `number`, which stayed open through an election.
+        `how` has flags: LOCAL for a local session, REVIVE to recreate the session if it expired."""
         sessions = self._sessions
         conn = link.conns.get(number)
         if conn is None:
@@ -136,8 +136,9 @@ class SessionClaims:
     def _passed(
         self, role: LearnerRole, launch: int, tag: int, claims: list[Claim], zxid: int
     ) -> None:
-        """Answer `claims`, now that the sync sent after their revalidations has completed at
-        `zxid`. Expired sessions with the flag REVIVE are recreated first."""
+        """Tell a front-end which of its connections (`claims`) keep their sessions in the new role.
+        Called when the leader has revalidated the sessions and answered a sync() with `zxid`.
+        Expired sessions that the front-end has marked with REVIVE are recreated first."""
         sessions = self._sessions
         known, revived = sessions.known(), False
         for claim in claims:

@@ -32,7 +32,7 @@ class Configurations:
         self.seen: Membership | None = None
         """A newer configuration that was proposed and is not known to be committed."""
         self.lists: tuple[Served, ...] = ()
-        """The member lists from which recent leaders formed quorums, each with its first epoch."""
+        """The member lists of recent leaders, each with the first epoch that used the list."""
         self._given = remembered.last_given(config.listed, kept)
         if kept is not None:
             self.lists = tuple(Served(membership, epoch) for epoch, membership in kept.lists)
@@ -43,11 +43,9 @@ class Configurations:
                         self._keep()
 
     def servers(self) -> dict[int, ServerLine]:
-        """Return the server lines of all known configurations by ID, preferring the committed one.
-
-        An entry of `lists` is ignored if it shares no other server with the committed
-        configuration: the data directory may be a copy, with the original ensemble's addresses.
-        """
+        """Return the server lines of the committed, proposed and earlier configurations by ID. The
+        committed line wins. An earlier configuration is ignored if it shares no other server with
+        the committed one: the data directory may be a copy, with another ensemble's addresses."""
         sid = self._config.my_id or 0
         lists = [served.membership for served in self.lists]
         known = [members for members in lists if share_a_server(sid, members, self.committed)]
@@ -61,7 +59,8 @@ class Configurations:
         self._keep()
 
     def count_by(self, lists: tuple[Served, ...]) -> None:
-        """Store the member lists from which recent leaders formed quorums."""
+        """Store the member lists of recent leaders. To lead with a different list, a server also
+        needs a majority of each stored list, so that it cannot lead with an outdated history."""
         self.lists = lists
         self._keep()
 

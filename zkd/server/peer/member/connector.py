@@ -151,11 +151,10 @@ class Masters:
         return bool(self._all)
 
     def next(self, leader: int, first: int | None = None) -> tuple[dict[Address, int], float]:
-        """Return the masters' addresses, each with its server ID, and the seconds to wait first.
-
-        Each call begins with the next master, and only a new round waits. Server `first` goes
-        before the others. The leader is left out, because its observer master port is closed.
-        """
+        """Return the observer masters' addresses with their server IDs, and the seconds to wait.
+        Each call starts the list one master later, and asks for a wait only after all had a turn.
+        Server `first` is put in front. The leader is left out: its observer master port is
+        closed."""
         at = self._tried % len(self._all)
         pause_s = self._rng.random() * self._delay_s if self._tried and not at else 0.0
         self._tried += 1
@@ -166,11 +165,9 @@ class Masters:
 
 
 class RetryDelay:
-    """Computes the growing pause before reconnecting to a leader that has rejected this server.
-
-    A rejection can persist, for example over an epoch conflict or an unknown configuration. Without
-    a pause, the same election and rejection would repeat and keep both servers busy.
-    """
+    """Computes the growing pause before reconnecting to a leader that has rejected this server. A
+    rejection can persist, for example over an epoch conflict or an unknown configuration. Without a
+    pause, the same election and rejection would repeat and keep both servers busy."""
 
     def __init__(self, longest_s: float, refused_s: float = 0.0) -> None:
         """Set the longest pause: `longest_s`, or `refused_s` after a permanent rejection."""
@@ -181,7 +178,7 @@ class RetryDelay:
         self._times = 0
 
     def connected(self, leader: int) -> None:
-        """Note a connection to `leader`. It counts as a rejection unless `kept` follows."""
+        """Note a connection to `leader`. It counts as rejected until `kept` reports success."""
         self._times = self._times + 1 if leader == self._leader else 1
         self._leader = leader
 

@@ -94,8 +94,9 @@ class Disk:
         self.reload()
 
     def may_serve(self) -> bool:
-        """Return whether this learner may serve; not if its digest differs from the leader's after
-        synchronization. A DIFF compares only zxids, and so can extend another ensemble's data."""
+        """Return False if this learner's digest differs from the leader's after synchronization.
+        The check is needed because a DIFF compares only zxids: the learner may have another
+        ensemble's data with the same zxids."""
         if self._differs is not None and self._fences(self._differs):
             self._fenced = True
         return not self._fenced
@@ -267,7 +268,7 @@ class Disk:
             self._loop.call_soon(self._load)
 
     def _load(self) -> None:
-        """Load the tree for SLICE_S. When it is complete, start the role and the queued writes."""
+        """Replay the log for up to SLICE_S. Once the tree is whole, start the role and writes."""
         self._scheduled = False
         storage, validator = self._storage, self._validator
         if validator.tree is not None or self._under_way is not None or not storage.incarnation:
@@ -306,7 +307,7 @@ class _Loading:
     """A tree that is being loaded, by replaying the log over the tree file."""
 
     def __init__(self, validator: Validator, log: Path, committed: int, upto: int) -> None:
-        """Prepare to replay up to `upto`, collecting transactions above `committed` in `held`."""
+        """Prepare to replay the log up to zxid `upto`, and to keep the uncommitted transactions."""
         self.took_s = 0.0
         self.held: list[messages.Txn] = []
         self.base = validator.open_tree()

@@ -62,7 +62,7 @@ class Divergence:
         self._restart_core = restart_core
         self.path = data_dir / OPEN_NAME
         self.sound = True
-        """False after a quorum has found this server's tree to be wrong."""
+        """False once a quorum has agreed on a digest that differs from this server's."""
         self.doubts: int | None = None
         """The ID of the leader whose digest differed from this server's; None once resolved."""
         self._healed_in = -1
@@ -89,7 +89,7 @@ class Divergence:
     # -- a learner -----------------------------------------------------------------------------
 
     def fences(self, applied: Applied) -> bool:
-        """Handle a digest mismatch at `applied`. Return True if this server stops serving."""
+        """Handle a wrong digest after the transaction `applied`. Return True to stop serving."""
         core, tree = self._driver.core, self._validator.tree
         assert tree is not None
         if core is None or not isinstance(core.role, Learner) or not core.serving:
@@ -115,8 +115,8 @@ class Divergence:
         return True
 
     def _leave(self, core: QuorumPeer, role: Learner, zxid: int, digest: int) -> None:
-        """Report a digest mismatch to the leader, and restart the Zab core. The restart is needed
-        even if the role has ended, because disk writes stay blocked while this core lives."""
+        """Report a digest mismatch to the leader, and restart the Zab core, even if the role has
+        ended: the mismatch has blocked all disk writes, and only a new core unblocks them."""
         if self._driver.core is not core:
             return
         link = self._links.by_number.get(role.conn or 0)

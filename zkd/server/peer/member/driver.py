@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from zkd.zab.peer import QuorumPeer
 
 LATE_S: Final = 0.05
-"""A timer this late means a local stall, so sockets are read before anything is timed out."""
+"""A timer this late shows that this process stalled, so sockets are read before any timeout."""
 ROLE_INPUTS: Final = (
     i.Propose,
     i.LearnerSync,
@@ -67,7 +67,7 @@ class Driver:
     ) -> None:
         """Set the callbacks. `executors` maps each type of the Zab core's output to its handler.
         `stepped` is called after each input, and `settled` when no input is left. `delivered`
-        returns whether any server has been sent all its votes (Apache's `haveDelivered`)."""
+        returns whether at least one server has no vote waiting to be sent (`haveDelivered`)."""
         self._executors = executors
         self._stepped = stepped
         self._settled = settled

@@ -146,19 +146,19 @@ class EpochConflict:
         self._log = log
         self._config = config
         self._logged: LeaderBelow | None = None
-        """The epoch conflict that was logged last; None once it is over."""
+        """The last logged report of a leader with too low an epoch; None once that is over."""
         self.repeats = False
-        """Whether the current attempt to follow a leader has failed on an epoch conflict."""
+        """Whether this attempt to follow has failed because the leader's epoch is too low."""
 
     @property
     def reason(self) -> str:
-        """The epoch conflict and its remedy, for operators; empty if this server can follow."""
+        """Why the leader's epoch is too low to follow, and the remedy; otherwise empty."""
         if self._logged is None:
             return ""
         return f"{self._why(self._logged)}. {self._remedy(self._logged, 'CONFIG')}"
 
     def report(self, output: LeaderBelow) -> None:
-        """Log an epoch conflict, unless it is the one that was logged last."""
+        """Log that the leader's epoch is below this server's, unless that was just logged."""
         self.repeats = True
         if output == self._logged:
             return
@@ -170,7 +170,7 @@ class EpochConflict:
         )
 
     def role_changed(self, output: RoleChanged) -> bool:
-        """Note a role change. Return True if it merely repeats the logged epoch conflict."""
+        """Return True if a role change is only a retry with the leader whose epoch was too low."""
         if output.role is not ServerState.LOOKING:
             self.repeats = False
             if self._logged is not None and output.leader != self._logged.leader:
@@ -182,7 +182,7 @@ class EpochConflict:
         return repeated
 
     def clear(self) -> None:
-        """Forget the epoch conflict, because this server serves again."""
+        """Forget that a leader's epoch was too low, because this server serves again."""
         self._logged = None
         self.repeats = False
 

@@ -45,10 +45,9 @@ class Behind:
 def behind(
     links: Iterable[LearnerHandler], queued: Callable[[int], int], now_ms: int, committed: int = 0
 ) -> list[Behind]:
-    """Return the lag of each learner. `queued` returns the bytes that wait on a connection.
-
-    An observer acknowledges nothing, so it counts as up to date while it answers PINGs in time. An
-    observer behind a relay is at least as far behind as the relay."""
+    """Return the lag of each learner. `queued` returns the bytes that wait on a connection. An
+    observer acknowledges nothing, so it counts as up to date while it answers PINGs in time. An
+    observer that is fed by a relay is at least as far behind as the relay."""
     lags = []
     links = list(links)
     for link in links:

@@ -45,7 +45,7 @@ REASON_MAX: Final = 400
 
 
 class _Slot:
-    """An answer that waits for a sync on its connection. `tag` numbers a sync; otherwise 0."""
+    """An answer queued behind a client's sync(). `tag` is nonzero if it answers a sync itself."""
 
     def __init__(self, tag: int, answer: messages.Answer | None) -> None:
         self.tag = tag

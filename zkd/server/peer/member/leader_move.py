@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 STOP_WITHIN_S: Final = 2.0
 """The maximum time that a stopping leader waits for a successor."""
 STEP_DOWN_EVERY_S: Final = 30.0
-"""The least time between two `step_down` handovers, lest damaged voters take turns rapidly."""
+"""The least time between two resignations over a damaged tree file, to avoid rapid elections."""
 
 
 class LeaderMove:
@@ -56,8 +56,8 @@ class LeaderMove:
         self._move(to)
 
     def prefer(self, config: Config, in_step: Collection[int], now: float) -> None:
-        """Hand over to a follower that ranks above this server in `leader.preferred`, once that
-        follower has been in `in_step` (the followers that keep up) for long enough."""
+        """Hand the leadership to a follower that ranks higher in `leader.preferred`, once it has
+        been among the up-to-date followers (`in_step`) for the configured time."""
         order, after_s = config.leader_preferred, config.leader_preferred_after / 1000
         better = self._preference.choose(order, config.my_id or 0, in_step, now, after_s)
         if better is not None:
@@ -116,11 +116,9 @@ class Preference:
         now: float,
         after_s: float,
     ) -> int | None:
-        """Return the server that should take over; None if the current leader should stay.
-
-        `order` ranks the server IDs, best first. The candidate is the best server above `leader` in
-        `in_step`, the followers that keep up. It is returned after each `after_s` as the candidate.
-        """
+        """Return the server that should take over the leadership; None if `leader` should stay. The
+        candidate is the up-to-date follower (`in_step`) that ranks best in `order` and above
+        `leader`. It is returned each time it has remained the candidate for `after_s` seconds."""
         better = order[: order.index(leader)] if leader in order else order
         best = next((sid for sid in better if sid in in_step), None)
         if best != self._best:

@@ -54,9 +54,12 @@ class Waiting:
     __slots__ = ("answer", "launch", "number", "state", "xid")
 
     def __init__(self, state: int, xid: int, launch: int, number: int, answer: Any = None) -> None:
-        """Record a request of connection `number` on front-end `launch`; both are 0 if no client
-        waits. `answer` is, in state TXN, the client's results (None: use the transaction's); in
-        state ANSWER, the answer's kind and payload; in state DONE, the transaction's zxid."""
+        """Record a request of connection `number` on the front-end `launch` (0, 0: no client).
+
+        `answer` depends on `state`. A request that awaits its transaction (TXN) has results that
+        replace the transaction's, or None. One that needs no transaction (ANSWER) has its answer's
+        kind and payload. One whose transaction has arrived (DONE) has the zxid.
+        """
         self.state = state
         self.xid = xid
         self.launch = launch
@@ -104,7 +107,7 @@ class LearnerRole(PeerRole):
         self._syncs: dict[int, tuple[FrontEndLink, Conn, Waiting]] = {}
         """The clients' syncs that wait for the leader, by the sync's number."""
         self._barriers: dict[int, Callable[[int], None]] = {}
-        """The callback of each sync that `barrier` has sent, by the sync's number."""
+        """The callback of each sync() that this server sent for itself, by the sync's number."""
         self._last_tag = 0
         self._screens = bool(config.enable_eager_acl_check and not config.skip_acl)
         """Whether ACLs are checked before a write is forwarded (enableEagerACLCheck)."""
@@ -191,7 +194,7 @@ class LearnerRole(PeerRole):
         self._driver.feed(Sync(self._last_tag, data, conn.identities))
 
     def barrier(self, then: Callable[[int], None]) -> None:
-        """Send a sync of this server's own, and call `then` with the zxid of its answer."""
+        """Send the leader a sync() behind all forwarded requests; `then` gets the answer's zxid."""
         self._send()
         self._last_tag += 1
         self._barriers[self._last_tag] = then
@@ -250,7 +253,7 @@ class LearnerRole(PeerRole):
             self._local_item(link, number, xid, op, payload)
 
     def _local_item(self, link: FrontEndLink, number: int, xid: int, op: int, payload: Any) -> None:
-        """Handle a local session's upgrade, its close, or the refusal of its ephemeral znode."""
+        """Make a local session global, close it, or refuse its ephemeral znode, as `op` says."""
         sessions, conn = self._sessions, link.conns.get(number)
         if conn is None:
             return

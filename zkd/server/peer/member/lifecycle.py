@@ -101,7 +101,7 @@ class Lifecycle:
         self.led_since = 0.0
         self.disk_full = False
         self._trusted = True
-        """Whether this server may vote with the data on its disk."""
+        """False if the data on disk is unusable for voting until a snapshot replaces it."""
         self._history: LogHistory | None = None
         self._retry_at = 0.0
         self._read_oracle_at = 0.0

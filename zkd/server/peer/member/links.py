@@ -244,7 +244,7 @@ class QuorumLinks:
             self._metrics.master_sent(monotonic() - began)
 
     def send_commits(self, output: o.SendCommits) -> None:
-        """Buffer COMMITs for learners until `flush`, so that local front-ends come first."""
+        """Buffer COMMITs for learners, so that this server's front-ends get the commits first."""
         zxids = range(output.first, output.last + 1)
         self._send(output.conns, quorum.encode_commits(zxids), len(zxids), at_once=False)
 

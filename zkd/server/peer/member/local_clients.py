@@ -43,8 +43,9 @@ class LocalClients:
     def filter(
         self, link: FrontEndLink, items: list[Any], settle: Settle | None = None
     ) -> list[Any]:
-        """Handle local sessions' handshakes, and return the other requests, with UPGRADE, END and
-        REFUSE items where a local session needs them. `settle` is passed to `reattach`."""
+        """Answer the handshakes of local sessions, and return the remaining requests for the role.
+        A local session's upgrade, close or refused write appears there under an internal opcode.
+        `settle`, if given, delays the answer to a reconnect until forwarded writes are done."""
         sessions = self._sessions
         local, owners, conns = sessions.local, sessions.owners, link.conns
         left = []
@@ -73,8 +74,9 @@ class LocalClients:
         return left
 
     def _fences(self, claim: tuple[int, bytes, int, Any]) -> bool:
-        """Apply `MemberSessions.fence` to a reconnecting client's session if the password in
-        `claim`, the handshake, is right. Return whether the session became global."""
+        """Make a reconnecting client's local session global if writes from an earlier role may be
+        in flight, so that the leader can refuse them. Return whether the session became global.
+        `claim` is the client's handshake, whose password must be right."""
         sessions, (session, password, _, _) = self._sessions, claim
         return sessions.password_fits(session, password) and sessions.fence(session, monotonic())
 

@@ -32,7 +32,7 @@ class MemberMetrics:
     """Records a member's metrics of elections and replication, across all of its roles."""
 
     def __init__(self, metrics: Metrics, marks: Mapping[str, Marks]) -> None:
-        """Register the metrics. `marks` gets the times of proposals and commits, by stage."""
+        """Register the metrics. `marks` records when transactions are prepared and committed."""
         self._metrics = metrics
         self._marks = marks
         self._looking = metrics.counter("looking_count")
@@ -124,7 +124,7 @@ class MemberMetrics:
             self._counted_upto = now
 
     def left_by_voters(self, times: int) -> None:
-        """Record how often in all this server has quit leading because a voter left it."""
+        """Record how often in all a voter seeking another leader made this server stop leading."""
         if times > self._left:
             counter = self._metrics.counter("quit_leading_due_to_disloyal_voter")
             counter.value += times - self._left
@@ -210,7 +210,7 @@ class MemberMetrics:
 
 
 SAMPLES_MAX: Final = 25
-"""The maximum number of batches that are timed between two calls of `sample_queues`."""
+"""The maximum number of batches whose latency is measured in one sampling period."""
 
 
 class Latencies:
@@ -223,7 +223,7 @@ class Latencies:
 
     def __init__(self, metrics: Metrics) -> None:
         self.left = SAMPLES_MAX
-        """How many more batches may be timed until `sample_queues`. Callers must stop at 0."""
+        """How many more batches may be timed in this sampling period. Callers must stop at 0."""
         self.proposed_at: tuple[int, float] | None = None
         """The zxid and the time of the proposal whose ACKs are being timed."""
         self._acked: set[int] = set()

@@ -64,7 +64,7 @@ class ElectionChannel:
         self.port.set_members(settings.election_addresses(self._configurations.servers()))
 
     def on_message(self, sid: int, message: bytes) -> None:
-        """Pass a vote, or a message about a silent leader, to the Zab core; drop anything else."""
+        """Pass a vote, or a report that the leader is silent, to the Zab core; drop the rest."""
         doubt = votes.Doubt.read(message)
         if doubt is not None:
             self._driver.feed(i.Doubted(sid, doubt))
@@ -111,8 +111,7 @@ class Network:
     ) -> None:
         """Create the ports and links; raise OperatorError if a file for TLS or SASL is missing.
         `failed` gets a task's exception, and must end the process. `send_failed` gets errors in
-        synchronizing a learner. `keep_log_after` gets the zxid above which learners need the
-        log."""
+        synchronizing a learner. `keep_log_after` gets the zxid above which the log must be kept."""
         security = settings.security(config, loop)
         link = settings.link_settings(config, security)
         snapshots = settings.snapshot_settings(config, tree_settings(config))

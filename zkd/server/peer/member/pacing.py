@@ -14,9 +14,10 @@ FULL_BATCH: Final = 128
 NEAR_S: Final = 0.0002
 """Followers count as near if a commit follows the leader's own fsync within this time."""
 FAR: Final = 16
-"""Followers count as far away from this score up. A commit later than NEAR_S adds 1 to it."""
+"""The followers count as far away when a score of slow commits has reached this value. The score
+rises by 1 with each commit that comes more than NEAR_S after the leader's own fsync."""
 NEAR_WEIGHT: Final = 4
-"""The amount by which a commit within NEAR_S lowers the score that is compared with FAR."""
+"""How much a fast commit lowers the score of slow commits by which followers count as far."""
 
 
 class Pacing:

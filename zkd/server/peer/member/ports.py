@@ -92,8 +92,8 @@ class LearnerPorts:
         self.relay.open(self._last_change, monotonic() + output.for_ms / 1000)
 
     def tick(self, now: float) -> None:
-        """Close a quorum port that was opened for a leader handover, if its time is over and this
-        server is a serving learner. Left open, the port would make `zkd ensemble add` complain."""
+        """Close a quorum port that was opened for a leader handover, if the handover's time is up
+        and this server is a serving learner. `zkd ensemble add` would complain of the open port."""
         core, relay = self._driver.core, self.relay
         if relay.is_expired(now) and core is not None and core.serving and core.next_zxid is None:
             self._last_change = self._tasks.spawn(relay.free(self._last_change))
@@ -181,7 +181,7 @@ class RelayPort:
     # -- the port ------------------------------------------------------------------------------
 
     def open(self, before: asyncio.Task[None] | None, until: float = math.inf) -> None:
-        """Listen until monotonic time `until` or later. `before` is a task to wait for first."""
+        """Listen at least until the monotonic time `until`, once the task `before` has ended."""
         self._until = max(self._until, until)
         if not self.opened:
             self.opened = True
@@ -292,8 +292,8 @@ class RelayPort:
         task.add_done_callback(self._questions.discard)
 
     async def _ask(self, sid: int, own: Status) -> None:
-        """Send status `own` to region member `sid`, and pass its reply to the Zab core. This server
-        opens its own port first, so that of two servers asking each other, one succeeds."""
+        """Exchange statuses with region member `sid`, from which the Zab core chooses the relay.
+        This server opens its port first, so that of two servers asking each other, one succeeds."""
         if self.opened:
             await self._tried.wait()
         within_s = self._config.sync_limit * self._config.tick_time / 1000

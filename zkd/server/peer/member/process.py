@@ -314,15 +314,13 @@ class MemberProcess:
 
 
 PAUSE_S: Final = 0.001
-"""The pause between two slices of `Upkeep`'s work, during which requests are handled."""
+"""The pause for requests between two rounds of closing expired sessions and freeing memory."""
 
 
 class Upkeep:
-    """Closes expired sessions, and frees in-memory changes that have reached the tree file.
-
-    There can be thousands of either, and front-ends delay writes while the changes take too much
-    memory. The work is therefore done in short slices on a timer, even if no message arrives.
-    """
+    """Closes expired sessions, and frees in-memory changes that have reached the tree file. There
+    can be thousands of either, so the work is done in short slices. A timer runs them even if no
+    message arrives, because front-ends delay writes while the changes take too much memory."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, validator: Validator, service: ClientService

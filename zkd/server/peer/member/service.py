@@ -85,7 +85,7 @@ class ClientService:
         self._taken_at = 0.0
         """When the current role began."""
         self.configuration: messages.ConfiguredMessage | None = None
-        """The content of /zookeeper/config, for a configuration that no transaction carries."""
+        """The content of /zookeeper/config, if it was set without a reconfig transaction."""
         self.announced = 0
         self.committed = 0
         """The last zxid that the Zab core has committed; front-ends may not know it yet."""
@@ -281,7 +281,7 @@ class ClientService:
         return self.role.answered_by(applied)
 
     def submit_paced(self) -> None:
-        """Like `submit`, but hold a small batch back while `Pacing` says that it should grow."""
+        """Propose the prepared batch, unless it is small and should wait for the previous batch."""
         if self._waits():
             self._send_answers()
         else:
@@ -376,7 +376,7 @@ class ClientService:
             failpoints.hit("peer.between-frontends")
 
     def _announce_to_storage(self) -> None:
-        """Send storage COMMITTED when due, unless a batch has already carried that commit."""
+        """Tell storage the last commit when that is due, unless a batch has already told it."""
         self._announcing = None
         connected = self._storage.outbox is not None and self._driver.core is not None
         if not connected or self.announced <= self._storage_knows:

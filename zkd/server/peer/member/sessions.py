@@ -43,7 +43,7 @@ class MemberSessions(SessionTable):
         """In read-only mode, the local sessions that existed before that mode; otherwise None."""
         self.grace_ms = GRACE_MS
         self._spared: dict[int, float] = {}
-        """The sessions that are recreated after expiry if their client returns, with deadlines."""
+        """The sessions that a reconnect may recreate after their expiry, each with a deadline."""
         self.unfenced: set[int] = set()
         """Local sessions with writes, forwarded in an earlier role, that may yet be executed."""
         self._epoch = 0
@@ -205,15 +205,16 @@ class MemberSessions(SessionTable):
         return now_s < self._spared.get(session, 0.0)
 
     def serves(self, epoch: int) -> None:
-        """Note the epoch in which this server now serves. A new epoch clears `unfenced`, because a
-        leader executes no request that was forwarded in an earlier epoch."""
+        """Note the epoch now served. In a new epoch, forget which local sessions had writes in
+        flight, because a leader executes no earlier epoch's request."""
         if epoch != self._epoch:
             self._epoch = epoch
             self.unfenced.clear()
 
     def fence(self, session: int, now_s: float) -> bool:
-        """Make a local session global if it has writes in flight from an earlier role, so that the
-        leader checks the session's owner and refuses them. Return whether it became global."""
+        """Make a local session global if it has writes in flight from an earlier role; return
+        whether it did. The leader can then refuse those writes: it checks global sessions'
+        owners."""
         if session not in self.unfenced or session not in self.local:
             return False
         self.unfenced.remove(session)
@@ -243,7 +244,7 @@ class MemberSessions(SessionTable):
     # -- seen from outside ---------------------------------------------------------------------
 
     def by_kind(self, known: Mapping[int, int], now_s: float, wall_s: float) -> dict[str, Any]:
-        """Return the local and global sessions for `dump`. A learner lists `known` as global."""
+        """Return extra fields for `dump`: local sessions, and on a learner the global `known`."""
         answer: dict[str, Any] = {}
         if self.config.local_sessions_enabled:
             answer["local_sessions"] = shown(self.local.tracker, now_s, wall_s)

@@ -99,8 +99,8 @@ def stored_state(
     doubts: int | None = None,
     identity: EnsembleIdentity | None = None,
 ) -> StoredState:
-    """Return the `StoredState` for a new Zab core. The epochs `accepted` and `current` are raised
-    to at least the last zxid's, because imported data may lack them (`QuorumPeer.loadDataBase`)."""
+    """Return the on-disk state from which a new Zab core starts. acceptedEpoch and currentEpoch are
+    raised to the last zxid's epoch if lower, because imported data may lack them."""
     assert config.my_id is not None
     logged = max(durable, committed)
     current = max(current, epoch_of(logged))

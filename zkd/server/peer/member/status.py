@@ -41,8 +41,8 @@ if TYPE_CHECKING:
 READ_ONLY: Final = "read-only"
 
 REFUSED_S: Final = 10.0
-"""For how long an election keeps showing an epoch conflict with the last leader in the status. The
-election usually finds the same leader again within that time."""
+"""For how long an election's status still shows that the last leader's epoch was too low to follow.
+The election usually finds the same leader again within that time."""
 _MODES: Final = {
     ServerState.LEADING: "leader",
     ServerState.FOLLOWING: "follower",

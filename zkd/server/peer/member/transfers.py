@@ -89,7 +89,8 @@ class SyncTransfers:
             self._holds.release(link)
 
     def _track(self, link: Link, conn: int, after: int) -> None:
-        """Keep the log above zxid `after` until the transfer on `link` is sent; feed AllSent."""
+        """Prevent purging the log above zxid `after` until the transfer on `link` is written. Once
+        it is sent, tell the Zab core, which then starts the deadline for the learner's ACK."""
         progress = TransferProgress(link)
         self._holds.hold(progress, after)
 

@@ -21,7 +21,7 @@ LOOKUPS_MAX: Final = 8
 _CLOSE_WITHIN_S: Final = 1.0
 
 Allows = Callable[[Mapping[str, Any], str], bool]
-"""Takes a certificate and an IP address; returns whether the former names a member or that IP."""
+"""Returns whether a certificate names a member's host, or else the given source IP address."""
 
 
 class Gate(asyncio.Protocol):

@@ -27,7 +27,7 @@ FRAME_BYTES: Final = 32 << 10
 """The maximum number of uncompressed bytes in one frame."""
 LEVEL: Final = 6
 MASKED_ID_MAX: Final = 1024
-"""The maximum number of bytes of a `digest` or `auth` ID that are excluded from compression."""
+"""The most bytes of a `digest` or `auth` ACL ID that stay uncompressed, to protect passwords."""
 
 _RAW: Final = -15
 _HEAD: Final = Struct(">HHI")
@@ -197,7 +197,8 @@ class Linger:
         self._awaited_until = 0.0
 
     def received(self, packets: Iterable[Packet], now: float) -> None:
-        """Stop delaying for a round trip if the observer may await a reply (it sent a non-PING)."""
+        """Send without delay for one round trip if the observer sent any packet other than PING,
+        because the observer may be waiting for a reply."""
         if any(packet[PACKET_KIND] != Kind.PING for packet in packets):
             self._awaited_until = now + self._round_trip_s
 

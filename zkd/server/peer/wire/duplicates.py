@@ -33,8 +33,8 @@ REASON = "another server has the same server ID"
 
 
 STOOD_S: Final = 2.0
-"""The age in seconds above which the replacement of a connection suggests a duplicate server ID.
-Younger connections are also replaced when two servers start and connect to each other at once."""
+"""If a server ID reconnects while its connection is older than these seconds, two servers may have
+that ID. Younger connections are also replaced when two starting servers dial each other."""
 OFTEN: Final = 3
 """More reconnections of one server ID within OFTEN_S seconds start a check for a duplicate ID."""
 OFTEN_S: Final = 60.0
@@ -42,7 +42,7 @@ NAME_AGAIN_S: Final = 60.0
 """The minimum seconds between two log entries about the same duplicate server ID."""
 RESOLVE_S: Final = 2.0
 NOT, HOST, EXACT = 0, 1, 2
-"""The results of `fit`: no match, the same host, or the same host and port."""
+"""How an address matches the configured ones: not at all, by host only, or by host and port."""
 
 _WARNING: Final = Struct(">4s16sH")
 _MARK: Final = b"twin"
@@ -135,8 +135,8 @@ class Duplicates:
         """The recent reconnections of each member, by server ID."""
 
     def examines(self, peer: ElectionPeer, new: ElectionConnection, initial: Initial) -> bool:
-        """Start a check for a duplicate server ID if `new` would replace a connection suspiciously.
-        Return True if this class now admits or aborts `new`, False if the caller must admit it."""
+        """Check in the background for two servers with one ID if `new` replaces an old or often
+        replaced connection of `peer`. Return False if no check applies: the caller admits `new`."""
         old, now = peer.connection, self._loop.time()
         if old is None or old.same_server(new) or not self._port.addresses(peer.sid):
             return False
@@ -201,8 +201,8 @@ class Duplicates:
             new.say(to_new)
 
     async def _warn_there(self, sid: int, address: Address, warning: bytes) -> None:
-        """Send the duplicate ID `warning` to `address` over a new connection. This is for a server
-        with a lower ID than ours, which closes the connections that it opens without reading."""
+        """Warn the server at `address` that another server also has its ID, `sid`. This opens a new
+        connection, because a server with a lower ID never reads from the connections it opens."""
         try:
             connection = await self._port.open(ElectionPeer(sid), [address])
         except OSError:

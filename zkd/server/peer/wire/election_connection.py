@@ -75,7 +75,7 @@ class ElectionPeer:
 
 
 class Talk(Protocol):
-    """The handler of an election port connection that carries members' questions, not votes."""
+    """The handler of an election port connection on which a member asks another for reports."""
 
     def began(self, connection: ElectionConnection) -> None:
         """Begin to use the connection: TLS and the login are done."""
@@ -150,7 +150,8 @@ class ElectionConnection(asyncio.Protocol):
         """Whether the other side has ended the connection."""
         self._transport: asyncio.Transport | None = None
         self.settled = False
-        """Whether the handshake is complete; never for a vote connection dialed to a higher ID."""
+        """Whether the handshake is complete and the connection is usable. Stays False on a
+        connection for votes that this server opened to a higher ID, which is closed at once."""
         self.settled_at = 0.0
         self.address: Address = ("", 0)
         """The other side's IP address, and its election port if that is known."""
@@ -311,7 +312,7 @@ class ElectionConnection(asyncio.Protocol):
             self._take_rest()
 
     def _take_rest(self) -> None:
-        """Handle the bytes that were buffered during the handshake or after `wait`."""
+        """Handle the bytes buffered during the handshake or a check for a duplicate server ID."""
         rest, self._before = self._before, b""
         if rest and not self.reason:
             self.data_received(rest)
@@ -323,8 +324,8 @@ class ElectionConnection(asyncio.Protocol):
             self._transport.pause_reading()
 
     def stop_waiting(self) -> None:
-        """Resume reading after `wait`. Buffered notifications are delivered only if this connection
-        has become the current one of its server."""
+        """Resume reading after the check for a duplicate server ID. Buffered notifications are
+        delivered only if the check has kept this connection."""
         self._waits = False
         if self._transport is not None and not self.reason:
             self._transport.resume_reading()

@@ -126,8 +126,8 @@ class ElectionNet:
             self._connect(peer)
 
     def delivered(self) -> bool:
-        """Return whether nothing waits to be sent to at least one server (`haveDelivered` in Java).
-        If so, a stalled election resends its vote; otherwise it calls `connect_all`."""
+        """Return whether at least one server has no unsent notification (Java's `haveDelivered`).
+        If so, a stalled election resends its vote; otherwise it reconnects to all servers."""
         return any(peer.slot is None for peer in self._peers.values())
 
     def connect_all(self) -> None:
@@ -340,7 +340,7 @@ class ElectionNet:
     def welcome(
         self, peer: ElectionPeer, connection: ElectionConnection, initial: election.Initial
     ) -> None:
-        """Keep a connection from a server with a higher ID; otherwise close and connect back."""
+        """Keep an accepted connection if `peer` has the higher ID; else close it and dial back."""
         peer.failures, peer.not_before = 0, 0.0
         if peer.sid < self.settings.my_id and initial.sid != election.ANONYMOUS:
             peer.announced, peer.expected = initial.addresses, True

@@ -37,7 +37,7 @@ class PurgeHolds:
         self._holds: dict[Hashable, int] = {}
 
     def hold(self, transfer: Hashable, after: int) -> None:
-        """Keep the transactions after zxid `after` in the log until `transfer` is released."""
+        """Keep the log after zxid `after` from being purged, until `release(transfer)`."""
         self._holds[transfer] = after
         self._changed()
 
@@ -105,12 +105,10 @@ _INT: Final = Struct("=i")
 
 
 class TransferProgress:
-    """Keeps a learner's link from timing out while the learner receives a DIFF or a snapshot.
-
-    A learner of Apache ZooKeeper sends nothing until it has received everything, and the kernel may
-    buffer megabytes for it. So TCP ACKs of the transfer count as signs of life. TCP ACKs of later
-    packets, such as PING, do not count, because a frozen learner's kernel would also send them.
-    """
+    """Keeps a learner's link from timing out during a DIFF or a snapshot, by counting TCP ACKs as
+    signs of life. A learner of Apache ZooKeeper sends nothing until it has received everything, and
+    the kernel may buffer megabytes for it. TCP ACKs of later packets, such as PING, do not count,
+    because a frozen learner's kernel would also send them."""
 
     def __init__(self, link: Link) -> None:
         self._link = link
@@ -119,7 +117,7 @@ class TransferProgress:
         link.loop.call_later(PROGRESS_S, self._poll)
 
     def written(self) -> None:
-        """Mark the end of the transfer. Call this when the kernel has its last byte."""
+        """Note that the kernel has the DIFF's or snapshot's last byte; ignore later TCP ACKs."""
         self._end = sum(self._counts())
 
     def _poll(self) -> None:
@@ -133,7 +131,7 @@ class TransferProgress:
             self._link.loop.call_later(PROGRESS_S, self._poll)
 
     def _counts(self) -> tuple[int, int]:
-        """Return the socket's counts of bytes that TCP has acknowledged, and has not yet."""
+        """Return the numbers of acknowledged and of unacknowledged bytes written to the socket."""
         sock = self._link.socket()
         if sock is None:
             return 0, 0

@@ -141,9 +141,9 @@ class Link(asyncio.Protocol):
         learner_first: bool = False,
         read_timeout_s: float | None = None,
     ) -> None:
-        """`where` is the remote address, for the log. `limit` is the maximum size of a packet's
-        data. With `learner_first`, the first packet must be short and of a kind that learners
-        send."""
+        """`where` is the remote address, `limit` the maximum size of a packet's data, `exchange`
+        the SASL login. With `learner_first`, the first packet must be a learner's short
+        greeting."""
         self.loop = loop
         self.events = events
         self.where = where
@@ -159,7 +159,8 @@ class Link(asyncio.Protocol):
         self.failure: Exception | None = None
         """The error that ended the connection while a DIFF or a snapshot was being sent."""
         self.unfinished = False
-        """Set when a packet or transfer has partly progressed; cleared once Zab is notified."""
+        """Whether part of a packet, DIFF or snapshot got through since the Zab core was last told.
+        The core counts that as a sign of life, because a long transfer may exceed syncLimit."""
         self.traffic = Traffic()
         self.writer = LinkWriter(loop)
         self._queue_bytes_max = queue_bytes_max
@@ -170,7 +171,7 @@ class Link(asyncio.Protocol):
         self._login = None if exchange is None else _Login(exchange)
         self._decoder = PacketDecoder(FIRST_MAX if learner_first else limit)
         self._later_limit = limit if learner_first else None
-        """The packet size limit that replaces FIRST_MAX after the first packet; then None."""
+        """The packet size limit to apply once the learner's first, short packet has arrived."""
         self._inflater: Inflater | None = None
         self._inflate_scheduled = False
         self._stream: Callable[[bytes], None] | None = None
@@ -321,7 +322,8 @@ class Link(asyncio.Protocol):
             self.unfinished = True
 
     def _check_first(self, kind: int, limit: int) -> list[Packet]:
-        """Check that a learner's first packet is of a valid `kind`; return the packets after it."""
+        """Raise Malformed unless a learner may begin with a packet of this `kind`. Then set the
+        packet size limit to `limit`, and return the packets received after the first."""
         if kind not in (Kind.FOLLOWER_INFO, Kind.OBSERVER_INFO, Kind.SIDE, Kind.NEIGHBOUR):
             raise Malformed(f"its first packet is {quorum.name(kind)}: it is not a learner")
         self._later_limit = None
@@ -372,8 +374,8 @@ class Link(asyncio.Protocol):
     # -- the stream of a snapshot --------------------------------------------------------------
 
     def begin_stream(self, on_bytes: Callable[[bytes], None] | None = None) -> tuple[bytes, int]:
-        """Switch to reading the raw snapshot after a SNAP. Return its bytes that are already read,
-        and the descriptor (-1 under TLS). Without `on_bytes`, the caller reads the descriptor."""
+        """Switch to the raw snapshot that follows SNAP. Return its bytes read so far and the socket
+        descriptor (-1 under TLS). The rest goes to `on_bytes`, or the caller reads the socket."""
         assert self._decoder.stopped
         assert self._transport is not None
         rest = self._decoder.take_rest()
@@ -431,11 +433,9 @@ class Link(asyncio.Protocol):
     # -- the end -------------------------------------------------------------------------------
 
     def close(self, reason: str) -> None:
-        """Send the queued packets and close. A DIFF or snapshot in progress is not finished.
-
-        The socket stays half open until the other server closes its side. Otherwise the kernel
-        would answer incoming bytes with a reset, and the other server would lose unread packets.
-        """
+        """Send the queued packets, except an unfinished DIFF or snapshot, and close. The socket
+        stays half open until the other server closes its side. Otherwise the kernel would answer
+        incoming bytes with a reset, and the other server would lose unread packets."""
         if self.closed:
             return
         self.reason = self.reason or reason

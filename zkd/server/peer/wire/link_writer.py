@@ -173,7 +173,7 @@ class LinkWriter:
         self.flush()
 
     def _lingers(self, compression: _Compression) -> bool:
-        """Return whether `linger` delays the queued packets; if so, set a timer to flush them."""
+        """Return whether to delay a small write for more packets to join; if so, set a timer."""
         if self.linger is None or not self._queue:
             return False
         wait_s = self.linger.wait_s(self.backlog_bytes, self._loop.time())
@@ -189,7 +189,7 @@ class LinkWriter:
     # -- for the running producer --------------------------------------------------------------
 
     async def write(self, data: bytes, *, compressible: bool = True) -> None:
-        """Send bytes, and wait until the transport has room for more."""
+        """Send bytes of a DIFF or snapshot, and wait until the transport has room for more."""
         transport, compression = self._live_transport(), self._compression
         if compression is None or not compressible:
             transport.write(data if compression is None else stored(data))

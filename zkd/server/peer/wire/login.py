@@ -88,7 +88,7 @@ class _Side(ABC):
         return answer
 
     def _read_next(self) -> None:
-        """Handle the next packet, if it is complete."""
+        """Handle the next packet of the SASL login, if all of it has arrived."""
         received = self._packet()
         if received is not None:
             self._take(*received)

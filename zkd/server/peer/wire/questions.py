@@ -79,8 +79,8 @@ class Asking:
         self._held: Silence | None = None
         self._held_until = 0.0
         self._election_at = 0.0
-        """The member's `ElectionNet.connected_at` when it last timed out or refused a connection. A
-        different value now suggests that the member has restarted."""
+        """The start time of the member's election connection, noted when the member last timed out
+        or refused questions. A different start time now suggests that the member has restarted."""
         self._pinger: asyncio.TimerHandle | None = None
         self._closed = False
 
@@ -171,7 +171,7 @@ class Asking:
             self._lost(Silence("unreachable", f"it cannot be reached: {_plain(error)}"))
 
     def began(self, connection: ElectionConnection) -> None:
-        """Start to use a new connection. Send a WELCOME frame, so the member awaits no login."""
+        """Start to use a new connection. Send a frame first, so the member awaits no SASL login."""
         self._connection = connection
         self._frames = FrameDecoder(wire.ANSWER_BYTES_MAX)
         connection.write(Frame(wire.WELCOME).encode())
@@ -223,8 +223,8 @@ class Asking:
         self._lost(silence)
 
     def _lost(self, silence: Silence) -> None:
-        """Fail all open questions, because the connection has failed. After a quick failure, let
-        later questions try to connect again, since such an attempt costs no waiting."""
+        """Fail all unanswered questions with the reason `silence`. If connecting began less than
+        PING_EVERY_S ago, trying is cheap, so stop failing new questions for an earlier timeout."""
         began, self._attempt_at, self._hung_up = self._attempt_at, None, False
         if began is not None and self._loop.time() - began < PING_EVERY_S:
             self._late = None
@@ -247,8 +247,8 @@ Answer = Callable[[Question, Then], None]
 
 
 class Askers:
-    """The accepted connections on which other members ask this server; `answer` handles each
-    question. They never replace an election connection or count as a duplicate ID."""
+    """The accepted connections on which other members ask this server for reports. Such a
+    connection never replaces the member's connection for votes, or counts as a duplicate ID."""
 
     def __init__(self, answer: Answer) -> None:
         self.answer = answer

@@ -73,7 +73,7 @@ class LearnerListener:
         asked: Callable[[Link, Packet], None] = lambda link, _: link.abort("no answer"),
     ) -> None:
         """`addresses` returns a member's configured addresses. `asked` must answer and close each
-        connection whose first packet is NEIGHBOUR, a member's request for this server's status."""
+        connection that begins with NEIGHBOUR, a member's request for this server's relay status."""
         self.asked = asked
         self.loop = loop
         self.addresses = addresses
@@ -135,8 +135,8 @@ class LearnerListener:
             raise
 
     def entered(self, link: Link, packets: list[Packet]) -> None:
-        """Handle the first packets of an accepted connection. A status request (NEIGHBOUR) goes to
-        the callback `asked`; a learner is admitted unless it loses the check for a duplicate ID."""
+        """Handle the first packets of an accepted connection. Pass a request for the relay status
+        (NEIGHBOUR) to `asked`. Admit a learner, first checking if another one has its server ID."""
         kind, _, data, _ = packets[0]
         if kind == Kind.NEIGHBOUR:
             self._entering.discard(link)
@@ -162,7 +162,8 @@ class LearnerListener:
         self._tasks.spawn(self._examine(sid, old, link, packets))
 
     async def _examine(self, sid: int, old: Link, link: Link, packets: list[Packet]) -> None:
-        """Admit `link`, unless `old` is alive and only `old` is from server `sid`'s host."""
+        """Choose between two connections that claim server ID `sid`. Admit the new `link`, unless
+        `old` is alive and is the only one of the two that comes from the ID's configured host."""
         if await old.works(ANSWER_S) and not old.closed:
             learner, addresses = self._learners[sid], self.addresses(sid)
             fits = [await fit((_host(candidate), 0), addresses) for candidate in (old, link)]
@@ -220,7 +221,7 @@ def _host(link: Link) -> str:
 
 
 class _Ignored:
-    """Discards the events of a connection on which a neighbor only asks for our relay status."""
+    """Discards the events of a connection that only asks whether this observer is a relay."""
 
     def on_packets(self, link: Link, packets: list[Packet]) -> None:
         pass
@@ -230,7 +231,7 @@ class _Ignored:
 
 
 class _Entrance:
-    """Passes a link's events to `listener` until it admits the link, then to `listener.events`."""
+    """Passes a link's events to the listener, and to its owner once the learner is admitted."""
 
     def __init__(self, listener: LearnerListener) -> None:
         self.listener = listener

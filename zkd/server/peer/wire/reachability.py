@@ -101,7 +101,7 @@ class Watched(Protocol):
 
 
 class ReachabilityCheck:
-    """Periodically aborts the connections whose network has failed, until `stop`."""
+    """Periodically aborts the connections whose TCP retransmissions or probes go unanswered."""
 
     def __init__(
         self,

@@ -41,7 +41,7 @@ COMPRESSION: Final = 2
 
 _TAG: Final = b"zkdR"
 _AFTER: Final = 4
-"""The offset of `Terms` in the data of LEADERINFO and ACKEPOCH, after Apache ZooKeeper's int."""
+"""The offset of zkd's feature bits in LEADERINFO and ACKEPOCH, after Apache ZooKeeper's int."""
 _FEATURES: Final = Struct(">4sI")
 
 
@@ -53,7 +53,7 @@ class Terms(NamedTuple):
     """In ACKEPOCH: how much of a snapshot the learner already has."""
 
     def after(self, data: bytes | None) -> bytes:
-        """Return the `data` of LEADERINFO or ACKEPOCH with the features and position appended."""
+        """Return the `data` of LEADERINFO or ACKEPOCH with this tuple's encoding appended."""
         position = b"" if self.position is None else self.position.encode()
         return (data or b"") + _FEATURES.pack(_TAG, self.features) + position
 
@@ -128,8 +128,8 @@ class Remote:
         link.ended.add_done_callback(lambda _: self.opening.pop(link, None))
 
     def greet(self, link: Link, packet: Packet, send: Callable[[bytes], None]) -> None:
-        """Send `packet`, a LEADERINFO or ACKEPOCH, with the offered or accepted features added.
-        `send` must flush, because compression may start right afterward."""
+        """Send LEADERINFO with the features offered (compression, resumable snapshots), or ACKEPOCH
+        with those accepted. `send` must flush, because compression may start right afterward."""
         opening = self.opening[link]
         kind, zxid, data, _ = packet
         if opening.leads:
@@ -149,7 +149,8 @@ class Remote:
         log.info("quorum.remote", peer=link.where, sid=opening.sid, compressed=compressed)
 
     def received(self, link: Link, packets: list[Packet]) -> list[Packet]:
-        """Handle the packets of a link in `opening`; return the packets for the Zab core."""
+        """Handle the packets of a link that is negotiating compression or transferring a resumable
+        snapshot. Return the packets that the Zab core must see."""
         opening = self.opening[link]
         try:
             if opening.leads:
@@ -223,8 +224,8 @@ class Remote:
         return await self._spools.send(link, opening.sid, position, compress=compress)
 
     async def receive_snapshot(self, link: Link) -> list[Packet]:
-        """Receive a snapshot in parts, and return the packets that follow it. The caller must then
-        call `installing` or `discard_received`."""
+        """Receive a resumable snapshot, and return the packets that follow it. The caller must then
+        keep the new tree file (`installing`) or remove it (`discard_received`)."""
         opening = self.opening.get(link)
         if opening is None or opening.snapshot is None:
             raise ConnectionError(link.reason)

@@ -173,7 +173,8 @@ class Spools:
         return spool.zxid
 
     def _continues(self, spool: Spool, wanted: SnapshotPosition) -> bool:
-        """Return whether `spool` can resume at `wanted`, and the log has all later changes."""
+        """Return whether the snapshot `spool` can be resumed at the learner's position `wanted`:
+        the log must have all later transactions, and they must not exceed HISTORY_BYTES_MAX."""
         if wanted.id != spool.id or not spool.has(wanted.offset):
             return False
         with contextlib.closing(LogReader(self._settings.log_dir / LOG_NAME)) as rows:
@@ -198,8 +199,8 @@ class Spools:
             raise
 
     def _has_room(self, generation: int) -> bool:
-        """Return whether dataDir has room to spool another snapshot. Each unfinished spool file is
-        assumed to grow as large as the tree file, and one more such size must remain free."""
+        """Return whether dataDir has room for one more outgoing snapshot's temporary file. This
+        file, each unfinished one and a reserve are each assumed to be as large as the tree file."""
         size = 0
         for path in database_files(tree_path(self._settings.data_dir, generation)):
             with contextlib.suppress(FileNotFoundError):
@@ -304,8 +305,8 @@ class Assembly:
         )
 
     async def add(self, part: bytes | None) -> None:
-        """Pass the next part of the snapshot (None at its end) to the child process. Errors appear
-        in `outcome`. If this call is canceled, `position` shows whether the part was added."""
+        """Pass the snapshot's next part (None at its end) to the process that stores it. Errors go
+        to the task `outcome`. After a cancellation, `position` shows whether the part was added."""
         pipe = await asyncio.shield(self._pipe)
         self.position = self.position._replace(offset=self.position.offset + len(part or b""))
         if pipe.is_closing():

@@ -65,7 +65,7 @@ class Job:
     """When receiving: the snapshot's zxid, as the leader's SNAP packet states it."""
     limit: int = 0
     drain: bool = False
-    """When receiving: whether to read on to EOF, and give the parent all post-snapshot bytes."""
+    """Whether the receiver reads to EOF, and hands its parent the packets behind the snapshot."""
     settings: dict[str, Any] | None = None
     framed: bool = False
     """Whether the snapshot is in checksummed frames, the format used between regions."""

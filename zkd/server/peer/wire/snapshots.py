@@ -108,7 +108,7 @@ class _Stream:
         self._stopping: asyncio.Task[None] | None = None
 
     def link_ended(self, _: asyncio.Future[None]) -> None:
-        """Kill the snapshot process, and reap it here unless `__call__` has begun and will."""
+        """Kill the snapshot process. Reap it too, unless sending has begun and will reap it."""
         self._child.kill()
         if not self._begun:
             self._stopping = self._child.loop.create_task(self._child.stop())
@@ -166,7 +166,7 @@ def generation_of(log_dir: Path) -> int:
 
 
 async def _from_socket(link: Link, child: SnapshotChild) -> tuple[dict[str, Any], bytes]:
-    """Let `child` read the link's socket; return its last message and any post-snapshot bytes."""
+    """Let `child` read a snapshot from the socket; return its report and any bytes read beyond."""
     before, fd = link.begin_stream()
     child.send_fd(fd, rest=len(before))
     if before:
@@ -176,7 +176,7 @@ async def _from_socket(link: Link, child: SnapshotChild) -> tuple[dict[str, Any]
 
 
 async def _from_tls(link: Link, child: SnapshotChild) -> tuple[dict[str, Any], bytes]:
-    """Feed `child` from a TLS link; return its last message and any post-snapshot bytes."""
+    """Pass `child` a snapshot from a TLS link; return its report and any bytes read beyond."""
     arrived: deque[bytes] = deque()
     more = asyncio.Event()
     over = False
@@ -231,8 +231,8 @@ class SnapshotChild:
     async def sender(
         cls, link: Link, settings: SnapshotSettings, **options: Any
     ) -> tuple[SnapshotChild, HeldTree]:
-        """Start a snapshot sender process with the `Job` fields in `options`, and wait until it has
-        opened the tree file. The caller must give it a descriptor to write, and `stop` it."""
+        """Start a process that sends a snapshot, and wait until it has opened the tree file.
+        `options` are fields of its `Job`. The caller gives it a descriptor and stops it."""
         child = await cls._start(True, settings, settings.stall_s, **options)
         try:
             message = await child.receive()
@@ -247,8 +247,8 @@ class SnapshotChild:
     async def receiver(
         cls, zxid: int, settings: SnapshotSettings, *, drain: bool = False, framed: bool = False
     ) -> SnapshotChild:
-        """Start a process that stores a snapshot; the caller must give it a descriptor to read, and
-        `stop` it. For `drain` and `framed`, see `Job`. A framed transfer has no stall timeout."""
+        """Start a process that stores a snapshot; the caller gives it a descriptor and stops it.
+        `drain`: read on to EOF. `framed`: the format between regions, with no stall timeout."""
         job = {"zxid": zxid, "limit": settings.limit, "settings": asdict(settings.tree)}
         stall_s = None if framed else settings.stall_s
         return await cls._start(False, settings, stall_s, drain=drain, framed=framed, **job)

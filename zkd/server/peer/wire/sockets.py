@@ -102,7 +102,7 @@ class Security:
     first_byte_s: float = 5.0
     """Under port unification, the seconds of silence after which a connection counts as plain."""
     allows: Allows | None = None
-    """Decides whether an accepted connection's TLS certificate is admitted without DNS."""
+    """Tells, without DNS, whether a TLS certificate names a member or its connection's IP."""
     server_exchange: Callable[[], Exchange] | None = None
     """Creates the SASL login of an accepted connection."""
     client_exchange: Callable[[str], Exchange] | None = None
@@ -327,8 +327,8 @@ async def _server_tls(
 
 
 async def bind(addresses: Sequence[Address], *, everywhere: bool = False) -> list[socket.socket]:
-    """Return listening sockets for the addresses; with `everywhere`, on all interfaces. An address
-    whose network is absent is only logged if another exists. Other failures raise OSError."""
+    """Return listening sockets for the addresses; with `everywhere`, on all interfaces. Log each
+    address that this machine lacks. Raises OSError if it lacks all, or if binding fails."""
     present: list[SocketAddress] = []
     missing: dict[Address, list[SocketAddress]] = {}
     failure = OSError(errno.EADDRNOTAVAIL, "there is no address")
