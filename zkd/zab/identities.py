@@ -54,7 +54,7 @@ class StatedIdentities:
         self._said[sid] = said
 
     def keep(self, sids: frozenset[int]) -> None:
-        """Forget all servers except `sids`, because any host can send a notification."""
+        """Forget the identities of servers not in `sids`, so that strangers cannot fill memory."""
         self._said = {sid: said for sid, said in self._said.items() if sid in sids}
 
     def of(self, sid: int) -> EnsembleIdentity | None:

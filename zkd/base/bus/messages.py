@@ -152,8 +152,8 @@ class ConfirmMessage(NamedTuple):
     launch: int
     asked_ms: int
     returning: list[tuple[int, bytes, int]]
-    """(session, password, timeout_ms) of each client that has reconnected and gets its reply only
-    after this confirmation. These sessions count as active."""
+    """(session, password, timeout_ms) of each reconnected client whose ConnectResponse waits until
+    the leader has renewed its lease. The peer restarts the expiry timers of these sessions."""
 
 
 class ClaimMessage(NamedTuple):

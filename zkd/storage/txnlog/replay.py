@@ -30,7 +30,7 @@ REPLAY_CACHE_BYTES = 16 << 20
 FOLD_TXNS: Final = 64
 """The maximum number of transactions that are passed to the tree file's writer in one call."""
 FOLD_EFFECTS: Final = 256
-"""The number of effects at which no more transactions join one call to the tree file's writer."""
+"""Transactions go to the tree file's writer in groups. A group ends at this many effects."""
 
 
 def replayer(settings: StorageSettings) -> EffectsOf:

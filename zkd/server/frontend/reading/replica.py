@@ -34,7 +34,7 @@ READER_CACHE_BYTES: Final = 4 << 20
 
 
 def cache_share(cache_bytes: int, frontends: int) -> int:
-    """Return one front-end's share of `cache.bytes`. The peer gets a smaller share first."""
+    """Return one front-end's bytes: the front-ends divide what the peer leaves of `cache.bytes`."""
     return (cache_bytes - cache_bytes // (frontends + 1) // 2) // frontends
 
 
