@@ -68,30 +68,52 @@ for later in (1, TRIM_INTERVAL_S):
     child.alive(1000.0 + later)
     print(anonymous_mb() - before)
 """
+LARGE_BLOCKS = """
+import resource, sys
+from zkd.base.system.heap import keep_no_large_blocks, return_free_memory, reusing_large_blocks
+
+def print_faults():
+    before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
+    for _ in range(100):
+        bytes([1]) * int(sys.argv[1])
+    print(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
+
+keep_no_large_blocks()
+with reusing_large_blocks():
+    print_faults()
+return_free_memory()
+print_faults()
+"""
 
 
-def growth_mb(program: str, argument: object) -> list[int]:
+def printed_by(program: str, argument: object) -> list[int]:
     command = [sys.executable, "-c", MEASURED + program, str(argument)]
     return list(map(int, subprocess.check_output(command).split()))
 
 
 def test_threads_reuse_what_other_threads_have_freed() -> None:
-    assert growth_mb(THREADS, "shared")[0] < 16 < 32 < growth_mb(THREADS, "default")[0]
+    assert printed_by(THREADS, "shared")[0] < 16 < 32 < printed_by(THREADS, "default")[0]
 
 
 def test_a_few_lasting_objects_do_not_keep_the_memory_of_a_task() -> None:
     both, heap, collected = (
-        growth_mb(SMALL_OBJECTS, rules)[0] for rules in ("heap, collect", "heap", "collect")
+        printed_by(SMALL_OBJECTS, rules)[0] for rules in ("heap, collect", "heap", "collect")
     )
     assert both < 3 < min(heap, collected)
 
 
+def test_large_blocks_are_reused_only_within_a_task() -> None:
+    """Each page of a block that comes from the kernel costs a page fault."""
+    faults_within, faults_after = printed_by(LARGE_BLOCKS, 500_000)
+    assert faults_within < 500 < 5000 < faults_after
+
+
 def test_debugging_hooks_keep_their_allocator(monkeypatch) -> None:
     monkeypatch.setenv("PYTHONMALLOC", "debug")
-    assert growth_mb(SMALL_OBJECTS, "heap, collect")[0] > 3
+    assert printed_by(SMALL_OBJECTS, "heap, collect")[0] > 3
 
 
 def test_free_pages_are_returned_once_a_minute(tmp_path) -> None:
     (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nclientPort=2181\n")
-    at_first, after_a_minute = growth_mb(MAIN_LOOP, tmp_path / "zoo.cfg")
+    at_first, after_a_minute = printed_by(MAIN_LOOP, tmp_path / "zoo.cfg")
     assert after_a_minute < 4 < 32 < at_first

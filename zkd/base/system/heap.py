@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import ctypes
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8
 """Parameters of mallopt(3)."""
@@ -34,7 +36,18 @@ def keep_no_large_blocks() -> None:
     """Return each large block to the system when it is freed. By default glibc raises its limit to
     the largest block that has been freed. All smaller blocks then come from the heap, which grows
     whenever a lasting block is placed behind them."""
+    _call("mallopt", M_TRIM_THRESHOLD, UNKEPT_BYTES)
     _call("mallopt", M_MMAP_THRESHOLD, UNKEPT_BYTES)
+
+
+@contextmanager
+def reusing_large_blocks() -> Iterator[None]:
+    """Suspend `keep_no_large_blocks` for a task that allocates and frees many large blocks."""
+    keep_freed_memory()
+    try:
+        yield
+    finally:
+        keep_no_large_blocks()
 
 
 def share_one_heap() -> None:

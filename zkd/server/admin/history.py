@@ -17,6 +17,7 @@ from typing import Any, Final
 import apsw
 
 from zkd.base.errors import OperatorError
+from zkd.base.system.heap import reusing_large_blocks
 from zkd.config import Config
 from zkd.config.derived import rank_among_members
 from zkd.ops.archive import filed_callers, recording
@@ -189,7 +190,7 @@ class Recorder:
                 if time.monotonic() >= self._segment_at or self._is_much(timeline.log, settled):
                     if self._segment_at:  # the first segment waits for no member
                         self.collect(settled)
-                    with self._files:
+                    with self._files, reusing_large_blocks():
                         self._record(timeline, settled)
             finally:  # on a full disk the upkeep makes room
                 if time.monotonic() >= self._upkeep_at or self._allowance <= 0:

@@ -14,6 +14,7 @@ import secrets
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from io import BytesIO
 from pathlib import Path
 from typing import Any, Final
 
@@ -530,21 +531,20 @@ class LogReader:
         each transaction. Raises LogCorrupt if a row is damaged."""
         if self.row_bytes(after, upto) >= JOINED_ROW_BYTES:
             return self._joined_here(after, upto, size)
-        pieces: list[bytes] = []
+        content = BytesIO()
         lengths: list[int] = []
         begin, rows = after, JOINED_ROWS_FIRST
         while size > 0:
             with self.db:
                 before, last, piece, piece_lengths = self._joined(after, upto, rows)
-            if not pieces:
+            if not lengths:
                 begin = before
-            if not piece_lengths or (pieces and before != after):
+            if not piece_lengths or (lengths and before != after):
                 break
-            pieces.append(piece)
+            size -= content.write(piece)
             lengths += piece_lengths
-            size -= len(piece)
             after, rows = last, max(1, JOINED_BYTES * len(piece_lengths) // len(piece))
-        return begin, b"".join(pieces), lengths
+        return begin, content.getvalue(), lengths
 
     def _chain_at(self, zxid: int) -> tuple[int, int]:
         """Return the zxid and CRC of the last row up to `zxid`, or else of the last purged row."""
@@ -556,15 +556,15 @@ class LogReader:
 
     def _joined_here(self, after: int, upto: int, size: int) -> tuple[int, bytes, list[int]]:
         """Do the work of `joined` in Python, which is faster than SQLite for large rows."""
-        bodies: list[bytes] = []
+        content = BytesIO()  # each row is freed at once, so that the next one reuses its pages
+        lengths: list[int] = []
         with self.db:
             before, crc = self._chain_at(after)
             for _, body in _checked(self.db, self.path, before, upto, crc, JOINED_BYTES):
-                bodies.append(body)
-                size -= len(body)
-                if size <= 0:
+                lengths.append(content.write(body))
+                if content.tell() >= size:
                     break
-        return before, b"".join(bodies), [len(body) for body in bodies]
+        return before, content.getvalue(), lengths
 
     def _joined(self, after: int, upto: int, rows: int) -> tuple[int, int, bytes, list[int]]:
         """Concatenate at most `rows` log rows in (after, upto], in the caller's read transaction.
