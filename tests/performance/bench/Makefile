@@ -7,7 +7,7 @@ WARN = -std=gnu11 -Wall -Wextra -Wshadow -Wconversion -Wno-sign-conversion
 TLS := $(shell $(CC) -include openssl/ssl.h -E -x c /dev/null >/dev/null 2>&1 && \
 	echo -DHAVE_TLS -lssl -lcrypto)
 
-zkbench: zkbench.c tls.h script.h
+zkbench: zkbench.c open_loop.h script.h threads.h tls.h
 	$(CC) $(CFLAGS) $(WARN) -o $@ zkbench.c $(TLS)
 
 clean:

@@ -11,14 +11,19 @@ import selectors
 import socket
 import struct
 import threading
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 
 CREATE, DELETE, EXISTS, GET, SET, CHILDREN, CHILDREN2 = 1, 2, 3, 4, 5, 8, 12
 CHECK, MULTI, CLOSE = 13, 14, -11
 NO_NODE, NODE_EXISTS = -101, -110
 FAULT_AFTER = 500
 """Answers before the fault shows, so that the set-up is over."""
+STALL_S = 0.3
+"""How long the faults "stall" and "spin" last: the first sleeps, and the second computes."""
+THREAD_NAME = "fake server"
 
 
 @dataclass(frozen=True)
@@ -57,12 +62,13 @@ class Refused(Exception):
 
 
 class FakeServer:
-    """Serves until `stop`. `fault`: one of the generators' kinds of wrong answers, or "slow"."""
+    """Serves until `stop`. `fault`: a generator's kind of wrong answers, "stall" or "spin"."""
 
     def __init__(self, fault: str = "", workload_paths: str = "/keys/") -> None:
         self.fault = fault
         self.where = workload_paths
         self.answers = 0
+        self.longest_queue = 0
         self.zxid = 1
         self.nodes: dict[str, Node] = {"/": Node(b"", 0, 0)}
         self.children: dict[str, dict[str, None]] = {}
@@ -81,6 +87,7 @@ class FakeServer:
         self._sleep.close()
 
     def _run(self) -> None:
+        Path("/proc/thread-self/comm").write_text(THREAD_NAME)
         with selectors.DefaultSelector() as selector, self.listener:
             selector.register(self.listener, selectors.EVENT_READ)
             selector.register(self._sleep, selectors.EVENT_READ)
@@ -105,6 +112,7 @@ class FakeServer:
             alive = bool(data) and self._frames(link, number, data)
             for other in self.links.values():
                 if other.out:
+                    self.longest_queue = max(self.longest_queue, len(other.out))
                     other.sock.sendall(b"".join(other.out))
                     other.out.clear()
         except OSError:
@@ -147,6 +155,12 @@ class FakeServer:
 
     def _answer(self, link: Link, number: int, xid: int, op: int, body: bytes) -> None:
         self.answers += 1
+        if self._faulty("stall", ""):
+            time.sleep(STALL_S)
+        if self._faulty("spin", ""):
+            end = time.thread_time() + STALL_S
+            while time.thread_time() < end:
+                pass
         if op in (CREATE, DELETE, SET, MULTI):
             self.zxid += 1
         try:

@@ -3,7 +3,8 @@
 A case is what is done (workload), by how many sessions (conns), each with how many requests
 outstanding (depth), to how many znodes (keys) of how many bytes (size). Its text form is
 WORKLOAD@CONNSxDEPTH[:SIZE[:KEYS]], as in `get@64x1`, `set@8x100:1024` or `get@64x1:1000:100000`.
-The workloads `kafka` and `solr` take their depths and sizes from a recorded mix (mixes.py).
+The workloads of applications take their depths and sizes from a recorded mix (mixes.py). The
+workload `open` has no depth: it sends on a schedule (open_loop.h).
 """
 
 from __future__ import annotations
@@ -25,6 +26,8 @@ ROOM_S = 400.0
 """How much longer than its measured time a run may take: set-up, clean-up, a slow machine."""
 KEYS = 10_000
 """How many znodes a case has that names no number."""
+OPEN = "open"
+"""The workload of the open loop, at zkbench's default rates."""
 
 
 class BenchError(CannotRun):
@@ -65,7 +68,11 @@ class Result:
     pids were given.
 
     The `load` is the run with its unmeasured start, but without set-up and clean-up.
-    `deferred_cpu_s` is the CPU time that the server used after the load.
+    `deferred_cpu_s` is the CPU time that the server used after the load. `thread_cpu_s` is that of
+    its busiest thread in the load and afterwards.
+
+    Only an open loop has `reads`, `writes` and the generator's own `delays`. Each has the keys
+    `count`, `p50`, `p99`, `p99.9` and `maximum`.
     """
 
     ops: int
@@ -86,6 +93,11 @@ class Result:
     load_ops: int = 0
     load_cpu_s: float = 0.0
     deferred_cpu_s: float = 0.0
+    thread_cpu_s: float = 0.0
+    thread_name: str = ""
+    reads: dict[str, float] = field(default_factory=dict)
+    writes: dict[str, float] = field(default_factory=dict)
+    delays: dict[str, float] = field(default_factory=dict)
     complaints: str = ""
 
     @classmethod

@@ -17,8 +17,10 @@ from pathlib import Path
 from typing import Any
 
 from tests.harness import wire
+from tests.performance.bench import clickhouse
 
-WORKLOADS = ("kafka", "solr")
+WORKLOADS = {"kafka": "Kafka", "solr": "Solr", "clickhouse": "ClickHouse"}
+"""The workloads, with the names of their applications."""
 ROOT = "/zkbench-mix"
 LAP = 5000
 """The number of requests in a lap, roughly."""
@@ -38,6 +40,8 @@ _NEW = f"{_OWN}/#########"
 _MISSING = f"{_OWN}/missing/znode"
 _SHARED_DATA, _SHARED_LIST = f"{ROOT}/watched-data", f"{ROOT}/watched-children"
 _SHARED_CHILDREN_MAX = 4
+_SWEEP_LEAVES = 20
+"""A clean-up leaves this many znodes, so that the deletes after it succeed."""
 _NODE_EXISTS = -110
 _STAT = 68
 Recorded = Mapping[str, Any]
@@ -59,6 +63,8 @@ class Step:
 
 
 def recorded(application: str) -> Recorded:
+    if application == "clickhouse":
+        return clickhouse.MIX
     return json.loads(
         (
             Path(__file__).parents[2] / "compatibility/applications" / application / "mix.json"
@@ -240,6 +246,8 @@ class Planner:
         (shape,) = self._random.choices(list(shapes), list(shapes.values()))
         kinds = (kind.split() for kind in shape.split(", ") if kind)
         ops = list(Counter({op: int(count) for count, op in kinds}).elements())
+        if (sweep := self._mix.get("sweep")) and len(self._live) >= sweep + _SWEEP_LEAVES:
+            ops = ["delete"] * sweep  # a clean-up comes when enough znodes have gathered
         if ops.count("delete") > len(self._live) + len(self._live_shared):
             fails = True
         write = self._failing_write if fails else self._write

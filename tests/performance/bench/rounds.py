@@ -1,6 +1,6 @@
 """Measures the rows of `make bench`: the znodes of a case, its warm-up and its alternating rounds.
 
-All cases run on the same servers. Work that a server defers belongs to the round that caused it:
+The cases share their servers. Work that a server defers belongs to the round that caused it:
 zkbench waits until the server is idle, and what the server still does during the round of the
 other server is added afterwards. What an idle server would use in that time is not deferred work.
 """
@@ -22,7 +22,7 @@ from statistics import geometric_mean
 from tests.harness.process_tree import descendants
 from tests.performance.bench import mixes, warmth
 from tests.performance.bench.compare import Contender, Row
-from tests.performance.bench.generator import BenchError, Case, Result, Timing, parse_case
+from tests.performance.bench.generator import OPEN, BenchError, Case, Result, Timing, parse_case
 from tests.performance.bench.warmth import WarmUp
 
 DELETE = "delete"
@@ -33,6 +33,8 @@ MIXED = tuple(map(parse_case, ("set@64x1", "get@64x1", "multi@64x1", "create@64x
 MIXED_WINDOW = Timing(0.8, 0.1)
 WINDOW = Timing(0.3, 0.1)
 WINDOW_DELETES = 10_000
+OPEN_TIMING = Timing(60.0, 5.0)
+OPEN_ROUNDS_MAX = 3
 BATCH = ("--batch", "1000")
 QUIET = ("--quiet", "5")
 """The longest wait for a server to become idle, in seconds."""
@@ -66,6 +68,11 @@ def sustained_rate(result: Result, cores: int = CORES) -> float:
 def cpu_us(result: Result) -> float:
     """The CPU time of all members for one operation, including the deferred work."""
     return (result.load_cpu_s + result.deferred_cpu_s) * 1e6 / max(result.load_ops, 1)
+
+
+def thread_us(result: Result) -> float:
+    """The CPU time of the busiest thread of all members for one operation."""
+    return result.thread_cpu_s * 1e6 / max(result.load_ops, 1)
 
 
 def cpu_s(server: Contender) -> float:
@@ -116,14 +123,17 @@ def one_round(server: Contender, case: Case, timing: Timing, *options: str) -> R
 def _window(server: Contender, case: Case, timing: Timing = WINDOW) -> float:
     if case.workload == DELETE:
         case = replace(case, keys=min(case.keys, WINDOW_DELETES))
+    if case.workload == OPEN:  # its rate is fixed, and would show no warming
+        case = replace(case, workload="mixed")
     return _unmeasured(one_round(server, case, timing), server).ops_per_s
 
 
-def warm_jvm(server: Contender, members: int) -> WarmUp:
+def warm_jvm(server: Contender, members: int, *further: Case) -> WarmUp:
     """Warm up new JVMs. A window is the geometric mean of the rates of several workloads."""
 
     def window() -> float:
-        return geometric_mean(max(_window(server, case, MIXED_WINDOW), 1) for case in MIXED)
+        cases = (*MIXED, *further)
+        return geometric_mean(max(_window(server, case, MIXED_WINDOW), 1) for case in cases)
 
     _populate(server, MIXED[0])
     found = warmth.warm_up(window, warmth.new_jvm(members))
@@ -161,6 +171,7 @@ def rows(
     timing: Timing,
     rounds: int,
     say: Callable[[str], None],
+    open_timing: Timing = OPEN_TIMING,
 ) -> Iterator[Measured]:
     """Measure each case on the reference and on zkd. Adjacent cases share their znodes."""
     tree: Case | None = None
@@ -175,10 +186,12 @@ def rows(
             warm_ups[server.name] = warmth.warm_up(partial(_window, server, case), warmth.CASE)
             say(f"{case}: warm-up of {server.name}: {warm_ups[server.name]}")
         tree = needed
-        row = Measured(case, _alternate(both, case, timing, rounds), warm_ups)
+        is_open = case.workload == OPEN
+        plan = (open_timing, min(rounds, OPEN_ROUNDS_MAX)) if is_open else (timing, rounds)
+        row = Measured(case, _alternate(both, case, *plan), warm_ups)
         if row.rising and not row.bad:
             say(f"{case}: the rate of {both[0].name} rose during the rounds; measuring again")
-            row = Measured(case, _alternate(both, case, timing, rounds), warm_ups)
+            row = Measured(case, _alternate(both, case, *plan), warm_ups)
         for result in itertools.chain(*row.runs.values()):
             if result.complaints:
                 say(result.complaints)

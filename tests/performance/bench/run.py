@@ -24,9 +24,10 @@ from tests.performance.bench.generator import (
     Case,
     Timing,
     build,
+    parse_case,
 )
 from tests.performance.bench.targets import BASE, ZKD, Section
-from tests.runner import CommandLine, markdown, progress, run_program, write_report
+from tests.runner import CommandLine, markdown, positive, progress, run_program, write_report
 
 FLUSH_S = 2.1
 """zkd begins to flush its tree within this time after a write (`flush.interval`)."""
@@ -56,20 +57,23 @@ def _machine() -> str:
 
 
 def _measure(
-    section: Section, both: list[Contender], cases: Sequence[Case], timing: Timing, rounds: int
+    section: Section, both: list[Contender], cases: Sequence[Case], options: Namespace
 ) -> Iterator[None]:
     """Fill a section; yields after each row."""
     base, zkd = both
     time.sleep(FLUSH_S)  # the start of zkd is not its idle time
     before_s, began = measuring.cpu_s(zkd), time.monotonic()
-    section.warm = measuring.warm_jvm(base, section.members)
+    further = map(parse_case, targets.FURTHER if section.further else ())
+    section.warm = measuring.warm_jvm(base, section.members, *further)
     idle_share = (measuring.cpu_s(zkd) - before_s) / (time.monotonic() - began)
     progress(f"{section.title}: idle {ZKD} uses {idle_share:.1%} of a core")
     progress(f"{section.title}: {BASE} under mixed load: {section.warm}")
     zkd = replace(zkd, deferred_s=FLUSH_S, idle_share=idle_share)
-    for row in measuring.rows([base, zkd], cases, timing, rounds, progress):
+    timing, rounds = options.timing, options.rounds
+    for row in measuring.rows([base, zkd], cases, timing, rounds, progress, options.open_timing):
         section.rows.append(row)
-        progress(" | ".join(targets.cells(section, row)))
+        for line in targets.lines(section, row):
+            progress(" | ".join(line))
         yield
 
 
@@ -129,11 +133,12 @@ def _compare(options: Namespace) -> bool:
             (out / "partial").replace(out / name)
         return text
 
-    for count in options.members:
-        sections.append(Section(count, judged=not options.tls))
-        with _both(options.frontends, count, tls=options.tls) as both:
-            for _ in _measure(sections[-1], both, options.cases, options.timing, options.rounds):
-                save()
+    for further, cases in targets.groups(options.cases).items():
+        for count in options.members:
+            sections.append(Section(count, judged=not options.tls, further=further))
+            with _both(options.frontends, count, tls=options.tls) as both:
+                for _ in _measure(sections[-1], both, cases, options):
+                    save()
     print(save())
     progress(f"written to {out}")
     return not any(row.bad for section in sections for row in section.rows)
@@ -148,6 +153,8 @@ def main(command: CommandLine) -> bool:
     option("--members", [], "servers of each kind; may be repeated (default: 1, 3)", type=int)
     option("--frontends", 1, "zkd's front-ends")
     option("--tls", False, "all clients use TLS, each side with a certificate")
+    open_loop = measuring.OPEN_TIMING
+    option("--open-seconds", open_loop.seconds, "measured, in an open loop's round", type=positive)
     option("--floor", False, "instead: the cost of syncs, commits and wake-ups")
     option("--memory-keys", None, "instead: the memory with this many znodes", type=int)
     option("--disturbance", False, "instead: zkd's sets beside a flush, a snapshot, a listing")
@@ -155,6 +162,7 @@ def main(command: CommandLine) -> bool:
     option("--bulk", None, "instead: create and delete this many znodes by multis", type=int)
     command.out("bench", "the directory of report.md and runs.json")
     options = parse_with_cases(command, targets.TARGETS, 9, Timing(1.5, 0.3))
+    options.open_timing = Timing(options.open_seconds, min(open_loop.warmup, options.open_seconds))
     options.members = options.members or [1, 3]
     if min(options.frontends, *options.members) < 1:
         command.error("--members and --frontends must be at least 1")

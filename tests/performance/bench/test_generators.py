@@ -5,15 +5,19 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import signal
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 import pytest
 from click.testing import CliRunner
 
+from tests.harness import process_tree
+from tests.harness.waiting import until
 from tests.performance.bench import generator
-from tests.performance.bench.fake import FakeServer, fake_server
+from tests.performance.bench.fake import FAULT_AFTER, STALL_S, THREAD_NAME, FakeServer, fake_server
 from tests.performance.bench.generator import BenchError, Case, Result, Timing
 from zkd.base.errors import OperatorError
 from zkd.cli import bench
@@ -81,7 +85,7 @@ def test_zkbench_checks_data_of_any_size(size: int) -> None:
     [
         ("order", "get"), ("error", "get"), ("zxid", "get"), ("data", "get"), ("stat", "exists"),
         ("path", "create"), ("stale", "mixed"), ("conflict", "get"), ("event", "watch"),
-        ("closed", "get"),
+        ("closed", "get"), ("stale", "open"), ("closed", "open"),
     ],
 )  # fmt: skip
 def test_zkbench_finds_a_wrong_answer(fault: str, workload: str) -> None:
@@ -98,6 +102,56 @@ def test_zkbench_without_a_server_is_no_result() -> None:
         port = server.port
     with pytest.raises(BenchError, match="refused"):
         zkbench(port, "get")
+
+
+def open_loop(server: FakeServer) -> Result:
+    """One second in which the planted fault comes, after a tenth of a second that is unmeasured."""
+    case, rates = Case("open", 2, keys=100), ("--read-rate", "1000", "--write-rate", "100")
+    return generator.run(f"127.0.0.1:{server.port}", case, Timing(1.0, 0.1), options=rates)
+
+
+@needs_compiler
+def test_a_stall_counts_for_every_request_that_was_due_in_it() -> None:
+    with fake_server("stall") as server:
+        result = open_loop(server)
+    assert (result.bad, result.reads["count"], result.writes["count"]) == (0, 1000, 100)
+    assert server.longest_queue > 20, "the requests did not wait for replies"
+    assert result.p90_us > STALL_S / 2 * 1e6
+    for kind in (result.reads, result.writes):
+        assert kind["maximum"] >= kind["p99.9"] >= kind["p99"] > 0.9 * STALL_S * 1e6
+
+
+@needs_compiler
+def test_a_late_generator_reports_its_delay_and_omits_nothing() -> None:
+    with fake_server() as server, ThreadPoolExecutor() as pool:
+        running = pool.submit(open_loop, server)
+        until(lambda: server.answers > FAULT_AFTER / 2)
+        children = process_tree.descendants(os.getpid())
+        (pid,) = (pid for pid in children if f":{server.port} " in process_tree.title(pid))
+        process_tree.hold(pid)
+        time.sleep(STALL_S)  # the fault
+        os.kill(pid, signal.SIGCONT)
+        result = running.result()
+    assert (result.bad, result.ops) == (0, 1100)
+    assert min(result.delays["p99"], result.reads["p99"]) > 0.9 * STALL_S * 1e6
+
+
+@needs_compiler
+def test_the_busiest_thread_is_that_of_the_load_and_not_of_the_past() -> None:
+    """The main thread of this process has run longer, but before the load."""
+    for server, seconds in attempts("spin"):
+        result = zkbench(server.port, "get", seconds)
+        if not server.fault:
+            break
+    assert result.thread_name == THREAD_NAME
+    assert STALL_S <= result.thread_cpu_s <= result.load_cpu_s + result.deferred_cpu_s + 0.05
+
+
+@needs_compiler
+def test_the_compiler_of_a_jvm_is_not_the_busiest_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tests.performance.bench.fake.THREAD_NAME", "C2 CompilerThread0")
+    with fake_server() as server:
+        assert "Compiler" not in zkbench(server.port, "get").thread_name
 
 
 def plan(

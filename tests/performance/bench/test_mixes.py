@@ -10,7 +10,7 @@ import pytest
 
 from tests.compatibility.applications.mix import Connection, Mix
 from tests.harness import wire
-from tests.performance.bench import generator, mixes
+from tests.performance.bench import clickhouse, generator, mixes
 from tests.performance.bench.generator import Case, Timing
 from zkd import testing
 
@@ -60,6 +60,19 @@ def test_a_lap_has_the_shape_of_the_recorded_mix(application):
         ours, theirs = played["operations"].get(op), recorded["operations"].get(op)
         for key in {"in_flight", "data_bytes", "parts"} & set(theirs if share > 0.05 else ()):
             assert theirs[key]["p10"] <= ours[key]["p50"] <= theirs[key]["p90"], (op, key)
+
+
+@pytest.mark.slow("repetitions")
+def test_the_multis_of_clickhouse_have_the_recorded_parts_and_succeed():
+    lap = list(mixes.Planner(clickhouse.MIX, 3).lap())
+    played = summary(lap)
+    parts = {op: one["count"] for op, one in played["multi_parts"].items()}
+    found = {op: count / sum(parts.values()) for op, count in parts.items()}
+    assert found == pytest.approx(clickhouse.PART_SHARES, abs=0.03)
+    operations = len(lap) - played["operations"]["multi"]["count"] + sum(parts.values())
+    assert operations / len(lap) == pytest.approx(68 / 41.5, rel=0.05)
+    failed = [step for _, step in lap if step.begins == wire.int_(wire.ERROR)]
+    assert len(failed) < 5
 
 
 @pytest.mark.slow("repetitions")

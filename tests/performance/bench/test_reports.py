@@ -129,9 +129,9 @@ def line(apache=(1000,) * 9, zkd=1200, *, members=1, case="set@64x1", first=WARM
 
 
 def test_a_row_has_rates_cpu_time_per_member_and_a_verdict():
-    assert line(members=3) == [
-        "set 64x1", "1,000", "1,200", "1.20 (1.20 to 1.20)", "100.0", "83.3", "1.00", "1.20",
-        "1.20", "yes",
+    assert line(zkd=1300, members=3) == [
+        "set 64x1", "1,000", "1,300", "1.30 (1.30 to 1.30)", "100.0", "76.9", "1.00", "1.30",
+        "1.30", "yes",
     ]  # fmt: skip
     assert line(zkd=1190)[-2:] == ["1.20", "NO"]
     assert line(case="ephemeral@64x1", members=3)[-2:] == ["-", "-"]
@@ -149,6 +149,52 @@ def test_a_row_has_rates_cpu_time_per_member_and_a_verdict():
 def test_a_cold_or_wrong_row_has_no_ratio(why, shown):
     cells = line(**why)
     assert (cells[3], cells[6], cells[7], cells[9]) == (shown, "-", "-", "-")
+
+
+def measured(case, apache, zkd):
+    return Measured(parse_case(case), {BASE: apache, ZKD: zkd}, {BASE: WARM, ZKD: WARM})
+
+
+def test_the_geometric_mean_needs_the_published_cases_and_takes_no_other():
+    rates = dict.fromkeys(targets.PUBLISHED, 1000) | {"set@1x1": 250, "clickhouse@3": 9000}
+    rows = [measured(case, [loaded(1000)], [loaded(rate)]) for case, rate in rates.items()]
+    section = Section(3, warm=WARM, rows=rows)
+    assert targets.mean(section).endswith("16 cases: 0.92. Target: 1.00. Met: NO.")
+    rows[0].runs[ZKD][0] = loaded(1000, bad=1)
+    assert "15 of the 16" in targets.mean(section)
+
+
+def test_the_further_cases_share_no_server_with_the_published_ones():
+    groups = targets.groups(list(map(parse_case, targets.TARGETS)))
+    assert list(groups.values()) == [
+        list(map(parse_case, cases)) for cases in (targets.PUBLISHED, targets.FURTHER)
+    ]
+
+
+def test_an_open_loop_has_verdicts_on_its_tail_and_names_a_late_generator():
+    def paced(reads, writes, delays):
+        kinds = {"reads": reads, "writes": writes, "delays": delays}
+        figures = {k: dict(zip(targets.FIGURES, us, strict=True)) for k, us in kinds.items()}
+        return [loaded(1000, **figures)]
+
+    apache = paced((100, 1000, 2000, 8000), (900, 4000, 5000, 9000), (10, 20, 30, 40))
+    zkd = paced((200, 500, 2000, 9000), (900, 4000, 5000, 9000), (10, 200, 300, 400))
+    found = targets.lines(Section(3, warm=WARM), measured("open@64", apache, zkd))
+    assert found[1] == [
+        "reads, p99", "1.00", "0.50", "0.50 (0.50 to 0.50)", "1.00", "yes", "0.02 / 0.20",
+        "LATE for zkd",
+    ]  # fmt: skip
+    assert [cells[5] for cells in found] == ["-", "yes", "-", "NO", "-", "yes", "-", "yes"]
+    assert [cells[7] for cells in found].count("on time") == 7
+
+
+def test_the_busiest_thread_is_that_of_the_median_round():
+    threads = ((0.09, "GC Thread#0"), (0.02, "SyncThread:1"), (0.01, "CommitProcessor"))
+    apache = [loaded(1000, thread_cpu_s=used, thread_name=name) for used, name in threads]
+    zkd = [loaded(2000, thread_cpu_s=0.06, thread_name="zkd: storage [1 (side thread)")] * 3
+    assert targets.thread_cells(Section(3, warm=WARM), measured("set", apache, zkd))[1:] == [
+        "SyncThread:1", "zkd: storage (side thread)", "20.0", "30.0", "1.50 (0.33 to 3.00)",
+    ]  # fmt: skip
 
 
 def test_deferred_work_costs_cpu_time_and_rate():
@@ -169,13 +215,14 @@ def test_cases_share_the_servers_and_remove_their_znodes(monkeypatch):
     monkeypatch.setattr(warmth, "CASE", warmth.Rule(span=0, min_s=0, max_s=0))
     monkeypatch.setattr(warmth, "steady", lambda *_: True)
     monkeypatch.setattr(rounds, "QUIET", ("--quiet", "0.01"))
-    cases = list(map(parse_case, ("set@2x1:200000:10", "create@2x1", "delete@1x8:100:1500")))
+    texts = ("set@2x1:200000:10", "open@2:100:20", "create@2x1", "delete@1x8:100:1500")
+    cases, timing = list(map(parse_case, texts)), Timing(0.05, 0.05)
     with fake_server() as one, fake_server() as other:
         both = [
             Contender(name, f"127.0.0.1:{server.port}", str(os.getpid()))
             for name, server in ((BASE, one), (ZKD, other))
         ]
-        found = list(rounds.rows(both, cases, Timing(0.05, 0.05), 1, lambda _: None))
+        found = list(rounds.rows(both, cases, timing, 1, lambda _: None, Timing(0.1, 0.05)))
         assert not [path for path in other.nodes if path.startswith(("/zkbench-2", "/zkbench-1"))]
         assert not [path for path in other.nodes if path.startswith("/zkbench-new/new")]
     for row in found:
@@ -186,6 +233,7 @@ def test_cases_share_the_servers_and_remove_their_znodes(monkeypatch):
     assert found[-1].runs[ZKD][0].ops >= 1500
     text = targets.report([Section(1, warm=WARM, rows=found)])
     assert "| set 2x1, 200 kB, 10 znodes |" in text
+    assert "100 writes and 1,000 reads" in text
     assert "| delete by multis, 1,500 znodes |" in text
 
 

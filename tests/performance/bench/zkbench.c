@@ -3,7 +3,8 @@
  *
  * One thread, one epoll, a closed loop: each of --conns sessions keeps --depth requests
  * outstanding and sends a new one for each reply. The work is a list of phases; a phase has two
- * functions, `make` (append one request to a connection) and `check` (judge one reply).
+ * functions, `make` (append one request to a connection) and `check` (judge one reply). Only the
+ * workload `open` sends on a schedule instead (open_loop.h).
  *
  * What is checked:
  *   order    a reply's xid is that of the oldest request outstanding on its connection
@@ -29,6 +30,7 @@
 #include <netdb.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <poll.h>
 #include <signal.h>
 #include <stdarg.h>
 #include <stdbool.h>
@@ -37,6 +39,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
+#include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <time.h>
@@ -65,8 +68,8 @@ static const char *const BAD_NAMES[BAD_KINDS] = { "order", "error", "zxid", "dat
 /* ---------------------------------------------------------------------------------- options */
 
 static struct {
-	const char *servers, *workload, *root, *pids, *label, *tls, *script, *auth, *acl;
-	int conns, depth, size, keys, batch, timeout_ms, opening;
+	const char *servers, *workload, *root, *pids, *label, *tls, *script, *auth, *acl, *told;
+	int conns, depth, size, keys, batch, timeout_ms, opening, read_rate, write_rate;
 	double seconds, warmup, reads, quiet, deferred;
 	uint64_t seed;
 	bool json, no_setup;
@@ -75,6 +78,7 @@ static struct {
 	.acl = "world:anyone",
 	.conns = 8, .depth = 1, .size = 100, .keys = 10000, .batch = 100, .timeout_ms = 30000,
 	.opening = 40, .seconds = 5, .warmup = 1, .reads = 0.9, .seed = 1,
+	.read_rate = 10000, .write_rate = 1000,
 };
 
 static uint64_t bad[BAD_KINDS];
@@ -138,7 +142,7 @@ static uint32_t random_below(uint32_t n)
 
 /* Log-linear: 128 steps to each doubling, so a value is at most 0.8 % from its bucket's top. */
 enum { STEP_BITS = 7, STEPS = 1 << STEP_BITS, BUCKETS = (64 - STEP_BITS) * STEPS };
-static struct { uint64_t count[BUCKETS], total, sum, max; } lat;
+static struct histogram { uint64_t count[BUCKETS], total, sum, max; } lat;
 
 static int bucket_of(uint64_t v)
 {
@@ -156,27 +160,27 @@ static uint64_t bucket_top(int b)
 	return (((uint64_t)(b - (shift << STEP_BITS)) + 1) << shift) - 1;
 }
 
-static void record(uint64_t v)
+static void record(struct histogram *h, uint64_t v)
 {
 	int b = bucket_of(v);
-	lat.count[b < BUCKETS ? b : BUCKETS - 1]++;
-	lat.total++;
-	lat.sum += v;
-	if (v > lat.max)
-		lat.max = v;
+	h->count[b < BUCKETS ? b : BUCKETS - 1]++;
+	h->total++;
+	h->sum += v;
+	if (v > h->max)
+		h->max = v;
 }
 
-static double quantile_us(double q)
+static double quantile_us(const struct histogram *h, double q)
 {
-	uint64_t want = (uint64_t)(q * (double)lat.total), seen = 0;
+	uint64_t want = (uint64_t)(q * (double)h->total), seen = 0;
 	for (int b = 0; b < BUCKETS; b++) {
-		seen += lat.count[b];
-		if (lat.count[b] && seen > want) {
+		seen += h->count[b];
+		if (h->count[b] && seen > want) {
 			uint64_t top = bucket_top(b);
-			return (double)(top < lat.max ? top : lat.max) / 1e3;
+			return (double)(top < h->max ? top : h->max) / 1e3;
 		}
 	}
-	return (double)lat.max / 1e3;
+	return (double)h->max / 1e3;
 }
 
 /* ------------------------------------------------------------------- processes of the server */
@@ -227,12 +231,12 @@ static void add_memory(int pid, struct usage *u)
 	fclose(f);
 }
 
-/* CPU (with that of children already waited for) and memory of --pids and their descendants. */
-static struct usage server_usage(bool memory)
+/* --pids and their descendants, in an array that the caller frees. */
+static struct proc *server_processes(size_t *count)
 {
-	struct usage u = { 0 };
+	*count = 0;
 	if (!*opt.pids)
-		return u;
+		return NULL;
 	size_t n = 0, room = 256;
 	struct proc *all = malloc(room * sizeof *all);
 	DIR *d = opendir("/proc");
@@ -257,9 +261,19 @@ static struct usage server_usage(bool memory)
 				if (all[k].ours && all[k].pid == all[i].parent)
 					all[i].ours = more = true;
 	}
+	for (size_t i = 0; i < n; i++)
+		if (all[i].ours)
+			all[(*count)++] = all[i];
+	return all;
+}
+
+/* CPU (with that of children already waited for) and memory of the server's processes. */
+static struct usage server_usage(bool memory)
+{
+	struct usage u = { 0 };
+	size_t n;
+	struct proc *all = server_processes(&n);
 	for (size_t i = 0; i < n; i++) {
-		if (!all[i].ours)
-			continue;
 		u.cpu_s += all[i].cpu_s;
 		u.processes++;
 		if (memory)
@@ -283,13 +297,22 @@ static double await_quiet(void)
 	return used;
 }
 
+#include "threads.h"
+
 /* The whole load, from the first request of the warm-up to the last reply, and the CPU time that
  * the server used afterwards until it was idle. Set-up and clean-up are not part of it. */
-static struct { uint64_t began, ops; double seconds, cpu_s, trailing_cpu_s; bool on; } load;
+static struct {
+	uint64_t began, ops;
+	double seconds, cpu_s, trailing_cpu_s;
+	struct threads threads;     /* before the load */
+	struct busiest busiest;     /* in the load and afterwards */
+	bool on;
+} load;
 
 static void load_begin(void)
 {
 	load.cpu_s = -await_quiet();
+	load.threads = server_threads();
 	load.began = now_ns();
 	load.on = true;
 }
@@ -307,6 +330,7 @@ static void load_end(void)
 	load.cpu_s += used;
 	await_deferred();
 	load.trailing_cpu_s = await_quiet() - used;
+	load.busiest = busiest_since(load.threads);
 }
 
 static double own_cpu_s(void)
@@ -850,7 +874,7 @@ static void count_op(uint64_t sent)
 {
 	load.ops += load.on;
 	if (read_at >= phase->from && (!phase->until || read_at < phase->until))
-		record(read_at - sent);
+		record(&lat, read_at - sent);
 }
 
 static void fill(struct conn *c)
@@ -1723,6 +1747,7 @@ static struct window run_connect(struct phase *p)
 	return w;
 }
 
+#include "open_loop.h"
 #include "script.h"
 
 /* --------------------------------------------------------------------------------------- report */
@@ -1740,7 +1765,7 @@ static void report(const struct window *w, uint64_t ops)
 			"\"p50_us\": %.1f, \"p90_us\": %.1f, \"p99_us\": %.1f, \"p999_us\": %.1f, "
 			"\"max_us\": %.1f, \"generator_share\": %.3f", opt.label, opt.workload, opt.conns,
 			opt.depth, opt.size, opt.keys, w->seconds, (unsigned long long)ops, rate, mean,
-			quantile_us(0.5), quantile_us(0.9), quantile_us(0.99), quantile_us(0.999),
+			quantile_us(&lat, 0.5), quantile_us(&lat, 0.9), quantile_us(&lat, 0.99), quantile_us(&lat, 0.999),
 			(double)lat.max / 1e3, share);
 		if (*opt.pids)
 			printf(", \"server_processes\": %d, \"server_cpu_s\": %.3f, \"server_cpu_share\": %.3f, "
@@ -1750,6 +1775,8 @@ static void report(const struct window *w, uint64_t ops)
 				(unsigned long long)w->after.rss_kb, (unsigned long long)w->after.pss_kb);
 		printf(", \"load_s\": %.4f, \"load_ops\": %llu, \"load_cpu_s\": %.4f, \"deferred_cpu_s\": %.4f",
 			load.seconds, (unsigned long long)load.ops, load.cpu_s, load.trailing_cpu_s);
+		printf(", \"thread_cpu_s\": %.6f, \"thread_name\": \"%s\"", load.busiest.cpu_s, load.busiest.name);
+		report_paced();
 		printf(", \"bad\": %llu, \"bad_kinds\": {", (unsigned long long)bad_total());
 		for (int i = 0, first = 1; i < BAD_KINDS; i++)
 			if (bad[i]) {
@@ -1763,8 +1790,10 @@ static void report(const struct window *w, uint64_t ops)
 		opt.depth, opt.size, opt.keys, (unsigned long long)ops, w->seconds);
 	printf("  %.0f ops/s   generator used %.0f %% of a core%s\n", rate, share * 100,
 		share > 0.9 ? ": IT WAS THE LIMIT, not the server" : "");
-	printf("  latency us: p50 %.0f  p90 %.0f  p99 %.0f  p99.9 %.0f  max %.0f\n", quantile_us(0.5),
-		quantile_us(0.9), quantile_us(0.99), quantile_us(0.999), (double)lat.max / 1e3);
+	printf("  latency us: p50 %.0f  p90 %.0f  p99 %.0f  p99.9 %.0f  max %.0f\n", quantile_us(&lat, 0.5),
+		quantile_us(&lat, 0.9), quantile_us(&lat, 0.99), quantile_us(&lat, 0.999),
+		(double)lat.max / 1e3);
+	report_paced();
 	if (*opt.pids)
 		printf("  server: %d processes, %.2f cores, %.2f CPU-s/100k, RSS %.1f MB, PSS %.1f MB\n",
 			w->after.processes, w->server_cpu_s / w->seconds, per,
@@ -1772,16 +1801,29 @@ static void report(const struct window *w, uint64_t ops)
 	printf("  bad answers: %llu\n", (unsigned long long)bad_total());
 }
 
+static void write_told(void)
+{
+	FILE *f = fopen(opt.told, "w");
+	for (int key = 0; f && key < opt.keys; key++)
+		if (keys[key].mzxid)
+			fprintf(f, "%s %lld %d\n", key_path((uint32_t)key), (long long)keys[key].mzxid,
+				keys[key].version);
+	if (!f || fclose(f))
+		die("cannot write %s: %s", opt.told, strerror(errno));
+}
+
 static const char USAGE[] =
 	"usage: zkbench [--servers HOST:PORT[,...]] [--workload NAME] [options]\n"
 	"workloads: get exists children set create create-delete mixed ephemeral multi watch\n"
-	"           connect populate cleanup script\n"
+	"           connect populate cleanup script open\n"
 	"  --conns N      sessions, in turn over the servers (8); watch: one more, which writes\n"
 	"  --depth N      requests that each keeps outstanding (1)\n"
 	"  --size BYTES   length of a node's data (100)\n"
 	"  --keys N       nodes that are read and written (10000)\n"
 	"  --seconds S    measured time (5)        --warmup S   time before it (1)\n"
 	"  --reads R      mixed: share of getData (0.9)\n"
+	"  --read-rate N  open: getData a second (10000)   --write-rate N   setData a second (1000)\n"
+	"  --told FILE    write the path, mzxid and version that the replies showed last for each key\n"
 	"  --batch N      populate, cleanup: nodes in one multi (100)\n"
 	"  --script FILE  script: the requests and their expected replies, as script.h describes\n"
 	"  --root PATH    where the nodes live (/zkbench)\n"
@@ -1810,6 +1852,7 @@ static void parse(int argc, char **argv)
 		{ "seed", 1, 0, 'S' }, { "label", 1, 0, 'l' }, { "json", 0, 0, 'j' },
 		{ "tls", 1, 0, 'x' }, { "script", 1, 0, 'f' }, { "quiet", 1, 0, 'q' },
 		{ "deferred", 1, 0, 'D' }, { "auth", 1, 0, 'a' }, { "acl", 1, 0, 'A' },
+		{ "read-rate", 1, 0, 'R' }, { "write-rate", 1, 0, 'W' }, { "told", 1, 0, 'L' },
 		{ "help", 0, 0, 'h' }, { 0, 0, 0, 0 },
 	};
 	for (int o; (o = getopt_long(argc, argv, "", longs, NULL)) != -1;) {
@@ -1838,6 +1881,9 @@ static void parse(int argc, char **argv)
 		case 'D': opt.deferred = atof(optarg); break;
 		case 'a': opt.auth = optarg; break;
 		case 'A': opt.acl = optarg; break;
+		case 'R': opt.read_rate = atoi(optarg); break;
+		case 'W': opt.write_rate = atoi(optarg); break;
+		case 'L': opt.told = optarg; break;
 		case 'h': fputs(USAGE, stdout); exit(0);
 		default: fputs(USAGE, stderr); exit(2);
 		}
@@ -1845,7 +1891,7 @@ static void parse(int argc, char **argv)
 	if (optind != argc || opt.conns < 1 || opt.depth < 1 || opt.size < 0 || opt.size > 1000000 ||
 			opt.keys <= MULTI_SETS || opt.keys > 99999 * PER_GROUP || opt.batch < 1 ||
 			opt.opening < 1 || opt.seconds <= 0 || opt.warmup < 0 || opt.quiet < 0 ||
-			strlen(opt.root) > 256) {
+			opt.read_rate < 0 || opt.write_rate < 0 || !paced_rate() || strlen(opt.root) > 256) {
 		fputs(USAGE, stderr);
 		exit(2);
 	}
@@ -1864,6 +1910,8 @@ static bool choose(struct phase *p)
 		p->make = make_set, p->writes = true;
 	else if (!strcmp(w, "mixed"))
 		p->make = make_mixed, p->writes = true;
+	else if (!strcmp(w, "open"))   /* with a depth of 0, no reply causes a request */
+		*p = (struct phase){ .check = check_paced, .writes = true };
 	else if (!strcmp(w, "children"))
 		p->make = make_children, p->check = check_children;
 	else if (!strcmp(w, "multi"))
@@ -1947,6 +1995,7 @@ int main(int argc, char **argv)
 	if (!choose(&p))
 		die("no workload is called %s; --help lists them", opt.workload);
 	bool watching = !strcmp(opt.workload, "watch"), connecting = !strcmp(opt.workload, "connect");
+	bool pacing = !strcmp(opt.workload, "open");
 	int n = opt.conns + (watching ? 1 : 0);
 	if (!opt.no_setup) {
 		struct conn *some = conns_new(4, 64);
@@ -1958,15 +2007,17 @@ int main(int argc, char **argv)
 		conns_free(some, 4);
 	}
 	memset(&lat, 0, sizeof lat);
-	struct conn *all = conns_new(n, opt.depth);
+	struct conn *all = conns_new(n, pacing ? paced_depth() : opt.depth);
 	use(all, n);
 	struct window w;
 	if (connecting) {
 		w = run_connect(&p);
 	} else {
 		open_all(all, n);
-		w = run_timed(&p);
+		w = pacing ? run_paced(&p) : run_timed(&p);
 	}
+	if (opt.told)
+		write_told();
 	uint64_t ops = lat.total;
 	close_all(all, n);
 	conns_free(all, n);
