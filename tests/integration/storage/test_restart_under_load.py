@@ -1,0 +1,83 @@
+"""All processes of a server are killed under the benchmark's heaviest load of small writes.
+
+The load on the other members of an ensemble goes on during the restart. The time is printed.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
+from pathlib import Path
+
+import pytest
+
+from tests.harness import wire
+from tests.harness.ensemble import Ensemble
+from tests.harness.servers import READY_WITHIN_S, Server
+from tests.harness.waiting import until
+from tests.performance.bench import generator
+from tests.performance.bench.generator import Case, Timing
+
+SERVES_WITHIN_S = 5.0
+LOAD_S = 15.0
+"""The load before the kill, in which the server gathers changes that its tree's file lacks."""
+LOAD = Case("set", conns=9, depth=100, keys=100_000)
+SETTINGS = {"frontends": 1, "tickTime": 2000}
+
+
+def accepts_a_write(server: Server) -> bool:
+    try:
+        with wire.Client(server.port) as client:
+            return client.call(wire.SET_DATA, wire.set_data("/zkbench", b"", -1))[0] == 0
+    except OSError:
+        return False
+
+
+def lost(server: Server, told: Sequence[str]) -> Iterator[str]:
+    """The lines of zkbench's `--told` that are newer than the server's znodes."""
+    lines = iter(told)
+    with wire.Client(server.port) as client:
+        assert client.call(wire.SYNC, wire.text("/"))[0] == 0
+        while batch := [line.split() for line in islice(lines, 500)]:
+            for path, *_ in batch:
+                client.begin(wire.EXISTS, wire.watched(path))
+            for path, mzxid, version in batch:
+                reply = client.next()
+                stat = None if reply.err else wire.Body(reply.body).stat()
+                if stat is None or stat.mzxid < int(mzxid) or stat.version < int(version):
+                    yield f"{path} {mzxid} {version}"
+
+
+def restart(victim: Server, servers: Sequence[Server], file: Path) -> None:
+    generator.build()
+    hosts = ",".join(server.hosts for server in servers)
+    assert not generator.run(hosts, Case("populate", 1, 8, keys=LOAD.keys), Timing()).bad
+    timing, options = Timing(LOAD_S + SERVES_WITHIN_S, 0.0), ("--no-setup", "--told", str(file))
+    with ThreadPoolExecutor() as pool:
+        load = pool.submit(generator.run, hosts, LOAD, timing, options=options)
+        time.sleep(LOAD_S)
+        victim.kill()
+        began = time.monotonic()
+        victim.spawn()
+        until(lambda: accepts_a_write(victim), READY_WITHIN_S, victim.tail)
+        took_s = time.monotonic() - began
+    result, told = load.result(), file.read_text().splitlines()
+    print(f"\nserves after {took_s:.2f} s; {result.load_ops:,} writes were acknowledged")
+    assert result.bad_kinds.keys() == {"closed"}, result.complaints
+    assert told
+    assert list(lost(victim, told)) == []
+    assert took_s <= SERVES_WITHIN_S
+
+
+@pytest.mark.slow("large")
+@pytest.mark.parametrize("role", ["standalone", "follower", "leader"])
+def test_a_restart_after_kill_9_under_full_load_serves_within_5_s(role: str, tmp_path: Path):
+    if role == "standalone":
+        with Server(SETTINGS) as server:
+            restart(server, [server], tmp_path / "told")
+        return
+    with Ensemble("ZZZ", initLimit=10, syncLimit=5, **SETTINGS) as ensemble:
+        sid = next(sid for sid in ensemble.servers if ensemble.role(sid) == role)
+        restart(ensemble.servers[sid], list(ensemble.servers.values()), tmp_path / "told")
