@@ -137,6 +137,8 @@ class TouchMessage(NamedTuple):
     sent_ms: int
     touches: list[tuple[int, int]]
     """(session, monotonic time in ms at which its client was last heard) for each session."""
+    crowded: bool = False
+    """Whether clients wait for TLS handshakes, so that their sessions are not known yet."""
 
 
 class ConnClosedMessage(NamedTuple):

@@ -3,12 +3,16 @@
     stores = Stores(config.client_tls, "ssl.", log)
     stores.server       an ssl.SSLContext for a listening side, for as long as the process lives
     stores.accepting()  one for the next connection that comes: cheaper, and nobody who was trusted
-                        before a change resumes his session (TLS 1.2) after it
+                        before a change resumes a session after it
     stores.client()     one for the next connection that this side makes
 
 Files that have changed are read again at the next handshake, at most once a second, and by `look`.
 Connections that stand keep what they began with. Files that cannot be used are logged, and the
 contexts stay as they were. Nothing here needs a thread or a timer.
+
+OpenSSL gives each context random keys for its session tickets, and the ssl module can neither read
+nor set them. So only the process that has issued a ticket accepts it, and only a new context has
+new keys.
 """
 
 from __future__ import annotations
@@ -34,6 +38,9 @@ from zkd.config.sections.security import StoreSettings, TlsSettings
 from zkd.config.tls.stores import StoreFile, key_store, read_identity, read_trusted, trust_store
 
 LOOK_EVERY_S = 1.0
+TICKET_KEYS_S = 3600.0
+"""How long the keys of session tickets are used. Each resumption yields a new ticket, so nothing
+else would make a client's chain be verified again."""
 _VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 _ASKED = {"none": ssl.CERT_NONE, "want": ssl.CERT_OPTIONAL, "need": ssl.CERT_REQUIRED}
 _WEAK = {
@@ -98,11 +105,16 @@ class Stores:
         log: TlsLog | None = None,
         *,
         client_auth: str | None = None,
+        tickets: bool = False,
     ) -> None:
+        """With `tickets`, the contexts of `accepting` issue session tickets. The caller must then
+        check that the certificate of a resumed session has not expired."""
         self.settings = settings
         self.prefix = prefix
         self._log = log
         self._asked = _ASKED[client_auth or _client_auth(settings)]
+        self._tickets = tickets
+        self._forget_at = time.monotonic() + TICKET_KEYS_S
         self._lock = threading.Lock()
         self._look_at = 0.0
         self._stamp: Stamp = ()
@@ -123,7 +135,23 @@ class Stores:
     def accepting(self) -> ssl.SSLContext:
         """The context for the next connection: ask anew for each one."""
         self.look()
-        return self._newest or self.server
+        if self._newest is None:
+            self._stamp = self._stamp or self._files()
+            self._newest = self._make(ssl.PROTOCOL_TLS_SERVER)
+        elif self._tickets and time.monotonic() >= self._forget_at:
+            self.forget_sessions()
+        return self._newest
+
+    def forget_sessions(self) -> None:
+        """Make all tickets so far worthless. While the files are unusable there can be no new
+        context, so the present one stops using tickets."""
+        assert self._newest is not None
+        self._forget_at = time.monotonic() + TICKET_KEYS_S
+        try:
+            self._newest = self._make(ssl.PROTOCOL_TLS_SERVER)
+        except OperatorError:
+            self._newest.options |= ssl.OP_NO_TICKET
+            self._newest.num_tickets = 0
 
     def client(self) -> ssl.SSLContext:
         """The context for the next connection: ask anew for each one."""
@@ -144,7 +172,7 @@ class Stores:
             if stamp in (self._stamp, self._refused):
                 return False
             try:
-                server = self._make(ssl.PROTOCOL_TLS_SERVER) if self._server else None
+                server = self._make(ssl.PROTOCOL_TLS_SERVER) if self._newest else None
                 client = self._make(ssl.PROTOCOL_TLS_CLIENT) if self._client else None
             except OperatorError as e:
                 self._refused = stamp
@@ -175,8 +203,9 @@ class Stores:
         context = new_context(protocol)
         listening = protocol == ssl.PROTOCOL_TLS_SERVER
         self._set_versions(context)
-        context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
-        context.options |= ssl.OP_CIPHER_SERVER_PREFERENCE
+        context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE
+        if not self._tickets:
+            context.options |= ssl.OP_NO_TICKET
         identity = key_store(self.settings, self.prefix)
         if identity is not None:
             load_identity(context, identity)
@@ -187,7 +216,7 @@ class Stores:
                 mend="set it to a PEM, PKCS12 or JKS file; `zkd tls init` creates these files",
             )
         if listening:
-            context.num_tickets = 0  # clients stay connected: there is nothing to resume
+            context.num_tickets = int(self._tickets)
             context.verify_mode = self._asked
         else:
             checked = getattr(self.settings, "hostname_verification", True)

@@ -8,8 +8,8 @@ sends writes to the peer, and applies the transactions that the peer sends back.
     process.py           builds the parts, dispatches the messages of the bus, and ticks
     grant.py             when clients may be answered; the board of applied zxids
     other_frontends.py   waiting for what the server's other front-ends have applied
-    connections/         from the port to a request: listener, tls, acceptor, handshake, words,
-                         pipeline. client.py has the connection that all parts refer to
+    connections/         from the port to a request: listener, tls, tls_queue, acceptor, handshake,
+                         words, pipeline. client.py has the connection that all parts refer to
     reading/             reads.py answers from replica.py, which has tree_view.py and cache.py
     writing/             write_queue.py -> to_peer.py -> (peer) -> from_peer.py -> commits.py;
                          on a member also renewals.py (leases) and resumption.py (elections)

@@ -444,7 +444,8 @@ class FrontEndProcess:
         self.authenticator.retry_undecided(now)
         if self.tenants.on:
             self.other_frontends.send_tenants(self.tenants.tick(now))
-        self.renewals.send_touches(now)
+        crowded = self.tls is not None and self.tls.check_crowded(now)
+        self.renewals.send_touches(now, crowded=crowded)
         self.other_frontends.send_counts()
         self.context.unread.tick(self._tick_s)
         self.memory.check(now)

@@ -109,6 +109,8 @@ class FrontEndLinks:
         link = self.links.get(message.launch)
         if link is not None:
             self._sessions.touched(link, message.sent_ms, message.touches)
+            if message.crowded:
+                self._sessions.crowded(message.sent_ms)
 
     def on_conn_closed(self, message: messages.ConnClosedMessage) -> None:
         """Answer the reconnecting client, if any, that waited for this connection to close."""

@@ -2,7 +2,8 @@
 
 A session expires only because its client is silent, never because the server stalls. A stall of the
 peer postpones all expiries by its duration. The sessions of a silent front-end are kept, and get a
-full timeout when that front-end reports its active sessions again or dies.
+full timeout when that front-end reports its active sessions again or dies. While clients wait
+for TLS handshakes, any session may be theirs, so all are kept for a limited time.
 """
 
 from __future__ import annotations
@@ -205,6 +206,10 @@ class SessionTable:
         if stalled:
             for conn in link.conns.values():
                 tracker.touch(conn.session, sent_ms)
+
+    def crowded(self, now_ms: int) -> None:
+        """Keep all sessions, because a front-end reports clients that wait for TLS handshakes."""
+        self.tracker.hold(now_ms)
 
     def expired(self, now_s: float, links: Iterable[FrontEndLink]) -> Iterator[int]:
         """Yield the expired sessions, judged at the time up to which all front-ends have reported

@@ -18,6 +18,8 @@ from zkd.base.jute.codec import wrap_long
 
 PASSWORD_BYTES: Final = 16
 SHA256_BLOCK_BYTES: Final = 64
+HELD_TIMEOUTS: Final = 4
+"""The most by which `SessionTracker.hold` delays a session's expiry, in its own timeouts."""
 
 _CONTAINER_OWNER: Final = -0x8000000000000000
 _SECRET: Final = 0xB3415C00
@@ -92,6 +94,8 @@ class SessionTracker:
         self.now_ms = now_ms
         """The latest time that was given to `create` or `expire`."""
         self.given_back_ms = 0
+        self._held_ms: int | None = None
+        """The time of the last `hold`, on the clock of `TrackedSession.expiry`."""
         self._sessions: dict[int, TrackedSession] = {}
         self._buckets: dict[int, list[TrackedSession]] = {}
         self._next = self._bucket(now_ms)
@@ -121,7 +125,7 @@ class SessionTracker:
             tracked.closing = False
         tracked.expiry = self._bucket(now_ms - self.given_back_ms + timeout_ms)
         if not tracked.filed or tracked.expiry < tracked.filed:
-            self._file(tracked)
+            self._file(tracked, tracked.expiry)
 
     def touch(self, session: int, now_ms: int, timeout_ms: int | None = None) -> bool:
         """Extend a session, optionally with a new timeout. False if it is unknown or closing."""
@@ -157,8 +161,9 @@ class SessionTracker:
             for session in self._buckets.pop(due):
                 if session.filed != due or self._sessions.get(session.id) is not session:
                     continue
-                if session.expiry > own_ms:
-                    self._file(session)
+                expiry = self._expiry(session)
+                if expiry > own_ms:
+                    self._file(session, expiry)
                     continue
                 session.filed = 0
                 if not session.closing:
@@ -170,9 +175,21 @@ class SessionTracker:
         """Postpone every expiry by `stall_ms`, the time for which the server was stalled."""
         self.given_back_ms += stall_ms
 
-    def _file(self, session: TrackedSession) -> None:
-        session.filed = session.expiry
-        self._buckets.setdefault(session.expiry, []).append(session)
+    def hold(self, now_ms: int) -> None:
+        """Give every session a full timeout, because its client may be waiting for the server.
+        Anybody can cause that, so all holds since a session's last touch add up to a limit."""
+        self._held_ms = now_ms - self.given_back_ms
+
+    def _expiry(self, session: TrackedSession) -> int:
+        if self._held_ms is None:
+            return session.expiry
+        held = self._bucket(self._held_ms + session.timeout_ms)
+        limit = session.expiry + HELD_TIMEOUTS * session.timeout_ms // self.tick_ms * self.tick_ms
+        return max(session.expiry, min(held, limit))
+
+    def _file(self, session: TrackedSession, expiry: int) -> None:
+        session.filed = expiry
+        self._buckets.setdefault(expiry, []).append(session)
 
     def timeout_of(self, session: int) -> int:
         """A session's timeout in ms, also while it is closing. Raises KeyError if it is unknown."""
@@ -181,5 +198,5 @@ class SessionTracker:
     def dump(self) -> list[tuple[int, int, int]]:
         """The ID, timeout and time of expiry of every session, in ms and in the order of expiry."""
         back, sessions = self.given_back_ms, self._sessions.values()
-        entries = [(each.id, each.timeout_ms, each.expiry + back) for each in sessions]
+        entries = [(each.id, each.timeout_ms, self._expiry(each) + back) for each in sessions]
         return sorted(entries, key=lambda entry: (entry[2], entry[0]))

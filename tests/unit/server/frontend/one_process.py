@@ -241,6 +241,8 @@ class InOneProcess:
     def iterate(self) -> None:
         """Do what the event loop has to do now."""
         self.loop.run_until_complete(asyncio.sleep(0))
+        while self.frontend.tls is not None and self.frontend.tls._steps:
+            self.loop.run_until_complete(asyncio.sleep(0.001))
         while self.frontend.tasks.running:
             self.loop.run_until_complete(asyncio.gather(*self.frontend.tasks.running))
         while any(map(self.frontend.logins.waits, self.frontend.clients.connections.values())):

@@ -66,6 +66,18 @@ def of_a_member(tmp_path: Path) -> MemberSessions:
     return MemberSessions(configured(tmp_path, **servers, initLimit="10", syncLimit="5"))
 
 
+@pytest.mark.parametrize("where", ["leader", "learner"])
+def test_a_crowd_at_any_member_keeps_the_sessions(tmp_path: Path, where: str) -> None:
+    leader = of_a_member(tmp_path)
+    leader.lead({5: 4000}, 0.0)
+    member = leader if where == "leader" else of_a_member(tmp_path / "learner")
+    member.local.create(6, 4000, 0)
+    member.crowded(10_000)
+    leader.heard_by_learner(list(member.take_table().items()), 10.0)
+    assert (list(leader.expired(13.9, [])), member.expired_local(13.9, [])) == ([], [])
+    assert (list(leader.expired(20.0, [])), member.expired_local(20.0, [])) == ([5], [6])
+
+
 @pytest.mark.parametrize("end", ["closed", "front-end died", "wrong password", "elsewhere"])
 def test_a_learner_gets_a_session_back_only_by_a_revalidation(tmp_path: Path, end: str) -> None:
     sessions, where = of_a_member(tmp_path), link("frontend 1", 1)

@@ -164,6 +164,25 @@ def test_stalled_time_counts_for_nobody() -> None:
     assert tracker.expire(17_000) == [1]
 
 
+def test_a_hold_gives_every_session_a_full_timeout() -> None:
+    tracker = SessionTracker(TICK, {1: 4000, 2: 4000})
+    tracker.give_back(1000)
+    tracker.hold(6000)
+    tracker.touch(2, 9000)
+    assert tracker.dump() == [(1, 4000, 11_000), (2, 4000, 15_000)]
+    assert tracker.expire(10_999) == []
+    assert tracker.expire(11_000) == [1]
+
+
+@pytest.mark.parametrize("every_ms", [100, 3900])
+def test_holds_keep_a_silent_session_for_at_most_five_timeouts(every_ms: int) -> None:
+    tracker = SessionTracker(TICK, {1: 4000})
+    for now_ms in range(0, 5 * 4000 + TICK, every_ms):
+        tracker.hold(now_ms)
+        assert tracker.expire(now_ms) == []
+    assert tracker.expire(5 * 4000 + TICK) == [1]
+
+
 def test_a_tracker_begins_with_full_times() -> None:
     tracker = SessionTracker(TICK, {1: 4000, 2: 10_000}, now_ms=100_000)
     assert tracker.dump() == [(1, 4000, 106_000), (2, 10_000, 112_000)]

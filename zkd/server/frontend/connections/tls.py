@@ -6,9 +6,10 @@
 The standard library does all of TLS in memory, and this module moves the bytes. That costs less CPU
 per request than pyOpenSSL, and half as much as uvloop's own TLS.
 
-A TLS handshake costs more than a hundred requests, so handshakes are queued and run for a few
-milliseconds at a time. During its handshake a client has no `ClientConnection`, but it counts for
-the limits on connections.
+A TLS handshake costs more than a hundred requests, so its steps wait in a queue (tls_queue.py) for
+a thread, in which OpenSSL runs without the GIL. During a step, only that thread uses the client's
+SSLObject and its buffers. During its handshake a client has no `ClientConnection`, but it counts
+for the limits on connections.
 Source: `NettyServerCnxnFactory` (DualModeSslHandler, CertificateVerifier).
 """
 
@@ -19,10 +20,12 @@ import socket
 import ssl
 import threading
 import time
-from collections import deque
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
+from zkd.base.defects import DEFECTS
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import last_frame
 from zkd.config import Config
@@ -32,13 +35,17 @@ from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections.acceptor import ClientAcceptor
 from zkd.server.frontend.connections.client import format_address
 from zkd.server.frontend.connections.listener import BackgroundTasks
+from zkd.server.frontend.connections.tls_queue import HandshakeQueue
 from zkd.server.frontend.flow.admission import Admission
+from zkd.server.frontend.flow.rate_limits import bucket_key
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.telemetry.logs import Log
 
-AT_ONCE_S: Final = 0.004
-"""The maximum time spent on queued TLS handshakes before other clients are served."""
+STEPS_AHEAD: Final = 8
+"""The steps that the thread is given at a time, so that it need not wait for a busy event loop."""
+CROWDED_TICKS: Final = 0.25
+"""The port is crowded once its queue has not been empty for this fraction of tickTime."""
 RECORD_BYTES: Final = 16384
 """The maximum number of bytes in one TLS record."""
 READ_BYTES: Final = 65536
@@ -57,6 +64,18 @@ def require_provider(config: Config, auth: AuthRegistry) -> None:
             where="ssl.authProvider",
             mend="remove the key, or install the plugin (`zkd plugins`)",
         )
+
+
+def _step(tls: Any) -> str | None:
+    """Continue a handshake. Return None if it needs more bytes, "" if it is done, or the reason for
+    its failure. A future would keep an exception in a reference cycle."""
+    try:
+        tls.do_handshake()
+    except ssl.SSLWantReadError:
+        return None
+    except ssl.SSLError as e:
+        return str(e.verify_message if isinstance(e, ssl.SSLCertVerificationError) else e)
+    return ""
 
 
 class ClientNames:
@@ -108,8 +127,8 @@ class TlsPort:
         self.admission = admission
         self.acceptor = acceptor
         self.settings = config.client_tls
-        self.context = Stores(config.client_tls, "ssl.", log).accepting
-        self.context()
+        self.stores = Stores(config.client_tls, "ssl.", log, tickets=True)
+        self.stores.accepting()
         require_provider(config, auth)
         self._tasks = tasks
         self._grant = grant
@@ -117,7 +136,12 @@ class TlsPort:
         self.handshakes = 0
         """The number of TLS handshakes that have begun and not ended."""
         self._names = ClientNames()
-        self._waiting: deque[TlsTransport] = deque()
+        self._waiting = HandshakeQueue()
+        self._worker = ThreadPoolExecutor(1, "TLS handshakes")
+        self._worker.submit(int)  # starts the thread, which could fail later at a limit
+        self._steps = 0
+        """The number of steps that the thread has been given and has not returned."""
+        self._crowded = False
         registry = metrics.registry
         registry.gauge("outstanding_tls_handshake", lambda: self.handshakes)
         self._exceeded = registry.counter("tls_handshake_exceeded")
@@ -147,20 +171,38 @@ class TlsPort:
             self._metrics.rejected.value += 1
         return reason
 
-    def queue(self, client: TlsTransport) -> None:
-        """Schedule the next step of a client's TLS handshake."""
-        if not self._waiting:
-            self.loop.call_soon(self._work)
-        self._waiting.append(client)
+    def queue(self, client: TlsTransport, *, begun: bool) -> None:
+        """Schedule the next step of a client's TLS handshake; `begun` unless it is the first."""
+        self._waiting.add(client.network, client, time.monotonic(), begun=begun)
+        self._work()
+
+    def leave(self, client: TlsTransport) -> None:
+        """Stop counting a client's handshake, and remove it from the queue."""
+        self.handshakes -= 1
+        self._waiting.remove(client.network, client)
 
     def _work(self) -> None:
-        waiting = self._waiting
-        end = time.monotonic() + AT_ONCE_S
-        while waiting:
-            waiting.popleft().continue_handshake()
-            if waiting and time.monotonic() > end:
-                self.loop.call_soon(self._work)
-                return
+        while self._steps < STEPS_AHEAD and self._waiting:
+            client: Any = self._waiting.take()
+            step = self.loop.run_in_executor(self._worker, _step, client.begin_step())
+            step.add_done_callback(partial(self._stepped, client))
+            self._steps += 1
+
+    def _stepped(self, client: TlsTransport, step: Any) -> None:
+        self._steps -= 1
+        try:
+            client.end_step(step.result())
+        except DEFECTS as e:
+            self.failed(client, e)
+        self._work()
+
+    def check_crowded(self, now: float) -> bool:
+        """Return whether clients have to wait for their handshakes, and log when that begins."""
+        crowded = self._waiting.busy_for(now) * 1000 > self.config.tick_time * CROWDED_TICKS
+        if crowded and not self._crowded:
+            self.log.warning("tls.crowded", handshakes=self.handshakes)
+        self._crowded = crowded
+        return crowded
 
     def look_up(self, client: TlsTransport) -> None:
         """Look up the name of a client's address, and pass it to the client's `check_name`."""
@@ -190,16 +232,21 @@ class TlsTransport(asyncio.Protocol):
 
     __slots__ = (
         "_admitted",
+        "_early",
+        "_ended",
         "_in",
         "_looked_up",
         "_out",
         "_port",
         "_secure",
+        "_speaks_tls",
+        "_stepping",
         "_timer",
         "_tls",
         "address",
         "connection",
         "counted",
+        "network",
         "transport",
     )  # fmt: skip
 
@@ -207,11 +254,20 @@ class TlsTransport(asyncio.Protocol):
         self._port = port
         self._admitted = False
         self._secure = secure
+        self._speaks_tls = secure
         self._tls: Any = None
         self._in: Any = None
         self._out: Any = None
         self._timer: Any = None
+        self._early = b""
+        """The bytes that have arrived during the handshake, and that no step has been given."""
+        self._stepping = False
+        """Whether a step of the handshake is in the queue or in the thread."""
+        self._ended = False
+        """Whether the client's end of file has arrived behind bytes that are not handled yet."""
         self.address: tuple[str, int] = ("", 0)
+        self.network = ""
+        """The address, or for IPv6 its /64. Its clients share their turns in the queue."""
         self.connection: Any = None
         """The protocol that gets the decrypted bytes; None during the handshake."""
         self.counted = False
@@ -227,6 +283,7 @@ class TlsTransport(asyncio.Protocol):
         port = self._port
         host, number = (transport.get_extra_info("peername") or ("", 0))[:2]
         self.address = (host, number)
+        self.network = bucket_key(host, ())
         reason = port.admit(self.address[0], transport, secure=self._secure)
         if reason:
             port.log.warning("client.refused", reason=reason, client=self.host_port)
@@ -236,23 +293,19 @@ class TlsTransport(asyncio.Protocol):
         port.handshakes += 1
         self.counted = True
         if self._secure:
-            self._begin_tls()
+            self._start_timer()
         else:
             limit_s = port.settings.handshake_detection_timeout / 1000
             self._timer = port.loop.call_later(limit_s, self._continue_plain)
 
-    def _begin_tls(self) -> None:
-        """Treat the socket's bytes as TLS from now on."""
-        self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = self._port.context().wrap_bio(self._in, self._out, server_side=True)
-        self._start_timer()
-
     def _start_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
         limit_s = self._port.config.sessionless_cnxn_timeout / 1000
         self._timer = self._port.loop.call_later(limit_s, self._out_of_time)
 
     def _out_of_time(self) -> None:
-        if self._in.pending:  # the server has been too busy to read the client's bytes
+        if self._stepping:  # the server has been too busy to read the client's bytes
             self._start_timer()
         else:
             self._fail("the TLS handshake timed out")
@@ -279,22 +332,53 @@ class TlsTransport(asyncio.Protocol):
             self._timer = None
         if self.counted:
             self.counted = False
-            self._port.handshakes -= 1
+            self._port.leave(self)
 
-    def continue_handshake(self) -> None:
-        """Perform the next step of the TLS handshake, and check the certificate at its end."""
-        if self.connection is not None or not self.counted or self._looked_up:
+    def _ask_for_step(self) -> None:
+        if not (self._stepping or self._looked_up):
+            self._stepping = True
+            self._port.queue(self, begun=self._tls is not None)
+
+    def begin_step(self) -> Any:
+        """Return the SSLObject for the thread. It is created only for the first step, so that a
+        waiting client takes little memory and is judged by the newest trust store."""
+        if self._tls is None:
+            self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
+            context = self._port.stores.accepting()
+            self._tls = context.wrap_bio(self._in, self._out, server_side=True)
+            self._start_timer()
+        self._take_early()
+        return self._tls
+
+    def _take_early(self) -> None:
+        early, self._early = self._early, b""
+        self._in.write(early)
+        if len(early) > READ_BYTES and not self.transport.is_closing():
+            self.transport.resume_reading()
+
+    def end_step(self, failure: str | None) -> None:
+        """Send what a step has produced, and continue. `failure` is the result of `_step`."""
+        self._stepping = False
+        if not self.counted or self.transport.is_closing():
             return
-        try:
-            self._tls.do_handshake()
-        except ssl.SSLWantReadError:
-            self._send()
+        self._send()  # after a failure, an alert tells the client why
+        if failure:
+            self._fail(failure)
+        elif failure is not None:
+            self._check_certificate()
+        elif self._early:
+            self._ask_for_step()
+        elif self._ended:
+            self.transport.close()
+
+    def _check_certificate(self) -> None:
+        """Accept or refuse a client whose handshake is done. OpenSSL checks no names, and does not
+        look at the certificate of a session that it resumes."""
+        certificate = self._tls.getpeercert() if self._tls.session_reused else None
+        if certificate and ssl.cert_time_to_seconds(certificate["notAfter"]) <= time.time():
+            self._port.stores.forget_sessions()  # or it could never show a renewed certificate
+            self._fail("certificate has expired")
             return
-        except ssl.SSLError as e:
-            self._send()  # an alert tells the client why
-            self._fail(e.verify_message if isinstance(e, ssl.SSLCertVerificationError) else str(e))
-            return
-        self._send()
         settings = self._port.settings
         named = settings.hostname_verification and settings.client_hostname_verification
         if not named or self._stands_for(self.address[0]):
@@ -306,6 +390,7 @@ class TlsTransport(asyncio.Protocol):
             self._fail(f"its certificate is not valid for {self.address[0]}")
 
     def _enter(self) -> None:
+        self._take_early()
         self._connect(self)
         self._read()
 
@@ -329,23 +414,26 @@ class TlsTransport(asyncio.Protocol):
     # -- as the socket's protocol ---------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
-        if self.connection is None and self._tls is None:
-            self._timer.cancel()
+        if self.connection is not None:
+            self._in.write(data)
+            self._read()
+            return
+        if not self._speaks_tls:
             if data[0] != HANDSHAKE:
                 self._continue_plain(data)
                 return
-            self._begin_tls()
-        self._in.write(data)
-        if self.connection is None:
-            self._port.queue(self)
-        else:
-            self._read()
+            self._speaks_tls = True
+            self._start_timer()
+        self._early += data
+        if len(self._early) > READ_BYTES:
+            self.transport.pause_reading()
+        self._ask_for_step()
 
     def _read(self) -> None:
         """Decrypt the bytes that have arrived, and pass them to the connection."""
         read, waiting = self._tls.read, self._in
         data = b""
-        ended = False
+        ended = self._ended
         try:
             while waiting.pending:
                 part = read(READ_BYTES)
@@ -368,7 +456,12 @@ class TlsTransport(asyncio.Protocol):
             self.transport.close()
 
     def eof_received(self) -> bool:
-        return self.connection is not None and bool(self.connection.eof_received())
+        """Return whether to keep the socket open. A client that leaves before its first step costs
+        nothing. Later, a four-letter word may precede the end of file, and must be answered."""
+        if self.connection is not None:
+            return bool(self.connection.eof_received())
+        self._ended = self._tls is not None and (self._stepping or self._looked_up)
+        return self._ended
 
     def pause_writing(self) -> None:
         if self.connection is not None:

@@ -65,8 +65,9 @@ class Renewals:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = NEVER
 
-    def send_touches(self, now: float) -> None:
-        """Report to the peer the sessions whose clients have sent anything since the last call."""
+    def send_touches(self, now: float, *, crowded: bool = False) -> None:
+        """Report to the peer the sessions whose clients have sent anything since the last call,
+        and whether the TLS port is `crowded`."""
         peer, touched, leases = self._to_peer.peer, self._clients.touched, self._leases
         if peer is None:
             return
@@ -77,7 +78,7 @@ class Renewals:
                 touches.append((client.session, heard_ms))
                 leases.heard(client.number, heard_ms)
         touched.clear()
-        peer.send(TouchMessage(self._launch, int(now * 1000), touches))
+        peer.send(TouchMessage(self._launch, int(now * 1000), touches, crowded))
 
     # -- connections ---------------------------------------------------------------------------
 

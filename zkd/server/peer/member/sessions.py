@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.jute.protocol import Err
 from zkd.server.peer.sessions import (
@@ -26,6 +26,10 @@ from zkd.zab.sessions.local_sessions import LocalSessions
 
 if TYPE_CHECKING:
     from zkd.config import Config
+
+CROWD: Final = 0
+"""The session ID by which a learner reports clients that wait for TLS handshakes. No session has
+it, so Apache ZooKeeper and earlier releases ignore it."""
 
 
 class MemberSessions(SessionTable):
@@ -137,7 +141,10 @@ class MemberSessions(SessionTable):
         now_ms = int(now_s * 1000)
         touch = self.tracker.touch
         for session, timeout_ms in sessions:
-            touch(session, now_ms, timeout_ms)
+            if session == CROWD:
+                self.tracker.hold(now_ms)
+            else:
+                touch(session, now_ms, timeout_ms)
 
     # -- on a learner --------------------------------------------------------------------------
 
@@ -155,6 +162,13 @@ class MemberSessions(SessionTable):
         for session, _ in touches:
             if session in timeouts:
                 table[session] = timeouts[session]
+
+    def crowded(self, now_ms: int) -> None:
+        self.local.tracker.hold(now_ms)
+        if self.leading:
+            self.tracker.hold(now_ms)
+        else:
+            self.table[CROWD] = 0
 
     def own(self, session: int, timeout_ms: int, conn: Conn) -> None:
         """On a learner, make `conn` the session's owner, and mark the session as active."""

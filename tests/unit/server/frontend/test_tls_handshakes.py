@@ -1,0 +1,203 @@
+"""TLS handshakes in the front-end's thread, and their resumption by tickets."""
+
+from __future__ import annotations
+
+import ssl
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import pytest
+from one_process import InOneProcess, Transport
+
+from tests.harness import wire
+from tests.harness.certificates import Authority
+from zkd.base.bus.messages import TouchMessage
+from zkd.server.frontend.connections.tls import READ_BYTES, STEPS_AHEAD
+
+HOUR_S = 3600
+VERSIONS = [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3]
+
+
+class Port:
+    """A front-end's secure port, and the context of its clients."""
+
+    def __init__(self, begin: Callable[..., InOneProcess], folder: Path) -> None:
+        self.ca = ca = Authority(folder)
+        self.own, self.trust_store = ca.issue("client"), folder / "trust.pem"
+        self.revoke()
+        settings = {
+            "secureClientPort": "2281",
+            "ssl.keyStore.location": str(ca.issue("server")),
+            "ssl.trustStore.location": str(self.trust_store),
+            "ssl.crl": "true",
+        }
+        self.front = begin(**settings)
+        self.tls = self.front.frontend.tls
+        self.context = ssl.create_default_context(cafile=ca.trusted)
+        self.context.load_cert_chain(self.own)
+
+    def revoke(self, *certificates: Path) -> None:
+        self.trust_store.write_bytes(self.ca.trusted.read_bytes() + self.ca.revoke(*certificates))
+
+    @contextmanager
+    def busy(self) -> Iterator[None]:
+        """Keep the thread of the handshakes from working."""
+        over = threading.Event()
+        self.tls._worker.submit(over.wait)
+        try:
+            yield
+        finally:
+            over.set()
+
+
+class Visit:
+    """One connection to the port, which has sent its ClientHello."""
+
+    def __init__(self, port: Port, earlier: Visit | None = None) -> None:
+        self.front = port.front
+        self.socket = Transport("192.0.2.1")
+        self.protocol = port.tls.secure()
+        self.protocol.connection_made(self.socket)
+        self.received, self.sent = ssl.MemoryBIO(), ssl.MemoryBIO()
+        session = earlier.side.session if earlier else None
+        self.side = port.context.wrap_bio(
+            self.received, self.sent, server_hostname="localhost", session=session
+        )
+        self.protocol.data_received(self.answer())
+
+    def answer(self) -> bytes:
+        """Read what the server has sent, and return the next bytes of the handshake."""
+        self.received.write(self.socket.written)
+        self.socket.written = b""
+        with suppress(ssl.SSLError):
+            self.side.do_handshake()
+        return self.sent.read()
+
+    def identities(self) -> list[str]:
+        """Finish the handshake. Return the client's x509 identities, or none if it is refused."""
+        self.front.iterate()
+        while not self.socket.closing and (data := self.answer()):
+            self.protocol.data_received(data)
+            self.front.iterate()
+        with suppress(ssl.SSLError):
+            self.side.read()  # the ticket
+        if self.socket.closing:
+            return []
+        found = self.protocol.connection.client.identities
+        return [name for scheme, name in found if scheme == "x509"]
+
+
+@pytest.fixture(name="port")
+def _port(begin: Callable[..., InOneProcess], tmp_path: Path) -> Port:
+    return Port(begin, tmp_path)
+
+
+def test_clients_are_served_while_handshakes_wait_and_the_peer_is_told(port: Port) -> None:
+    def crowded() -> bool:
+        port.front.frontend.tick()
+        return [one for one in port.front.peer.received() if type(one) is TouchMessage][-1].crowded
+
+    client = port.front.client()
+    with port.busy():
+        visits = [Visit(port) for _ in range(STEPS_AHEAD + 1)]
+        client.protocol.data_received(wire.frame(wire.request(1, wire.EXISTS, wire.watched("/"))))
+        port.front.until(client.replies)
+        assert not any(visit.socket.written for visit in visits)
+        port.tls._waiting._since -= 1
+        assert crowded()
+    assert all(visit.identities() for visit in visits)
+    assert not crowded()
+
+
+def test_a_client_that_leaves_the_queue_costs_nothing(port: Port) -> None:
+    with port.busy():
+        visits = [Visit(port) for _ in range(STEPS_AHEAD + 1)]
+        for visit in (visits[0], visits[-1]):
+            visit.protocol.connection_lost(None)
+    port.front.iterate()
+    assert [bool(visit.socket.written) for visit in visits] == [False, *[True] * 7, False]
+    assert visits[-1].protocol.get_extra_info("ssl_object") is None
+    assert port.tls.handshakes == 7
+
+
+def test_a_waiting_client_cannot_fill_the_memory(port: Port) -> None:
+    visit = Visit(port)
+    port.front.iterate()
+    with port.busy():
+        visit.protocol.data_received(visit.answer())
+        visit.side.write(wire.frame(wire.connect_request() + bytes(READ_BYTES)))
+        visit.protocol.data_received(visit.sent.read())
+        assert not visit.socket.reading
+    assert visit.identities()
+    assert visit.socket.reading
+
+
+def test_a_word_is_answered_if_the_end_of_file_overtakes_the_handshake(port: Port) -> None:
+    visit = Visit(port)
+    port.front.iterate()
+    finished = visit.answer()
+    visit.side.write(b"srvr")
+    with port.busy():
+        visit.protocol.data_received(finished + visit.sent.read())
+        assert visit.protocol.eof_received()
+    port.front.until(lambda: visit.socket.closing)
+    visit.answer()
+    assert visit.side.read()
+
+
+def test_half_a_handshake_ends_with_the_end_of_file(port: Port) -> None:
+    with port.busy():
+        visit = Visit(port)
+        assert visit.protocol.eof_received()
+    port.front.iterate()
+    assert visit.socket.closing
+
+
+def resumed(port: Port, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3) -> Visit:
+    """Return a connection that has resumed another's session."""
+    port.context.maximum_version = version
+    first = Visit(port)
+    assert first.identities() == ["CN=client,O=zkd"]
+    second = Visit(port, first)
+    assert second.identities() == ["CN=client,O=zkd"]
+    assert second.side.session.has_ticket
+    assert second.side.session_reused
+    return second
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_a_ticket_keeps_the_identity_until_a_revocation(
+    port: Port, version: ssl.TLSVersion
+) -> None:
+    earlier = resumed(port, version)
+    port.revoke(port.own)
+    assert port.tls.stores.look(now=True)
+    assert not Visit(port, earlier).identities()
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_a_ticket_ends_with_its_certificate(
+    port: Port, version: ssl.TLSVersion, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only Python's clock is advanced, so the full handshake stands for a renewed certificate."""
+    earlier = resumed(port, version)
+    later = time.time() + 21 * 24 * HOUR_S
+    monkeypatch.setattr(time, "time", lambda: later)
+    assert not Visit(port, earlier).identities()
+    again = Visit(port, earlier)
+    assert again.identities()
+    assert not again.side.session_reused
+
+
+@pytest.mark.parametrize("files", ["usable", "unusable"])
+def test_tickets_end_with_their_keys(port: Port, files: str) -> None:
+    earlier = resumed(port)
+    if files == "unusable":
+        port.trust_store.write_text("half a file")
+    port.tls.stores._forget_at -= HOUR_S
+    again = Visit(port, earlier)
+    assert again.identities()
+    assert not again.side.session_reused

@@ -1,0 +1,87 @@
+"""The order in which waiting TLS handshakes are served, without I/O or a clock.
+
+Clients give up a connect after a few seconds, and try again. In a long queue, the oldest client
+would therefore leave just after the server has worked for it. So the newest client is served first,
+and a handshake that has begun is finished before most new ones. See docs/development/overload.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from typing import Final
+
+BEGUN_IN_A_ROW: Final = 4
+"""The steps of begun handshakes after which a new handshake gets a turn. A handshake needs one or
+two further steps, but a client that sends single bytes could ask for any number."""
+ROUND_MAX: Final = 65_536
+"""The turns after which a round ends although addresses still wait. It bounds the memory."""
+
+
+class AddressRounds:
+    """Gives each address one turn in a round. In a round and an address, the newest is first."""
+
+    def __init__(self) -> None:
+        self.lines: dict[str, dict[Hashable, None]] = {}
+        """The waiting clients of each address. Both levels are in the order of arrival."""
+        self._due: dict[str, None] = {}
+        """The addresses in `lines` that have not had their turn in this round."""
+        self._served: set[str] = set()
+
+    def add(self, address: str, client: Hashable) -> None:
+        line = self.lines[address] = self.lines.pop(address, {})
+        line[client] = None
+        if address not in self._served:
+            self._due[address] = self._due.pop(address, None)
+
+    def remove(self, address: str, client: Hashable) -> None:
+        line = self.lines.get(address, {})
+        line.pop(client, None)
+        if not line:
+            self.lines.pop(address, None)
+            self._due.pop(address, None)
+
+    def take(self) -> Hashable:
+        """Remove and return the next client. Raise KeyError if none waits."""
+        if not self._due or len(self._served) >= ROUND_MAX:
+            self._due = dict.fromkeys(self.lines)
+            self._served.clear()
+        address = self._due.popitem()[0]
+        self._served.add(address)
+        client = self.lines[address].popitem()[0]
+        self.remove(address, client)
+        return client
+
+
+class HandshakeQueue:
+    """The clients whose TLS handshakes wait for their next step."""
+
+    def __init__(self) -> None:
+        self._new, self._begun = AddressRounds(), AddressRounds()
+        self._in_a_row = 0
+        self._since = 0.0
+
+    def __bool__(self) -> bool:
+        return bool(self._new.lines or self._begun.lines)
+
+    def add(self, address: str, client: Hashable, now: float, *, begun: bool) -> None:
+        """Queue a client. `begun`: its handshake has had a step before."""
+        if not self:
+            self._since = now
+        (self._begun if begun else self._new).add(address, client)
+
+    def remove(self, address: str, client: Hashable) -> None:
+        """Forget a client, whether or not it waits."""
+        self._new.remove(address, client)
+        self._begun.remove(address, client)
+
+    def take(self) -> Hashable:
+        """Remove and return the next client. Raise KeyError if none waits."""
+        if self._begun.lines and (self._in_a_row < BEGUN_IN_A_ROW or not self._new.lines):
+            self._in_a_row += 1
+            return self._begun.take()
+        self._in_a_row = 0
+        return self._new.take()
+
+    def busy_for(self, now: float) -> float:
+        """Return the time for which the queue has not been empty."""
+        return now - self._since if self else 0.0
