@@ -149,7 +149,9 @@ class Stores:
         self._forget_at = time.monotonic() + TICKET_KEYS_S
         try:
             self._newest = self._make(ssl.PROTOCOL_TLS_SERVER)
-        except OperatorError:
+        except OperatorError as e:
+            if self._log is not None:
+                self._log.warning("tls.not_reloaded", what=e.what, where=e.where, mend=e.mend)
             self._newest.options |= ssl.OP_NO_TICKET
             self._newest.num_tickets = 0
 

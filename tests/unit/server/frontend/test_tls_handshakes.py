@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import ssl
 import threading
 import time
@@ -15,7 +16,7 @@ from one_process import InOneProcess, Transport
 from tests.harness import wire
 from tests.harness.certificates import Authority
 from zkd.base.bus.messages import TouchMessage
-from zkd.server.frontend.connections.tls import READ_BYTES, STEPS_AHEAD
+from zkd.server.frontend.connections.tls import READ_BYTES, STEPS_AHEAD, STEPS_MAX
 
 HOUR_S = 3600
 VERSIONS = [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3]
@@ -154,6 +155,28 @@ def test_half_a_handshake_ends_with_the_end_of_file(port: Port) -> None:
         assert visit.protocol.eof_received()
     port.front.iterate()
     assert visit.socket.closing
+
+
+def test_a_handshake_of_single_bytes_is_refused(port: Port) -> None:
+    visit = Visit(port)
+    port.front.iterate()
+    for byte in visit.answer()[:STEPS_MAX]:
+        visit.protocol.data_received(bytes([byte]))
+        port.front.iterate()
+    assert visit.socket.closing
+
+
+def test_an_error_of_a_step_costs_only_its_client(
+    port: Port, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def no_descriptor() -> None:
+        raise OSError(errno.EMFILE, "")
+
+    with port.busy():
+        first, *_, queued = [Visit(port) for _ in range(STEPS_AHEAD + 1)]
+        monkeypatch.setattr(port.tls.stores, "accepting", no_descriptor)
+    assert first.identities()
+    assert queued.socket.closing
 
 
 def resumed(port: Port, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3) -> Visit:

@@ -44,6 +44,10 @@ from zkd.telemetry.logs import Log
 
 STEPS_AHEAD: Final = 8
 """The steps that the thread is given at a time, so that it need not wait for a busy event loop."""
+STEPS_MAX: Final = 100
+"""The steps after which a handshake fails, so that a client of single bytes cannot stay queued."""
+_STEP_ERRORS: Final[Any] = (OSError, *DEFECTS)
+"""The errors that cost only the connection whose handshake has raised them."""
 CROWDED_TICKS: Final = 0.25
 """The port is crowded once its queue has not been empty for this fraction of tickTime."""
 RECORD_BYTES: Final = 16384
@@ -184,7 +188,11 @@ class TlsPort:
     def _work(self) -> None:
         while self._steps < STEPS_AHEAD and self._waiting:
             client: Any = self._waiting.take()
-            step = self.loop.run_in_executor(self._worker, _step, client.begin_step())
+            try:
+                step = self.loop.run_in_executor(self._worker, _step, client.begin_step())
+            except _STEP_ERRORS as e:
+                self.failed(client, e)
+                continue
             step.add_done_callback(partial(self._stepped, client))
             self._steps += 1
 
@@ -192,7 +200,7 @@ class TlsPort:
         self._steps -= 1
         try:
             client.end_step(step.result())
-        except DEFECTS as e:
+        except _STEP_ERRORS as e:
             self.failed(client, e)
         self._work()
 
@@ -241,6 +249,7 @@ class TlsTransport(asyncio.Protocol):
         "_secure",
         "_speaks_tls",
         "_stepping",
+        "_steps",
         "_timer",
         "_tls",
         "address",
@@ -263,6 +272,7 @@ class TlsTransport(asyncio.Protocol):
         """The bytes that have arrived during the handshake, and that no step has been given."""
         self._stepping = False
         """Whether a step of the handshake is in the queue or in the thread."""
+        self._steps = 0
         self._ended = False
         """Whether the client's end of file has arrived behind bytes that are not handled yet."""
         self.address: tuple[str, int] = ("", 0)
@@ -359,6 +369,7 @@ class TlsTransport(asyncio.Protocol):
     def end_step(self, failure: str | None) -> None:
         """Send what a step has produced, and continue. `failure` is the result of `_step`."""
         self._stepping = False
+        self._steps += 1
         if not self.counted or self.transport.is_closing():
             return
         self._send()  # after a failure, an alert tells the client why
@@ -366,6 +377,8 @@ class TlsTransport(asyncio.Protocol):
             self._fail(failure)
         elif failure is not None:
             self._check_certificate()
+        elif self._steps >= STEPS_MAX:
+            self._fail(f"the TLS handshake came in more than {STEPS_MAX} pieces")
         elif self._early:
             self._ask_for_step()
         elif self._ended:
@@ -376,7 +389,8 @@ class TlsTransport(asyncio.Protocol):
         look at the certificate of a session that it resumes."""
         certificate = self._tls.getpeercert() if self._tls.session_reused else None
         if certificate and ssl.cert_time_to_seconds(certificate["notAfter"]) <= time.time():
-            self._port.stores.forget_sessions()  # or it could never show a renewed certificate
+            if self._tls.context is self._port.stores.accepting():
+                self._port.stores.forget_sessions()  # or it could never show a renewed certificate
             self._fail("certificate has expired")
             return
         settings = self._port.settings
