@@ -429,10 +429,9 @@ class Engine:
         try:
             self.keeper.weigh(self.needed_above)
             self.keeper.purge(self._purgeable(), quiet=False)
-            if self._fold(deadline):
-                return True
+            more = self._fold(deadline)
             synced, refusals = self.tree.synced, self.tree.refusals
-            more = self.tree.work(deadline)
+            more |= self.tree.work(deadline)
             if self.tree.synced != synced:
                 self._claim()
             if self.tree.refusals != refusals:
@@ -448,9 +447,11 @@ class Engine:
             raise failure from e
 
     def fold_recent(self) -> None:
-        """Pass a few committed transactions to the tree writer while they are in the CPU cache."""
+        """Pass committed transactions to the tree writer while they are in the CPU cache. Call this
+        after each append. At most one batch is left for `work`, which alone would fall behind."""
         if not self._queue.has_pending_rows:
-            self._fold(0.0)
+            while self._fold(0.0) and self._queue.batches > 1:
+                pass
 
     def _purgeable(self) -> int:
         """Return the last zxid that may be purged from the log. Rows that the history archive or a

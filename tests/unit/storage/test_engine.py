@@ -40,6 +40,7 @@ from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.schema import EMPTY_BYTES, EMPTY_DIGEST, EMPTY_NODES
 from zkd.storage.txnlog.keeper import STEP_BYTES, TAIL_BYTES
 from zkd.storage.txnlog.log import LogReader
+from zkd.storage.txnlog.replay import FOLD_TXNS
 
 
 def test_a_fresh_tree_is_apache_zookeepers(tmp_path: Path) -> None:
@@ -305,34 +306,58 @@ def test_a_check_ends_although_the_log_is_purged_all_the_time(
     engine.close()
 
 
-def test_a_long_log_is_replayed_in_parts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(recovery, "REPLAY_ROWS", 70)
-    model = Model()
-    engine = open_engine(tmp_path, replace(SMALL, flush_interval_s=3600))
+def test_the_tree_keeps_up_with_batches_of_many_slices(tmp_path: Path) -> None:
+    """Like the storage process under full load, which has one slice of work after each batch."""
+    model, dice = Model(), random.Random(6)
+    engine = open_engine(tmp_path, replace(SMALL, flush_interval_s=0.0))
     engine.open_incarnation()
-    feed(engine, random_txns(model, random.Random(6), 400), 10)
-    engine.dead = "as by kill -9: nothing is flushed at the end"
-    engine.close()
-    engine = open_engine(tmp_path)
-    assert engine.tree_zxid == 350, "five parts were flushed on the way"
+    for _ in range(4):
+        before = engine.durable
+        engine.append(random_txns(model, dice, 5 * FOLD_TXNS))
+        engine.fold_recent()
+        assert engine.tree.taken >= before
+        engine.work(0.0, quiet=False)
+        assert engine.tree.busy or engine.tree.flushes
     engine.close()
     assert dump(tmp_path) == expected(model)
 
 
-def test_no_part_of_a_replay_ends_inside_a_fuzzy_snapshot(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The digest that a flush stores would not be that of the znodes."""
-    monkeypatch.setattr(recovery, "REPLAY_ROWS", 70)
+def kill_after_400_transactions(folder: Path, *, fuzzy_upto: int = 0) -> Model:
     model = Model()
-    engine = open_engine(tmp_path, replace(SMALL, flush_interval_s=3600))
-    engine.tree.set_fuzzy(360)
+    engine = open_engine(folder, replace(SMALL, flush_interval_s=3600))
+    engine.tree.set_fuzzy(fuzzy_upto)
     engine.open_incarnation()
     feed(engine, random_txns(model, random.Random(6), 400), 10)
     engine.dead = "as by kill -9: nothing is flushed at the end"
     engine.close()
+    return model
+
+
+def test_a_replay_is_flushed_in_parts_only_for_lack_of_memory(tmp_path: Path) -> None:
+    model = kill_after_400_transactions(tmp_path)
+    engine = open_engine(tmp_path, replace(SMALL, flush_bytes=5000))
+    assert engine.tree.flushes > 3
+    engine.close()
+    assert dump(tmp_path) == expected(model)
+
+
+@pytest.mark.parametrize(("long", "flushed"), [(70, (1, 402)), (500, (0, 0))])
+def test_a_long_replay_is_flushed_once_at_its_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, long: int, flushed: tuple[int, int]
+) -> None:
+    monkeypatch.setattr(recovery, "REPLAY_ROWS", long)
+    model = kill_after_400_transactions(tmp_path)
     engine = open_engine(tmp_path)
-    assert engine.tree_zxid == 360
+    assert (engine.tree.flushes, engine.tree_zxid) == flushed
+    engine.close()
+    assert dump(tmp_path) == expected(model)
+
+
+def test_no_part_of_a_replay_ends_inside_a_fuzzy_snapshot(tmp_path: Path) -> None:
+    """The digest that a flush stores would not be that of the znodes."""
+    model = kill_after_400_transactions(tmp_path, fuzzy_upto=399)
+    engine = open_engine(tmp_path, replace(SMALL, flush_bytes=5000))
+    assert (engine.tree.flushes, engine.tree_zxid) == (1, 399)
     engine.close()
     assert dump(tmp_path) == expected(model)
 

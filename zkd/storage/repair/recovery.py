@@ -60,7 +60,8 @@ Progress = Callable[[int, int], None]
 """A progress callback, which takes the number of items done and the total."""
 
 REPLAY_ROWS = 10_000
-"""The number of transactions replayed between two writes of the tree file, to bound memory."""
+"""The number of replayed transactions from which the tree file is written before the server starts,
+so that the other processes need not replay them too."""
 PROGRESS_ROWS = 256
 FORGET_ROWS = 1000
 GIVEN_UP_ROWS = 1000
@@ -437,6 +438,9 @@ def replay(
             done += _replay_some(opened, effects_of(reader), done, total, progress)
         if done < total:
             tree.flush()
+    if total >= REPLAY_ROWS and not tree.fuzzy:
+        with suppress(apsw.FullError):  # the running server tries again
+            tree.flush()
     failpoints.hit("recovery.replayed")
     if opened.ends_sessions:
         end_sessions_as_ordered(tree)
@@ -463,12 +467,15 @@ def _replay_some(
     total: int,
     progress: Progress | None,
 ) -> int:
-    count = 0
-    for zxid, body in opened.log.verify(opened.tree.taken):
-        opened.tree.accumulate([replayed_txn(zxid, body, apply(body))])
+    """Replay until the changes take as much memory as the two flushes of a running server, and
+    return the number of transactions."""
+    count, tree = 0, opened.tree
+    for zxid, body in opened.log.verify(tree.taken):
+        tree.accumulate([replayed_txn(zxid, body, apply(body))])
         count += 1
         if progress is not None and (done + count) % PROGRESS_ROWS == 0:
             progress(done + count, total)
-        if done + count == total or (count >= REPLAY_ROWS and not opened.tree.fuzzy):
+        is_full = tree.pinned_bytes >= 2 * tree.settings.flush_bytes
+        if done + count == total or (is_full and not tree.fuzzy):
             break
     return count

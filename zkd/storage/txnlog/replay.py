@@ -68,6 +68,11 @@ class FoldQueue:
         """Whether any transaction must still be read back from the log to compute its effects."""
         return self._tree.taken < self._pending_upto
 
+    @property
+    def batches(self) -> int:
+        """The number of committed batches that wait in memory."""
+        return len(self._committed)
+
     def add_committed(self, txns: list[Txn]) -> None:
         self._committed.append(txns)
 
