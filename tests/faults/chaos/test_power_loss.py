@@ -11,6 +11,7 @@ import os
 import random
 import re
 import shutil
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
@@ -132,6 +133,9 @@ class PowerLoss:
 
     async def apply(self, server: Server, rng: random.Random) -> None:
         logged = server.log.stat().st_size
+        for name, pid in server.pids().items():
+            if name.startswith("frontend"):  # or it answers a read with the dead disk's error
+                os.kill(pid, signal.SIGSTOP)
         self.disk.power_off()
         server.kill()
         os.truncate(server.log, logged)  # a machine without power does not see its disk fail
