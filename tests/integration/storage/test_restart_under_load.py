@@ -36,9 +36,9 @@ def accepts_a_write(server: Server) -> bool:
         return False
 
 
-def lost(server: Server, told: Sequence[str]) -> Iterator[str]:
+def lost(server: Server, acknowledged: Sequence[str]) -> Iterator[str]:
     """The lines of zkbench's `--told` that are newer than the server's znodes."""
-    lines = iter(told)
+    lines = iter(acknowledged)
     with wire.Client(server.port) as client:
         assert client.call(wire.SYNC, wire.text("/"))[0] == 0
         while batch := [line.split() for line in islice(lines, 500)]:
@@ -65,11 +65,11 @@ def restart(victim: Server, servers: Sequence[Server], file: Path) -> float:
         victim.spawn()
         until(lambda: accepts_a_write(victim), READY_WITHIN_S, victim.tail)
         took_s = time.monotonic() - began
-    result, told = load.result(), file.read_text().splitlines()
+    result, acknowledged = load.result(), file.read_text().splitlines()
     print(f"\nserves after {took_s:.2f} s; {result.load_ops:,} writes were acknowledged")
     assert result.bad_kinds.keys() == {"closed"}, result.complaints
-    assert told
-    assert list(lost(victim, told)) == []
+    assert acknowledged
+    assert list(lost(victim, acknowledged)) == []
     return took_s
 
 
