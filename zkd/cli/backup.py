@@ -27,7 +27,7 @@ from zkd.ops.backup.sending import Round, Sender
 from zkd.ops.backup.verification import BackupVerdict
 from zkd.ops.client.target import Target
 from zkd.ops.local.authors import newest_callers
-from zkd.ops.local.processes import committed_of
+from zkd.ops.local.processes import committed_of, refresh_tree_file
 from zkd.ops.snapshots.taking import NICENESS
 
 # -- the options that select the server and the destination ----------------------------------------
@@ -122,6 +122,7 @@ def backup(
             _print(job, done, as_json)
 
     with bar(as_json or follow) as progress:
+        refresh_tree_file(config)
         asked = partial(committed_of, config), partial(newest_callers, config)
         sender = Sender(config, job.destination, *asked, progress)
         rounds = Rounds(job, sender, warn, snapshot, start_over, take_over)

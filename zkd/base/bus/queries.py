@@ -58,6 +58,13 @@ class MoveLeader(NamedTuple):
     to: int
 
 
+class Flush(NamedTuple):
+    """Make storage flush the tree file if that lacks a change older than `age_s`. The file has all
+    such changes once `tree_zxid` has reached the reply's `flushing_to`."""
+
+    age_s: float
+
+
 # -- the console's queries, which zkd/server/frontend/reporting/console.py answers -------
 
 
@@ -135,7 +142,7 @@ class AskMembers(NamedTuple):
     """The IDs of the servers that are asked; None for all."""
 
 
-Order = Reset | SetTraceMask | ShedConnections | MoveLeader
+Order = Reset | SetTraceMask | ShedConnections | MoveLeader | Flush
 ConsoleQuery = (
     LastApplied | Znodes | Children | ListSessions | SessionConnections | SessionCount
     | WatchPaths | Ephemerals | SlowRequests | CloseSession
@@ -144,6 +151,7 @@ Query = Statistics | Order | ConsoleQuery | AskMembers
 
 _ORDERS: Final[dict[str, type[Order]]] = {
     "reset": Reset, "trace_mask": SetTraceMask, "shed": ShedConnections, "move_leader": MoveLeader,
+    "flush": Flush,
 }  # fmt: skip
 _CONSOLE: Final[dict[str, type[ConsoleQuery]]] = {
     "applied": LastApplied, "znodes": Znodes, "children": Children, "session_page": ListSessions,

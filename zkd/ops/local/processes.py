@@ -21,14 +21,19 @@ from zmq import ZMQError
 from zkd.base.bus.bus import Bus
 from zkd.base.bus.messages import decode
 from zkd.base.bus.places import place
-from zkd.base.bus.queries import Query, Reply, Statistics
-from zkd.base.bus.questions import Questions
+from zkd.base.bus.queries import Flush, Query, Reply, Statistics
+from zkd.base.bus.questions import ANSWER_LIMIT_S, Questions
 from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.runtime import of_a_running_server
 from zkd.ops.archive.callers import Caller
 
 CALLERS_WITHIN_S: Final = 2.0
+TREE_AGE_S: Final = 2.0
+"""How far the tree file may be behind for a reader, and so the least time between the flushes that
+readers cause."""
+FLUSH_WITHIN_S: Final = 5.0
+FLUSH_POLL_S: Final = 0.05
 _SOCKET = re.compile(r"(frontend-\d+|peer|storage|admin)\.(\d+)")
 _LAUNCHES: Final = itertools.count()
 """Each question has an inbox of its own, so that threads can ask at the same time."""
@@ -67,6 +72,24 @@ def committed_of(config: Config) -> int | None:
     return max(
         (int(answer["applied"]) for answer in answers if answer.get("serving")), default=None
     )
+
+
+def refresh_tree_file(config: Config, within_s: float = FLUSH_WITHIN_S) -> None:
+    """Wait until the tree file has all changes older than TREE_AGE_S, for a reader that does not
+    replay the log. Gives up after `within_s`, or if storage is stopped or does not answer."""
+    deadline = time.monotonic() + within_s
+
+    def ask_storage(query: Query) -> Reply:
+        left_s = min(ANSWER_LIMIT_S, deadline - time.monotonic())
+        return _ask(folder, living(folder, "storage"), query, left_s).get("storage", {})
+
+    with suppress(OperatorError, OSError, ZMQError):
+        folder = folder_of_server(config)
+        answer = ask_storage(Flush(TREE_AGE_S))
+        zxid = answer.get("flushing_to", 0)  # earlier releases ignore the order
+        while answer.get("tree_zxid", zxid) < zxid:
+            time.sleep(FLUSH_POLL_S)
+            answer = ask_storage(Statistics())
 
 
 def recent_callers(config: Config) -> list[Caller]:

@@ -30,6 +30,7 @@ from zkd.ops.archive.segment import SEGMENT_BYTES, time_of
 from zkd.ops.archive.server import ServerTimeline, SnapshotUnavailable
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.archive.timeline import first_restorable, shortfall_ms, timelines
+from zkd.ops.local.processes import refresh_tree_file
 from zkd.server.admin.callers import CallerJournal
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.stagger import wait_for_slot
@@ -245,6 +246,7 @@ class Recorder:
             if wait_s := wait_for_slot(*rank_among_members(self._config), SLOT_S, time.time()):
                 self._upkeep_at = min(self._upkeep_at, time.monotonic() + wait_s)
                 return True
+        refresh_tree_file(self._config)
         began = time.monotonic()
         try:
             recording.begin(timeline, origin_of(self._config))

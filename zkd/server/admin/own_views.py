@@ -108,7 +108,7 @@ class OwnViews:
                 by_session |= {row["session"]: row for row in rows}
                 if not after:
                     break
-        with scans.tree_file(self._config) as reader:
+        with scans.tree_file(self._config, scans.SHORT_WAIT_S) as reader:
             for session, count in scans.ephemeral_counts(reader, by_session).items():
                 by_session[session] |= {"ephemerals": count, "server": self._config.my_id or 0}
         pause_s = min(PAUSE_FACTOR * (time.monotonic() - began), PAUSE_S_MAX)

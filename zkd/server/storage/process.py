@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus import messages
-from zkd.base.bus.queries import Query, Reply, Reset, Statistics, reply
+from zkd.base.bus.queries import Flush, Query, Reply, Reset, Statistics, reply
 from zkd.base.bus.txns import of_message
 from zkd.base.errors import OperatorError
 from zkd.base.units import WAIT_MAX_S
@@ -421,7 +421,10 @@ class StorageProcess:
             return "unreadable"
 
     def _reply(self, query: Query) -> Reply:
-        return reply(query, self._statistics, {Reset: self._reset})
+        return reply(query, self._statistics, {Reset: self._reset, Flush: self._flush})
+
+    def _flush(self, order: Flush) -> Reply:
+        return {"flushing_to": self.engine.tree.request_flush(order.age_s)}
 
     def _reset(self, order: Reset) -> None:
         if order.scope == "server":

@@ -115,6 +115,8 @@ class TreeWriter:
         """How long changes are buffered (`_flush_after_s`), cached until the settings change."""
         self._flushing: Changes | None = None
         self._began = 0.0
+        self._requested = 0
+        """The zxid up to which a reader has asked for a flush."""
         self.counters = TopCounters(values.get("counters"))
         self._rows = NodeRows(self.db, self.counters)
         self._trash: dict[str, Effect] = {}
@@ -202,6 +204,8 @@ class TreeWriter:
         new = self._new
         if not new.txns or now < self._retry_at or self.fuzzy:
             return False
+        if self._requested > self.zxid:
+            return True
         settings = self.settings
         if self._planned_by is not settings:
             self._planned_by, self._after_s = settings, self._flush_after_s()
@@ -287,6 +291,16 @@ class TreeWriter:
                     raise apsw.FullError(f"{self.path}: the disk is full")
         finally:
             self._hurried = False
+
+    def request_flush(self, age_s: float) -> int:
+        """Make a flush due if a buffered change is older than `age_s`. Returns the zxid at which
+        the file has all such changes, or its present zxid if it cannot be written now."""
+        if self.full or self.fuzzy:
+            return self.zxid
+        if self._new.txns and time.monotonic() - self._since >= age_s:
+            self._requested = self.taken
+            return self.taken
+        return self.zxid if self._flushing is None else self._flushing.zxid
 
     def retry(self) -> None:
         """Let a flush that failed on a full disk be retried without the usual pause."""

@@ -76,7 +76,7 @@ class FrontEnds:
         try:
             return self.znode(ROOT).acl
         except ApiError:
-            with scans.tree_file(self._config) as reader:
+            with scans.tree_file(self._config, scans.SHORT_WAIT_S) as reader:
                 root = reader.node(ROOT)
             if root is None:
                 raise

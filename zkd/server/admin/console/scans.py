@@ -1,7 +1,7 @@
 """The console's long reads of the tree file, which bypass the front-ends.
 
-The file is at most `flush.interval` behind the tree that clients see. Deadlines are instants of the
-monotonic clock.
+`tree_file` has storage flush a file that is over 2 s behind the tree that clients see. Deadlines
+are instants of the monotonic clock.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.config.gate import Requester
+from zkd.ops.local.processes import FLUSH_WITHIN_S, refresh_tree_file
 from zkd.server.admin.console.errors import ApiError
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.treefile.schema import split
@@ -29,13 +30,17 @@ Place = tuple[str, str]
 
 CACHE_BYTES: Final = 2 << 20
 SLICE_ROWS: Final = 5000
+SHORT_WAIT_S: Final = 0.5
+"""The wait for a flush where a late answer is worse than an old one."""
 RANGE: Final = "FROM node WHERE (parent, name) > (?, ?) AND parent < ? ORDER BY parent, name"
 BETWEEN: Final = "parent = ? AND name > ? AND name < ?"
 
 
 @contextmanager
-def tree_file(config: Config) -> Iterator[TreeReader]:
-    """A reader of the server's tree. Errors of the file are raised as ApiError."""
+def tree_file(config: Config, wait_s: float = FLUSH_WITHIN_S) -> Iterator[TreeReader]:
+    """A reader of the server's tree, after at most `wait_s` for a flush. Errors of the file are
+    raised as ApiError."""
+    refresh_tree_file(config, wait_s)
     try:
         reader = open_tree(config.data_dir, config.data_log_dir, cache_bytes=CACHE_BYTES)
         with closing(reader):

@@ -19,6 +19,7 @@ from zkd.config.omission import Omission
 from zkd.ops.client import requests as rq
 from zkd.ops.client.subtree import exporting, lines, writing
 from zkd.ops.client.subtree.counters import CounterTally
+from zkd.ops.local.processes import refresh_tree_file
 from zkd.plugins.api import SnapshotNode
 from zkd.server.admin.console import (
     batches,
@@ -228,9 +229,10 @@ def _catch_up(call: Call, reader: TreeReader) -> None:
     deadline = time.monotonic() + FLUSHED_WITHIN_S
     while counter_of(applied) and reader.refresh() < applied:
         if time.monotonic() > deadline:
-            text = "The tree file lacks the latest changes. Try again after `flush.interval`."
+            text = "The tree file lacks the latest changes. Try again later."
             raise ApiError("unavailable", text)
         time.sleep(FLUSHED_POLL_S)
+        refresh_tree_file(call.config, deadline - time.monotonic())
 
 
 def _masked(call: Call, nodes: Iterable[SnapshotNode]) -> list[str]:

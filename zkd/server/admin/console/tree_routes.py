@@ -170,9 +170,9 @@ def _matches(
     if not own_tops or call.may_on_root(Perm.READ):
         tops = [call.path(ROOT), *own_tops]
         call.znode(tops[0])
-    deadline = time.monotonic() + SEARCH_WITHIN_S
     matches: list[Json] = []
     with scans.tree_file(call.config) as reader:
+        deadline = time.monotonic() + SEARCH_WITHIN_S
         for top in (top for top in tops if top >= begun):
             after = place if top == begun else None
             listable = dict.fromkeys((top.rstrip("/"), top.rpartition("/")[0]), True)
