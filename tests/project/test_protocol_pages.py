@@ -127,6 +127,7 @@ def test_the_bytes_of_the_pages_are_those_of_zkd(kind: str, text: str, tmp_path:
         claims, sequence = read_mark(path)
         assert claims is not None
         assert (claims.zxid, claims.generation, sequence) == (0x200000015, 1, 7)
+        assert claims.committed == 0x200000014
     else:
         assert again(kind, data) == data
 

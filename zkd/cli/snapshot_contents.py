@@ -42,7 +42,7 @@ def dump(target: Target, path: str | None, with_data: bool, as_json: bool) -> No
     locked. Compressed snapshots and Apache ZooKeeper snapshots need temporary space in TMPDIR.
 
     If SERVER is a server, the command prints its current tree. A running ensemble member may be
-    shown as it was up to flush.interval (2 s) ago. Redirect the output to a file instead of a
+    shown as it was up to 2 s ago. Redirect the output to a file instead of a
     pager, because the server's tree-N.db-wal grows until the command exits.
     """
     count = size = 0

@@ -28,6 +28,7 @@ from zkd.storage.treefile.reader import Node, Row, TreeReader, open_tree
 from zkd.storage.treefile.schema import join, read_meta, split
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader
+from zkd.storage.txnlog.mark import marked_committed
 from zkd.tree import effects as fx
 from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState
@@ -208,16 +209,16 @@ def open_current(
     """The tree of the server, running or not, that has these directories.
 
     `upto`: what the log holds above the tree is committed up to there; without it all of it is, if
-    the server is alone, and nothing is known of it otherwise. Raises OperatorError (LogCorrupt is
-    one), apsw errors.
+    the server is alone, and a member's mark file decides, as it does for 0. Raises OperatorError
+    (LogCorrupt is one), apsw errors.
     """
     with closing(LogReader(find_log(log_dir))) as log:
         for attempt in range(1, ATTEMPTS + 1):
             reader = open_tree(data_dir, log_dir, cache_bytes=CACHE_BYTES)
             try:
                 end = min(upto, log.last())  # a busy server may write faster than this reads
-                if upto == MAX_ZXID and is_member(reader.db):
-                    end = reader.zxid
+                if upto in (0, MAX_ZXID) and is_member(reader.db):
+                    end = max(reader.zxid, marked_committed(log_dir, log))
                 rows = log.read(reader.zxid, end)
                 return CurrentTree(reader, rows, settings, progress)
             except LogCorrupt as corrupt:

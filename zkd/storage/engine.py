@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -45,6 +46,8 @@ from zkd.storage.txnlog.replay import EffectsOf, FoldQueue
 
 ROOM_BYTES = 1 << 20
 """The minimum free bytes, besides the file that reserves space, for writing after a full disk."""
+MARK_SYNC_S = 2.0
+"""How long a member's committed zxid may be durable neither in the tree file nor in the mark."""
 
 
 class Engine:
@@ -144,6 +147,8 @@ class Engine:
         self.replayed = 0
         """The number of transactions that were replayed at startup."""
         self._claims = MarkClaims()
+        self._mark_synced, self._mark_sync_at = 0, 0.0
+        """The committed zxid at the mark file's last sync, and the monotonic time of the next."""
         for path in (self.log_dir / LOG_NAME, *self.data_dir.glob(TREES)):
             with explained(path, ""):
                 database.revalidate_wal(path)
@@ -155,7 +160,7 @@ class Engine:
         self.given_up = opened.given_up
         self.migration = opened.migration
         self.durable = self.log.end
-        self.committed = self.tree.zxid
+        self.committed = opened.committed
         self.keeper = LogKeeper(self.log, settings)
         is_replayed_later = not (settings.commit_on_append or self.must_synchronize)
         pending_upto = self.durable if is_replayed_later else 0
@@ -172,6 +177,8 @@ class Engine:
         if self.settings.commit_on_append:
             self.replayed = replay(opened, self.effects_of, self.settings, progress)
             self.committed = self.durable
+        elif opened.ends_sessions:
+            self.replayed = replay(opened, self.effects_of, self.settings, progress, self.committed)
         self._claim()
 
     def _configure(self, tree: TreeWriter) -> None:
@@ -191,8 +198,22 @@ class Engine:
         claims.log_id, claims.cut, claims.incarnation = meta.id, meta.cut, meta.incarnation
         claims.accepted_epoch, claims.current_epoch = meta.accepted_epoch, meta.current_epoch
         claims.generation, claims.tree_synced = meta.generation, self.tree.synced
-        claims.zxid = self.durable
+        claims.zxid, claims.committed = self.durable, self.committed
         self.mark.write(claims)
+
+    def record_committed(self, now: float) -> None:
+        """Record the committed zxid in the mark file, for a restart and for commands that read the
+        files of a killed member. Call this a few times a second. Raises LogFailed."""
+        with suppress(LogFull):
+            if self._claims.committed != self.committed:
+                self._guarded(self._claim)
+            if self.settings.commit_on_append or not self.settings.force_sync:
+                return
+            if self.committed <= max(self.tree.synced, self._mark_synced):
+                self._mark_sync_at = now + MARK_SYNC_S
+            elif now >= self._mark_sync_at:
+                self._mark_synced, self._mark_sync_at = self.committed, now + MARK_SYNC_S
+                self._guarded(self.mark.sync)
 
     # -- state ---------------------------------------------------------------------------------
 

@@ -6,6 +6,7 @@ import pytest
 
 from tests.harness.commands import zkd_process
 from tests.harness.ensemble import Ensemble
+from zkd.storage.files import MARK_NAME
 
 
 @pytest.mark.slow("repetitions")
@@ -16,6 +17,7 @@ def test_a_write_that_is_only_in_the_log_is_shown_or_named_as_missing() -> None:
         exported = zkd_process("subtree", "export", "/", "--from", member.data_dir)
         assert "acknowledged" in exported.stdout
         ensemble.kill(1)
+        (member.data_dir / MARK_NAME).unlink()
         dumped = zkd_process("snapshot", "dump", member.data_dir)
         assert "acknowledged" not in dumped.stdout
         assert "are missing" in dumped.stderr

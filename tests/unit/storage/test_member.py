@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 from storage_model import SMALL, Model, dump, expected, feed, open_engine, random_txns, work_until
 
+from zkd.storage.files import END_SESSIONS_NAME
 from zkd.storage.txnlog.log import LogReader
-from zkd.storage.txnlog.mark import read_mark
+from zkd.storage.txnlog.mark import SLOT, read_mark
 
 MEMBER = replace(SMALL, commit_on_append=False, flush_interval_s=0.0, reserve_bytes=0)
 
@@ -68,6 +69,35 @@ def test_a_truncated_log_is_no_lost_one(tmp_path: Path) -> None:
     assert read_mark(engine.mark.path)[0].zxid == 10
     engine = open_engine(tmp_path, MEMBER)
     assert (engine.durable, engine.must_synchronize) == (4, "")
+    engine.close()
+
+
+@pytest.mark.parametrize(("then", "committed"), [("", 6), ("cut", 0), ("earlier release", 0)])
+def test_a_killed_member_knows_what_was_committed(
+    tmp_path: Path, then: str, committed: int
+) -> None:
+    engine, model = open_engine(tmp_path, MEMBER), Model()
+    engine.open_incarnation()
+    feed(engine, [model.create(f"/n{i}") for i in range(10)])
+    engine.commit(6)
+    engine.record_committed(0.0)
+    if then == "cut":
+        engine.log.truncate(4)
+    elif then:  # it writes only the first 92 bytes of a slot
+        old = engine.mark.path.read_bytes()
+        engine.set_epochs(1, 1)
+        engine.set_epochs(2, 2)
+        new = engine.mark.path.read_bytes()
+        slots = (new[at : at + 92] + old[at + 92 : at + SLOT] for at in (0, SLOT))
+        engine.mark.path.write_bytes(b"".join(slots))
+    engine.halted = True
+    engine.close()
+    (engine.data_dir / END_SESSIONS_NAME).touch()  # needs all committed sessions in the tree
+    engine = open_engine(tmp_path, MEMBER)
+    assert (engine.committed, engine.tree_zxid, engine.notes) == (committed, committed, [])
+    assert not (engine.data_dir / END_SESSIONS_NAME).exists()
+    engine.commit(engine.durable)
+    work_until(engine, lambda: engine.tree_zxid == engine.durable)
     engine.close()
 
 

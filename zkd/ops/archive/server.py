@@ -39,6 +39,7 @@ from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.treefile.schema import put_meta
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.log import MAX_ZXID, LogMeta, LogReader
+from zkd.storage.txnlog.mark import marked_committed
 
 CACHE_BYTES: Final = 1 << 20
 FEW_CALLERS: Final = 32
@@ -59,8 +60,8 @@ class ServerTimeline(Timeline):
     def __init__(
         self, data_dir: Path, log_dir: Path, committed: int | None = None, omit: Iterable[str] = ()
     ) -> None:
-        """`committed`: up to where a member's log is committed; without it only what its tree holds
-        counts. The log and the tree are read without the values below the paths in `omit`, and
+        """`committed`: up to where a member's log is committed; without it its mark file
+        decides. The log and the tree are read without the values below the paths in `omit`, and
         below the paths with which the server was started last. Raises OperatorError."""
         self.data_dir, self.log_dir = data_dir, log_dir
         path = find_log(log_dir)
@@ -86,7 +87,8 @@ class ServerTimeline(Timeline):
         with closing(open_tree(self.data_dir, self.log_dir, cache_bytes=CACHE_BYTES)) as tree:
             self.is_complete = committed is not None or not is_member(tree.db)
             """Whether all that the server had acknowledged at `opened_ms` is included."""
-            known = MAX_ZXID if not is_member(tree.db) else max(committed or 0, tree.zxid)
+            committed = committed or marked_committed(self.log_dir, self.log)
+            known = MAX_ZXID if not is_member(tree.db) else max(committed, tree.zxid)
             self.node_count, self._tree_zxid = tree.node_count, tree.zxid
         self.committed = min(known, self.log.last())
         store = FolderStore(self.data_dir / HISTORY_NAME)

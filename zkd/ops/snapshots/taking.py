@@ -90,7 +90,8 @@ def take(
     """Write a snapshot to `output`, by default into dataDir/snapshots. Raises OperatorError.
 
     `committed` is the last committed zxid. Without it a standalone server's whole log is read, and
-    only a member's tree. `by_hand` keeps the snapshot longer; `scheduled` purges old ones."""
+    a member's as far as its mark file calls it committed. `by_hand` keeps the snapshot longer;
+    `scheduled` purges old ones."""
     began = time.monotonic()
     form = _format(config, name)
     if output is not None:

@@ -223,6 +223,7 @@ class StorageProcess:
             self.files_at = now + FILES_EVERY_S
             if made := engine.check_files():
                 self.log.warning("storage.files_made_again", files=[str(path) for path in made])
+            engine.record_committed(now)
             self.warnings.check(now, engine.tree.counters.highest())
             self.warnings.check_history(engine.keeper.backlog_bytes, engine.keeper.hold_bytes)
         if now >= self.times_at:

@@ -52,7 +52,7 @@ from zkd.storage.treefile.reader import TreeReader, main_zxid
 from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.keeper import WAL_START_BYTES
 from zkd.storage.txnlog.log import MAX_ZXID, LogWriter
-from zkd.storage.txnlog.mark import Mark
+from zkd.storage.txnlog.mark import Mark, committed_in
 from zkd.storage.txnlog.replay import EffectsOf, replayed_txn
 from zkd.tree.effects import Effect
 
@@ -102,6 +102,8 @@ class Opened:
     given_up: GivenUp | None = None
     migration: Migration | None = None
     """The result of converting the tree file to the current format; None if not needed."""
+    committed: int = 0
+    """The last zxid that is known to be committed, by the tree file or the mark file."""
     ends_sessions: bool = False
     """Whether a restore has asked that all sessions be ended once the log is replayed."""
 
@@ -178,13 +180,17 @@ def _open_files(
                 sync_folder(log_dir)
             tree = _open_tree(log, data_dir, settings)
             opened = Opened(log, tree, mark, created)
+            marked = committed_in(mark.claims, log.meta)
             if not created:
                 _check_tree(opened, settings, progress)
                 _check_log(opened, settings, progress)
             tree, opened.migration = migrated(log, tree, settings, migrating)
             opened.tree = tree
+            opened.committed = max(
+                tree.zxid, 0 if opened.must_synchronize else min(marked, log.end)
+            )
             if (data_dir / END_SESSIONS_NAME).exists():
-                if settings.commit_on_append:
+                if settings.commit_on_append or opened.committed > tree.zxid:
                     opened.ends_sessions = True
                 else:  # a member replays only what its leader has committed
                     end_sessions_as_ordered(tree)

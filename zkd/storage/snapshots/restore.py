@@ -68,7 +68,7 @@ from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.log import LogReader, LogWriter
-from zkd.storage.txnlog.mark import Mark, read_mark
+from zkd.storage.txnlog.mark import Mark, marked_committed, read_mark
 from zkd.storage.txnlog.replay import REPLAY_CACHE_BYTES, EffectsOf
 from zkd.tree.state import TreeState
 
@@ -486,7 +486,7 @@ class RestoreJob:
 
     def _committed(self, log: LogReader) -> int:
         """Return the last zxid in the log that is known to be committed. For an ensemble member,
-        that is the zxid of its old tree file or of the snapshot, whichever is higher."""
+        that is the highest zxid that its old tree file, its mark file or the snapshot proves."""
         flushed, member = 0, is_member(self.reader.db)
         old = tree_path(self.data_dir, log.meta().generation)
         with (
@@ -502,7 +502,7 @@ class RestoreJob:
         claims, _ = read_mark(self.log_dir / MARK_NAME)
         if claims is not None and claims.log_id == log.meta().id:
             flushed = claims.tree_synced
-        return max(flushed, self.reader.zxid)
+        return max(flushed, self.reader.zxid, marked_committed(self.log_dir, log))
 
     def _compare(self, log: LogReader) -> bool:
         """Return True if the log is known to continue the snapshot, and False if only a trial

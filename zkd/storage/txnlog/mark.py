@@ -1,8 +1,11 @@
 """The mark file, transactions.mark, which records what was durable, to detect a log's lost end.
 
-It is written after every commit, but not synced: after a power loss it may be older, but it never
+It is written after every commit, without a sync: after a power loss it may be older, but it never
 claims more than was durable. Two checksummed slots are written in turn, so a torn write leaves one.
 `cut` counts the log's truncations, so that a zxid recorded before a truncation is ignored.
+
+The committed zxid follows the slot's checksum, where earlier releases do not look. Its own checksum
+also covers the other fields, so it is void once such a release has overwritten them.
 """
 
 from __future__ import annotations
@@ -15,12 +18,15 @@ from pathlib import Path
 from typing import Final
 
 from zkd.base.checksums import crc32
-from zkd.storage.files import MARK_NAME
+from zkd.storage.files import MARK_NAME, find_mark
+from zkd.storage.txnlog.log import LogMeta, LogReader
 
 SLOT: Final = 4096
 MAGIC: Final = b"zkdm"
 _MARK: Final = struct.Struct(">4s4xq16sqqqqqqq")
 _CRC: Final = struct.Struct(">I")
+_ZXID: Final = struct.Struct(">q")
+_pack_zxid: Final = _ZXID.pack
 _pack_mark: Final = _MARK.pack
 _pack_crc: Final = _CRC.pack
 
@@ -38,6 +44,8 @@ class MarkClaims:
     zxid: int = 0
     generation: int = 0
     tree_synced: int = 0
+    committed: int = 0
+    """A zxid up to which the log is known to be committed; not in the `meta` table."""
 
 
 class Mark:
@@ -79,14 +87,16 @@ class Mark:
             claims.generation,
             claims.tree_synced,
         )
+        committed = _pack_zxid(claims.committed)
+        slot = body + _pack_crc(crc32(body)) + committed + _pack_crc(crc32(body + committed))
         try:
-            os.pwrite(self._fd, body + _pack_crc(crc32(body)), (seq & 1) * SLOT)
+            os.pwrite(self._fd, slot, (seq & 1) * SLOT)
         except OSError as e:
             if e.errno not in (errno.ENOSPC, errno.EDQUOT):
                 raise  # an overwrite can fail on a full disk; an older mark is still true
 
     def sync(self) -> None:
-        """Sync the file. Call this after the log was deliberately shortened."""
+        """Sync the file, which is required after the log was deliberately shortened."""
         os.fdatasync(self._fd)
 
     def close(self) -> None:
@@ -113,4 +123,24 @@ def read_mark(path: Path) -> tuple[MarkClaims | None, int]:
         _, seq, *fields = _MARK.unpack(body)
         if seq > best_seq:
             best, best_seq = MarkClaims(*fields), seq
+            rest = content[at + len(slot) : at + len(slot) + _ZXID.size + _CRC.size]
+            if rest[_ZXID.size :] == _pack_crc(crc32(body + rest[: _ZXID.size])):
+                best.committed = _ZXID.unpack_from(rest)[0]
     return best, best_seq
+
+
+def committed_in(claims: MarkClaims | None, meta: LogMeta) -> int:
+    """Return the committed zxid of `claims`; 0 if the log was replaced or truncated since."""
+    log = (meta.id, meta.cut, meta.generation)
+    if claims is None or (claims.log_id, claims.cut, claims.generation) != log:
+        return 0
+    return claims.committed
+
+
+def marked_committed(log_dir: Path, log: LogReader) -> int:
+    """Return the last zxid in a member's log that its mark file calls committed, or 0."""
+    try:
+        claims, _ = read_mark(find_mark(log_dir))
+    except OSError:
+        return 0
+    return min(committed_in(claims, log.meta()), log.last())
