@@ -14,7 +14,7 @@ from tests.harness.releases import lacks_history, unpack_sources
 from tests.harness.servers import connected
 from zkd import config as configuration
 from zkd.base.bus.queries import Statistics
-from zkd.ops.local.processes import ask, committed_of
+from zkd.ops.local.processes import ask, committed_of, refresh_tree_file
 
 pytestmark = [
     pytest.mark.slow("ensembles"),
@@ -37,6 +37,7 @@ def operate(data, address):
         client.create("/a")
         session = client.client_id[0]
         assert committed_of(config) >= client.exists("/a").czxid
+        refresh_tree_file(config)
         replies = ask(config, ("frontend",), Statistics(clients=[session], owners=[session]))
         assert any(
             session in one["clients"] and session in one["owners"] for one in replies.values()
