@@ -33,6 +33,7 @@ from typing import Final
 
 NAMES = {
     "log.before-insert": "append: nothing of the batch is in the log yet",
+    "log.values-written": "append: large transactions are in a value file, which is not synced",
     "log.before-commit": "append: the rows are inserted, the commit has not begun",
     "log.after-commit": "append: durable, but neither the mark nor anybody knows",
     "log.after-mark": "append: durable and marked; append() has not returned",
@@ -41,6 +42,7 @@ NAMES = {
     "log.truncate": "truncate: rows removed, not committed",
     "log.truncated": "truncate: committed, the mark still speaks of the longer log",
     "log.purge": "purge: rows removed, not committed",
+    "log.values-unlisted": "purge: committed, an unused value file is still there",
     "log.checkpoint": "checkpoint of the log, before it begins",
     "tree.slice": "flush: between two slices of one transaction",
     "tree.before-commit": "flush: everything written, not committed",

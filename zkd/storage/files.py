@@ -19,6 +19,8 @@ from zkd.base.errors import OperatorError
 
 LOG_NAME = "transactions.db"
 """The name of the transaction log, in dataLogDir."""
+VALUES = f"{LOG_NAME}-values-*"
+"""The glob pattern of the files in dataLogDir that hold the log's large transactions."""
 MARK_NAME = "transactions.mark"
 OLD_LOG_NAME = "log.db"
 OLD_MARK_NAME = "log.mark"
@@ -58,6 +60,15 @@ LOCK_RETRY_S = 0.01
 
 def tree_path(folder: Path, generation: int) -> Path:
     return folder / f"tree-{generation}.db"
+
+
+def value_path(folder: Path, number: int) -> Path:
+    return folder / VALUES.replace("*", f"{number:016x}")
+
+
+def value_files(folder: Path) -> list[Path]:
+    """Return the value files in dataLogDir. They must be moved and copied with the log."""
+    return sorted(folder.glob(VALUES.replace("*", "[0-9a-f]" * 16)))
 
 
 def pending_restore(folder: Path, ident: str) -> Path:

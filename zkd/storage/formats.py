@@ -22,14 +22,14 @@ class Format:
     tables: str
 
 
-LOGS: Final[dict[int, Format]] = {
-    1: Format(
-        "4caec1a",
-        """
+_LOG_TABLES: Final = """
 CREATE TABLE txn(zxid INTEGER PRIMARY KEY, body BLOB NOT NULL, crc INTEGER NOT NULL);
 CREATE TABLE meta(key TEXT PRIMARY KEY, value) WITHOUT ROWID;
-""",
-    ),
+"""
+
+LOGS: Final[dict[int, Format]] = {
+    1: Format("4caec1a", _LOG_TABLES),
+    3: Format("", _LOG_TABLES),
 }
 
 _BESIDE_NODES: Final = """
@@ -62,8 +62,10 @@ CREATE UNIQUE INDEX path ON node(parent, name);
     ),
 }
 
-LOG: Final = max(LOGS)
+LOG: Final = 1
 """The number of the storage format in which a new log is created."""
+LOG_WITH_VALUES: Final = 3
+"""The number of the storage format that a log has while it has value files (txnlog/values.py)."""
 TREE: Final = max(TREES)
 """The number of the storage format in which a new tree file is created."""
 

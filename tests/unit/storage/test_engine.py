@@ -253,7 +253,7 @@ def test_a_log_with_another_page_size_keeps_it(tmp_path: Path) -> None:
 def test_large_rows_are_purged_in_smaller_portions(tmp_path: Path) -> None:
     """Each of their pages is read: 256 of 200 KB took 60 ms, in which no write was answered."""
     model = Model()
-    engine = open_engine(tmp_path, StorageSettings(reserve_bytes=0))
+    engine = open_engine(tmp_path, StorageSettings(reserve_bytes=0, log_values_threshold=0))
     engine.open_incarnation()
     engine.append([model.create(f"/n{i}", bytes(200_000 if i < 20 else 10)) for i in range(300)])
     gone = []
@@ -512,7 +512,9 @@ def overtake_checkpoints(engine, model, rounds, between=lambda: None):
 
 @pytest.fixture
 def busy_log(tmp_path):
-    settings = StorageSettings(flush_interval_s=3600, log_wal_bytes=4 << 20, reserve_bytes=0)
+    settings = StorageSettings(
+        log_values_threshold=0, flush_interval_s=3600, log_wal_bytes=4 << 20, reserve_bytes=0
+    )
     engine, model = open_engine(tmp_path, settings), Model()
     engine.open_incarnation()
     engine.append([model.create("/n", b"")])

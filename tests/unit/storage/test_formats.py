@@ -21,7 +21,7 @@ def test_the_document_has_the_table() -> None:
 
 
 @pytest.mark.parametrize(
-    ("file", "read"), [("log/transactions.db", "reads 1"), ("data/tree-1.db", "reads 1, 2")]
+    ("file", "read"), [("log/transactions.db", "reads 1, 3"), ("data/tree-1.db", "reads 1, 2")]
 )
 def test_a_later_format_is_refused_with_the_version_that_is_needed(
     file: str, read: str, tmp_path: Path
@@ -31,9 +31,9 @@ def test_a_later_format_is_refused_with_the_version_that_is_needed(
     feed(engine, [Model().create("/n", b"x")])
     engine.close()
     db = apsw.Connection(str(tmp_path / file))
-    db.execute("UPDATE meta SET value = 3 WHERE key = 'format'")
+    db.execute("UPDATE meta SET value = 99 WHERE key = 'format'")
     db.execute("UPDATE meta SET value = 'feed5ee' WHERE key = 'since'")
     db.close()
-    with pytest.raises(OperatorError, match=f"format 3, .*{read}") as e:
+    with pytest.raises(OperatorError, match=f"format 99, .*{read}") as e:
         open_engine(tmp_path)
     assert "commit feed5ee" in e.value.mend

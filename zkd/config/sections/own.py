@@ -135,6 +135,16 @@ class OwnSettings:
         minimum=0,
         reloadable=True,
     )
+    log_values_threshold: int = own(
+        "log.values.threshold",
+        kinds.BYTES,
+        96 * 1024,
+        "Total size from which the large transactions of one batch are written to a value file "
+        "beside transactions.db. This saves CPU time and disk writes, but takes a second fsync.",
+        note="0 disables value files, and the next start moves their contents into "
+        "transactions.db, as a rollback to 1.0.0 requires. With forceSync=no, none are written.",
+        minimum=0,
+    )
     history_retain: kinds.Retention = own(
         "history.retain",
         kinds.retention(HISTORY),

@@ -14,13 +14,21 @@ from zkd.base.errors import OperatorError
 from zkd.base.system import rights
 from zkd.base.system.ownership import make_folder
 from zkd.config import exposures
-from zkd.storage.files import LOCK_NAME, LOG_NAME, MARK_NAME
+from zkd.storage.files import LOCK_NAME, LOG_NAME, MARK_NAME, VALUES
 
 if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.telemetry.logs import Log
 
-WRITTEN = (LOCK_NAME, MARK_NAME, LOG_NAME, f"{LOG_NAME}-wal", f"{LOG_NAME}-shm", "tree-*.db")
+WRITTEN = (
+    LOCK_NAME,
+    MARK_NAME,
+    LOG_NAME,
+    f"{LOG_NAME}-wal",
+    f"{LOG_NAME}-shm",
+    VALUES,
+    "tree-*.db",
+)
 """The patterns of the names in dataDir and dataLogDir that a server opens for writing."""
 
 
@@ -80,7 +88,7 @@ def _refuse_unusable(key: str, folder: Path) -> None:
         what = f"this user lacks read or write permission on {key}"
         raise OperatorError(what, str(folder), rights.how_to_open(folder))
     for path in _written(folder):
-        if not os.access(path, os.R_OK | os.W_OK):
+        if not os.access(path, os.R_OK | os.W_OK) and os.path.lexists(path):
             what = "this user lacks read or write permission on one of the server's files"
             raise OperatorError(what, str(path), rights.how_to_open(path, folder))
 
@@ -122,11 +130,15 @@ def foreign(config: Config) -> Iterator[exposures.Exposure]:
     for folder in dict.fromkeys((config.data_dir, config.data_log_dir)):
         info = folder.stat()
         for path in _written(folder):
-            if path.stat().st_uid != info.st_uid:
+            try:
+                owner = path.stat().st_uid
+            except FileNotFoundError:  # the server has purged a value file
+                continue
+            if owner != info.st_uid:
                 name = rights.user_name(info.st_uid)
                 command = rights.how_to_give(folder, info.st_uid, info.st_gid)
                 what = (
-                    f"it is owned by {rights.user_name(path.stat().st_uid)}, but its directory is "
+                    f"it is owned by {rights.user_name(owner)}, but its directory is "
                     f"owned by {name}"
                 )
                 yield exposures.Exposure(what, path, command)

@@ -15,7 +15,15 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_file
-from zkd.storage.files import LOG_NAME, MARK_NAME, SAVED, TREE_FILE, TREES, database_files
+from zkd.storage.files import (
+    LOG_NAME,
+    MARK_NAME,
+    SAVED,
+    TREE_FILE,
+    TREES,
+    database_files,
+    value_files,
+)
 from zkd.storage.repair.aside import REPLACED, Folders, Move, folders_of, move, moves_aside
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile.generation import remove_tree
@@ -54,6 +62,7 @@ def replace_lost_log(data_dir: Path, log_dir: Path, settings: StorageSettings) -
     databases = (log_dir / LOG_NAME, *trees.values())
     old = [
         *(file for database in databases for file in database_files(database)),
+        *value_files(log_dir),
         log_dir / MARK_NAME,
     ]
     folders = Folders(data_dir, log_dir)

@@ -59,6 +59,16 @@ class Presence:
         return ""
 
 
+def has_name(fd: int, path: Path) -> bool:
+    """Whether `path` leads to the open file `fd`."""
+    try:
+        if os.path.samestat(os.fstat(fd), path.stat()):
+            return True
+        return (OPEN_FILES / str(fd)).readlink() == path.resolve()  # see `Presence.lost`
+    except OSError:
+        return False
+
+
 def _links() -> Iterable[tuple[Path, str]]:
     """Yield the /proc path and the current name of each open file of this process."""
     with suppress(OSError):

@@ -17,7 +17,7 @@ import apsw
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_folder
-from zkd.storage import database, identity
+from zkd.storage import database, formats, identity
 from zkd.storage.errors import LogBehind, LogCorrupt, LogMissing, TreeDamaged, inaccessible
 from zkd.storage.files import (
     END_SESSIONS_NAME,
@@ -168,6 +168,7 @@ def _open_files(
                 cache_bytes=settings.log_cache_bytes,
                 vfs=settings.vfs,
                 force_sync=settings.force_sync,
+                values_threshold=settings.log_values_threshold,
             )
             mark = Mark(log_dir)
             if log.meta.generation == 0:
@@ -181,6 +182,10 @@ def _open_files(
             if not created:
                 _check_tree(opened, settings, progress)
                 _check_log(opened, settings, progress)
+            for path in log.values.unlisted():  # not earlier: a refused log may get its WAL back
+                path.unlink()
+            if log.meta.format != formats.LOG and not settings.log_values_threshold:
+                log.absorb_values(progress)
             tree, opened.migration = migrated(log, tree, settings, migrating)
             opened.tree = tree
             if (data_dir / END_SESSIONS_NAME).exists():

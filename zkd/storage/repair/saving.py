@@ -9,6 +9,7 @@ copies a member's tree before a leader's snapshot replaces committed data. That 
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Callable
 from contextlib import closing, suppress
@@ -18,18 +19,19 @@ from typing import Final
 import apsw
 
 from zkd.base.errors import OperatorError
-from zkd.base.system.files import replace_bytes, sync_file, sync_folder
+from zkd.base.system.files import replace_bytes, replacing, sync_file, sync_folder
 from zkd.storage import database, identity
 from zkd.storage.errors import FilesLost
 from zkd.storage.files import SAVED, SMALL_FILES, WAL_SUFFIXES, DirectoryLock, database_files
 from zkd.storage.repair.aside import FOUND, RESCUED, Folders, put_aside, remove_empty
-from zkd.storage.repair.presence import Presence
+from zkd.storage.repair.presence import Presence, has_name
 from zkd.storage.repair.recovery import explained
 from zkd.storage.treefile.generation import remove_tree
 from zkd.storage.treefile.schema import put_meta
 from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.log import LogWriter
 from zkd.storage.txnlog.mark import Mark, MarkClaims
+from zkd.storage.txnlog.values import FILE_BYTES, ValueFile
 
 PAGES: Final = 2048
 """The number of database pages that are copied between two signs of life to the supervisor."""
@@ -60,7 +62,12 @@ class OpenFiles:
 
     def lost(self) -> dict[Path, str]:
         """Map each file that was removed or moved to its new name, or to "" if it was removed."""
-        return {path: self._presence.moved_to(path) for path in self._presence.lost()}
+        lost = {path: self._presence.moved_to(path) for path in self._presence.lost()}
+        return lost | {file.path: "" for file in self._lost_values()}
+
+    def _lost_values(self) -> list[ValueFile]:
+        files = self._log.values.files.values()
+        return [file for file in files if file.fd >= 0 and not has_name(file.fd, file.path)]
 
     def remember_small_files(self) -> None:
         """Cache the contents of SMALL_FILES, such as myid, so that `save` can recreate them."""
@@ -71,7 +78,9 @@ class OpenFiles:
 
     def check(self, claims: MarkClaims) -> list[Path]:
         """Recreate removed lock and mark files, and return their paths. `claims` is the mark file's
-        record of what is durable. Raises FilesLost if a database was removed or moved."""
+        record of what is durable. Raises FilesLost if a data file was removed or moved."""
+        if values := self._lost_values():
+            raise FilesLost(", ".join(str(file.path) for file in values))
         lost = self._presence.lost()
         if not lost:
             self.remember_small_files()
@@ -94,13 +103,21 @@ class OpenFiles:
         moved: list[Path] = []
         for folder, device in self._volumes.items():
             require_same_volume(folder, device)
+        values = [file for file in self._lost_values() if file.path not in self._saved]
         for db, path in ((self._tree.db, self._tree.path), (self._log.db, self._log.path)):
+            is_log = db is self._log.db
+            others = [file.path for file in values] if is_log else []
+            if path in lost and path.exists():
+                others += database_files(path) + (self._log.values.unlisted() if is_log else [])
+            if others := [other for other in others if other.exists()]:
+                self._folders.data.mkdir(parents=True, exist_ok=True)
+                moved += put_aside(self._folders, others, FOUND)
+            for file in values if is_log else ():
+                _save_values(file)
+                self._saved.add(file.path)
+                alive()
             if set(database_files(path)).isdisjoint(lost):
                 continue
-            if path in lost and path.exists():
-                self._folders.data.mkdir(parents=True, exist_ok=True)
-                others = [other for other in database_files(path) if other.exists()]
-                moved += put_aside(self._folders, others, FOUND)
             save(db, path, alive)
             self._saved.update(database_files(path))
         with explained(self._folders.log, ""):
@@ -139,13 +156,26 @@ def save(db: apsw.Connection, path: Path, alive: Callable[[], None]) -> None:
     except (apsw.Error, OSError) as e:
         with suppress(OSError):
             remove_tree(fresh)
-        full = database.is_full(e)
-        mend = (
-            "free disk space"
-            if full
-            else "check that this user can write there, or move the directory back"
-        )
-        raise OperatorError(f"the open files cannot be saved: {e}", str(path), mend) from e
+        raise _not_saved(path, e) from e
+
+
+def _save_values(file: ValueFile) -> None:
+    """Copy an open value file to its path durably. OperatorError means no change."""
+    draft = file.path.with_name(file.path.name + SAVED)
+    try:
+        file.path.parent.mkdir(parents=True, exist_ok=True)
+        with replacing(file.path, sync="content and name", mode=0o600, draft=draft) as copy:
+            while piece := os.pread(file.fd, FILE_BYTES, copy.tell()):
+                copy.write(piece)
+    except OSError as e:
+        raise _not_saved(file.path, e) from e
+
+
+def _not_saved(path: Path, error: Exception) -> OperatorError:
+    mend = "check that this user can write there, or move the directory back"
+    if database.is_full(error):
+        mend = "free disk space"
+    return OperatorError(f"the open files cannot be saved: {error}", str(path), mend)
 
 
 def _copy(db: apsw.Connection, target: Path, alive: Callable[[], None]) -> None:

@@ -46,6 +46,7 @@ from zkd.storage.files import (
     database_files,
     find_log,
     tree_path,
+    value_files,
 )
 from zkd.storage.repair import aside
 from zkd.storage.repair.agreement import MEND_LOG
@@ -309,7 +310,7 @@ def _refuse(data_dir: Path, log_dir: Path, existing: ExistingData) -> None:
 
 def files_of(folder: Path) -> list[Path]:
     """Return a server's data files in one directory, beginning with the log's main file."""
-    log = database_files(folder / LOG_NAME)
+    log = database_files(folder / LOG_NAME) + value_files(folder)
     files = [
         path for path in [*log, folder / MARK_NAME, folder / END_SESSIONS_NAME] if path.exists()
     ]
@@ -593,11 +594,11 @@ def _digest_in(log: LogReader, zxid: int) -> int | None:
 def _digest_at(log: LogReader, zxid: int) -> int | None:
     """Return the tree digest of the last transaction up to `zxid` that carries one, or None."""
     rows: list[Any] = log.db.execute(
-        "SELECT body FROM txn WHERE zxid <= ? ORDER BY zxid DESC LIMIT ?", (zxid, DIGEST_ROWS)
+        "SELECT zxid FROM txn WHERE zxid <= ? ORDER BY zxid DESC LIMIT ?", (zxid, DIGEST_ROWS)
     ).fetchall()
-    for (body,) in rows:
+    for (logged,) in rows:
         try:
-            digest = txn.decode(body).digest
+            digest = txn.decode(log.body(logged) or b"").digest
         except Malformed:
             return None
         if digest is not None:

@@ -1,6 +1,7 @@
 """The transaction log, transactions.db.
 
 log.py      the rows, their writer and their reader
+values.py   the files that hold large transactions in place of their rows
 mark.py     the file that shows when the log has lost its end
 keeper.py   checkpoints and the purge
 replay.py   passes committed transactions to the tree

@@ -215,9 +215,11 @@ class LogKeeper:
         self._allowed = allowed
         waiting = self.log.count(max(needed_above, self._opened_end))
         self.backlog_bytes = used * waiting // max(1, self.rows)
+        self.log.values.uncache(needed_above)
         with suppress(OSError):  # the engine notices a removed file
             disk = os.statvfs(self.log.path)
             available = disk.f_bavail * disk.f_frsize + self.log.path.stat().st_size
+            available += self.log.values.used_bytes()
             self.hold_bytes = min(HOLD_BYTES_MAX, available // HOLD_SHARE)
 
     def purge(self, upto: int, *, quiet: bool) -> None:

@@ -3,7 +3,8 @@
 After zxid z comes z + 1, or any zxid of a later epoch. A batch of appended rows is one SQLite
 transaction, and a `meta` value changes together with the rows that it belongs to. In `meta`,
 `purged_to` and `chain_base` are the zxid and CRC before the first row, and `cut` counts the
-truncations and replacements of the log (see mark.py).
+truncations and replacements of the log (see mark.py). The row of a large transaction may only refer
+to it (see values.py).
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from __future__ import annotations
 import json
 import os
 import secrets
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from io import BytesIO
@@ -27,6 +28,16 @@ from zkd.storage import database, formats
 from zkd.storage.errors import LogCorrupt
 from zkd.storage.paced_sync import PIECE_BYTES, Patience, write_back
 from zkd.storage.treefile.schema import PUT_META, put_meta, read_meta, require
+from zkd.storage.txnlog.values import (
+    IS_REFERENCE,
+    KEY,
+    REFERENCE_BYTES,
+    TAG,
+    ValueReader,
+    ValueWriter,
+    length_of,
+    wrong_checksum,
+)
 
 READ_SLICE = 256
 READ_SLICE_BYTES = 8 << 20
@@ -56,7 +67,13 @@ JOINED_BYTES_MAX = 4 << 20
 """The maximum bytes of transactions that one query concatenates, unless it reads a single row."""
 BACKWARDS = "SELECT zxid, body, crc FROM txn WHERE zxid < ? ORDER BY zxid DESC LIMIT ?"
 UNCHECKED = "SELECT zxid, body FROM txn WHERE zxid > ? ORDER BY zxid LIMIT ?"
-SIZES = "SELECT length(body) FROM txn WHERE zxid > ? AND zxid <= ? ORDER BY zxid {} LIMIT ?"
+SIZES = (
+    f"SELECT length(body), CASE WHEN {IS_REFERENCE} THEN body END FROM txn"
+    " WHERE zxid > ? AND zxid <= ? ORDER BY zxid {} LIMIT ?"
+)
+REFERENCES = (
+    f"SELECT zxid, body FROM txn WHERE zxid > ? AND zxid <= ? AND {IS_REFERENCE} ORDER BY zxid"
+)
 SIZES_READ = 32
 OLDEST = "SELECT total(n) FROM (SELECT length(body) AS n FROM txn ORDER BY zxid LIMIT ?)"
 PURGE_BYTES = 1 << 20
@@ -100,7 +117,8 @@ class LogMeta:
             what, mend = formats.refusal(values, formats.LOGS)
             raise OperatorError(f"not a readable log: {what}", str(path), mend)
         require(db, form.tables, path)
-        if not all(isinstance(v, int) for k, v in known.items() if k != "id"):
+        numbers = [k for k in values if k in known or KEY.fullmatch(str(k))]
+        if not all(isinstance(values[k], int) for k in numbers if k != "id"):
             raise OperatorError(
                 "the meta table is damaged",
                 str(path),
@@ -138,28 +156,45 @@ def chained(rows: Sequence[tuple[Any, ...]], body_index: int, end: int, crc: int
     return values
 
 
-def insertion(values: list[Any]) -> list[tuple[str, Sequence[Any]]]:
-    """Return (INSERT statement, values) pairs for a flat list of zxid, body, CRC, zxid, ..."""
+def insertion(values: list[Any]) -> tuple[list[tuple[str, Sequence[Any]]], int]:
+    """Return (INSERT statement, values) pairs for a flat list of zxid, body, CRC, zxid, ..., and
+    the total size of the bodies."""
     statements: list[tuple[str, Sequence[Any]]] = []
     most: int = database.VALUES_BYTES
-    begin = size = 0
+    begin = size = total = 0
     for at in range(0, len(values), 3):
         body: bytes = values[at + 1]
-        size += len(body)
+        length = len(body)
+        size += length
+        total += length
         if at > begin and (size > most or at - begin == 3 * ROWS_AT_ONCE):
             statements.append((INSERTS[(at - begin) // 3], values[begin:at]))
-            begin, size = at, len(body)
+            begin, size = at, length
     if values:
         statements.append((INSERTS[(len(values) - begin) // 3], values[begin:]))
-    return statements
+    return statements, total
+
+
+def _put_format(number: int) -> list[tuple[str, Sequence[Any]]]:
+    return [(PUT_META, ("format", number)), (PUT_META, ("since", formats.LOGS[number].since))]
 
 
 class LogWriter:
     """The only writer of the transaction log. `end` is the last zxid, and `wal_frames` the used
-    length of the WAL. SQLite's errors are passed on."""
+    length of the WAL. SQLite's and the system's errors are passed on.
+
+    The large transactions of a batch go to a value file if they total `values_threshold` bytes; 0
+    means never. That needs `force_sync`, because only a sync puts them on disk before their rows.
+    """
 
     def __init__(
-        self, path: Path, *, cache_bytes: int, vfs: str = "", force_sync: bool = True
+        self,
+        path: Path,
+        *,
+        cache_bytes: int,
+        vfs: str = "",
+        force_sync: bool = True,
+        values_threshold: int = 0,
     ) -> None:
         self.path = path
         self._synchronous = "FULL" if force_sync else "OFF"
@@ -179,6 +214,9 @@ class LogWriter:
         self.meta = LogMeta.read(self.db, path)
         self.end = self._crc = 0
         self._find_end()
+        self._threshold = values_threshold if force_sync else 0
+        self.values = ValueWriter(path, read_meta(self.db))
+        self._reader = ValueReader(path, self.values.files)
 
     def _find_end(self) -> None:
         row: Any = self._execute(LAST).fetchone()
@@ -203,13 +241,27 @@ class LogWriter:
         """Commit rows durably, all or none. Each has its zxid first, its body at `body_index`."""
         values = chained(rows, body_index, self.end, self._crc)  # SQLite's commit does the fsync
         failpoints.hit("log.before-insert")
-        statements = insertion(values)
-        if len(statements) == 1 and not failpoints.armed():
+        statements, size = insertion(values)
+        if 0 < self._threshold <= size:
+            self._append_large(values)
+        elif len(statements) == 1 and not failpoints.armed():
             sql, bound = statements[0]
             self._execute(sql, bound)
         else:
             self._update(statements, "log.before-commit")
         self.end, self._crc = values[-3], values[-1]
+
+    def _append_large(self, values: list[Any]) -> None:
+        file = self.values.store(values, self._threshold)
+        statements, _ = insertion(values)
+        form = self.meta.format
+        if file is not None:
+            statements.append((PUT_META, (file.key, file.last)))
+            form = formats.LOG_WITH_VALUES
+        if form != self.meta.format:
+            statements.extend(_put_format(form))
+        self._update(statements, "log.before-commit")
+        self.meta.format = form
 
     @contextmanager
     def syncing(self, level: str) -> Iterator[None]:
@@ -252,6 +304,40 @@ class LogWriter:
         self.meta.current_epoch = current
 
     # -- shortening ------- ---------------------------------------------------------------------
+
+    def _release(
+        self, zxid: int, statements: list[tuple[str, Sequence[Any]]], point: str, level: str
+    ) -> None:
+        """Commit `statements`, which leave no reference up to `zxid`, and remove the value files
+        that become unused. `level` is the `PRAGMA synchronous` to use if there are none."""
+        unused = self.values.ending_by(zxid)
+        form = formats.LOG if len(unused) == len(self.values.files) else self.meta.format
+        changes: list[tuple[str, Sequence[Any]]] = []
+        for file in unused:
+            changes.append(("DELETE FROM meta WHERE key = ?", (file.key,)))
+        if form != self.meta.format:
+            changes.extend(_put_format(form))
+        with self.syncing("FULL" if unused else level):
+            self._update(changes + statements, point)
+        self.meta.format = form
+        self.values.remove(unused)
+
+    def absorb_values(self, progress: Callable[[int, int], None] | None) -> None:
+        """Move the transactions of all value files into their rows, which returns the log to the
+        format of earlier releases. `progress` gets the rows done and their total."""
+        ends = sorted([file.last for file in self.values.files.values()])
+        after = self.meta.purged_to
+        total = self.count(after)
+        for last in ends or [after]:
+            updates: list[tuple[str, Sequence[Any]]] = []
+            for row in self._reader.run(_all, self.db, self._reader, REFERENCES, (after, last)):
+                updates.append(("UPDATE txn SET body = ?2 WHERE zxid = ?1", row))
+            self._release(last, updates, "log.purge", "FULL")
+            with self.syncing("FULL"):
+                database.checkpoint(self.db)
+            after = last
+            if progress is not None and total:
+                progress(total - self.count(last), total)
 
     def crc_at(self, zxid: int) -> int:
         """Return the CRC of the last row up to `zxid`, or else of the last purged row."""
@@ -305,7 +391,7 @@ class LogWriter:
 
     def unchecked(self, after: int, limit: int) -> list[tuple[int, bytes]]:
         """Return (zxid, body) of at most `limit` rows above `after`, without verifying them."""
-        rows: list[Any] = self._execute(UNCHECKED, (after, limit)).fetchall()
+        rows: list[Any] = self._reader.run(_all, self.db, self._reader, UNCHECKED, (after, limit))
         return [(zxid, body) for zxid, body in rows if isinstance(body, bytes)]
 
     def name_tree(self, generation: int) -> None:
@@ -332,14 +418,17 @@ class LogWriter:
         if epochs is not None:
             values["accepted_epoch"], values["current_epoch"] = epochs
         puts: list[tuple[str, tuple[Any, ...]]] = [(PUT_META, i) for i in values.items()]
-        self._update([("DELETE FROM txn", ()), *puts, *insertion(inserts)], "log.truncate")
+        statements: list[tuple[str, Sequence[Any]]] = [("DELETE FROM txn", ()), *puts]
+        statements.extend(insertion(inserts)[0])
+        self._release(MAX_ZXID, statements, "log.truncate", self._synchronous)
         for key, value in values.items():
             setattr(self.meta, key, value)
         self.end, _, self._crc = inserts[-3:] or (zxid, b"", 0)
 
     def purge(self, upto: int, limit: int, most_bytes: int = PURGE_BYTES) -> int:
         """Remove the oldest rows up to zxid `upto`, at most `limit` and about `most_bytes`, and
-        return their number. A power loss before the next append may undo this unsynced change."""
+        return their number. A power loss before the next append may undo this change, which is
+        synced only if it removes a value file."""
         limit = min(
             limit, 1 + int(most_bytes * PURGE_SAMPLE / (1 + self._oldest_bytes(PURGE_SAMPLE)))
         )
@@ -351,15 +440,18 @@ class LogWriter:
         if last is None:
             return 0
         zxid, crc = last
-        with self.syncing("NORMAL" if self._synchronous == "FULL" else "OFF"):
-            self._update(
-                [
-                    (PUT_META, ("purged_to", zxid)),
-                    (PUT_META, ("chain_base", crc)),
-                    ("DELETE FROM txn WHERE zxid <= ?", (zxid,)),
-                ],
-                "log.purge",
-            )
+        references: list[Any] = []
+        if self.values.files:
+            references = self._execute(f"{REFERENCES} DESC LIMIT 1", (ALL_ZXIDS, zxid)).fetchall()
+        statements: list[tuple[str, Sequence[Any]]] = [
+            (PUT_META, ("purged_to", zxid)),
+            (PUT_META, ("chain_base", crc)),
+            ("DELETE FROM txn WHERE zxid <= ?", (zxid,)),
+        ]
+        level = "NORMAL" if self._synchronous == "FULL" else "OFF"
+        self._release(zxid, statements, "log.purge", level)
+        if references:
+            self.values.note_purged(references[0][1])
         self.meta.purged_to, self.meta.chain_base = zxid, crc
         return self.db.changes()
 
@@ -391,14 +483,14 @@ class LogWriter:
             total += after - first + 1
 
     def used_bytes(self) -> int:
-        """Return the size of the log's file without its free pages."""
-        return self.page_bytes * int(
+        """Return the size of the log's files without their free pages and purged transactions."""
+        return self.values.used_bytes() + self.page_bytes * int(
             self.db.pragma("page_count") - self.db.pragma("freelist_count")
         )
 
     def verify(self, after: int) -> Iterator[tuple[int, bytes]]:
         """Yield (zxid, body) of the rows above `after`. Raises LogCorrupt at a damaged row."""
-        return _checked(self.db, self.path, after, MAX_ZXID, self.crc_at(after))
+        return _checked(self.db, self._reader, after, MAX_ZXID, self.crc_at(after))
 
     def sync_main(self, pages: Iterable[int], patience: Patience) -> None:
         """Sync `pages` of the main file, with pauses so that appends do not wait. Thread-safe."""
@@ -411,30 +503,47 @@ class LogWriter:
             os.fdatasync(self._main)
 
     def close(self) -> None:
+        self.values.close()
         self.db.close()
         if self._main >= 0:
             os.close(self._main)
             self._main = -1
 
 
+def _resolved(reader: ValueReader, row: Any) -> Any:
+    """Return a row (zxid, body, ...) with the transaction in place of a reference."""
+    body = row[1]
+    if isinstance(body, bytes) and len(body) == REFERENCE_BYTES:
+        columns = list(row)
+        columns[1] = reader.body(body)
+        return tuple(columns)
+    return row
+
+
+def _all(db: apsw.Connection, reader: ValueReader, sql: str, values: tuple[int, ...]) -> list[Any]:
+    """Return all rows (zxid, body, ...) of a query."""
+    return [_resolved(reader, row) for row in db.execute(sql, values).fetchall()]
+
+
 def _slice(
-    db: apsw.Connection, sql: str, values: tuple[int, ...], slice_bytes: int = READ_SLICE_BYTES
+    db: apsw.Connection, reader: ValueReader, sql: str, values: tuple[int, ...]
 ) -> tuple[list[Any], bool]:
     """Return the first rows (zxid, body, ...) of a query, and whether there may be more."""
     rows: list[Any] = []
     size = 0
     with closing(db.execute(sql, (*values, READ_SLICE))) as cursor:
-        for row in cursor:
+        for stored in cursor:
+            row = _resolved(reader, stored)
             rows.append(row)
             size += len(row[1])
-            if size >= slice_bytes:
+            if size >= READ_SLICE_BYTES:
                 return rows, True
     return rows, len(rows) == READ_SLICE
 
 
-def _corrupt(path: Path, zxid: int, good: int) -> LogCorrupt:
+def _corrupt(path: Path, zxid: int, good: int, body: object) -> LogCorrupt:
     return LogCorrupt(
-        f"the checksum of transaction 0x{zxid:x} is wrong",
+        wrong_checksum(zxid, body),
         str(path),
         zxid=zxid,
         good=good,
@@ -443,25 +552,27 @@ def _corrupt(path: Path, zxid: int, good: int) -> LogCorrupt:
     )
 
 
+def _verified(path: Path, row: Any, good: int, crc: int) -> int:
+    """Return the CRC of a row (zxid, body, CRC) that follows the row with zxid `good` and CRC
+    `crc`. Raises LogCorrupt if the row is damaged."""
+    zxid, body, stored = row
+    crc = crc32(body, crc)
+    if crc != stored or int.from_bytes(body[12:20], "big", signed=True) != zxid:
+        raise _corrupt(path, zxid, good, body)
+    return crc
+
+
 def _checked(
-    db: apsw.Connection,
-    path: Path,
-    after: int,
-    upto: int,
-    crc: int,
-    slice_bytes: int = READ_SLICE_BYTES,
+    db: apsw.Connection, reader: ValueReader, after: int, upto: int, crc: int
 ) -> Iterator[tuple[int, bytes]]:
     """Yield the verified (zxid, body) in (after, upto]. `crc` is the chained CRC up to `after`."""
-    good = after
+    good, path = after, reader.log
     while True:
-        rows, more = _slice(db, SELECT, (good, upto), slice_bytes)
-        for zxid, body, stored in rows:
-            crc = crc32(body, crc)
-            in_body = int.from_bytes(body[12:20], "big", signed=True)
-            if crc != stored or in_body != zxid:
-                raise _corrupt(path, zxid, good)
-            good = zxid
-            yield zxid, body
+        rows, more = reader.run(_slice, db, reader, SELECT, (good, upto))
+        for row in rows:
+            crc = _verified(path, row, good, crc)
+            good = row[0]
+            yield good, row[1]
         if not more:
             return
 
@@ -473,6 +584,7 @@ class LogReader:
     def __init__(self, path: Path, *, cache_bytes: int = 1 << 20, vfs: str = "") -> None:
         self.path = path
         self.db = database.open_reader(path, cache_bytes, vfs)
+        self.values = ValueReader(path)
 
     def meta(self) -> LogMeta:
         return LogMeta.read(self.db, self.path)
@@ -498,9 +610,9 @@ class LogReader:
     def row_bytes(self, after: int, upto: int) -> int:
         """Estimate the mean size of the rows in (after, upto] from both ends; 0 without rows."""
         sizes = [
-            size
+            size if reference is None else length_of(reference)
             for order in ("", "DESC")
-            for (size,) in self.db.execute(SIZES.format(order), (after, upto, SIZES_READ))
+            for size, reference in self.db.execute(SIZES.format(order), (after, upto, SIZES_READ))
         ]
         return sum(sizes) // len(sizes) if sizes else 0
 
@@ -518,25 +630,28 @@ class LogReader:
                 good=after,
                 mend="read the tree, then read the log from the zxid of the tree",
             )
-        return _checked(self.db, self.path, after, upto, row[1] if row else meta.chain_base)
+        return _checked(self.db, self.values, after, upto, row[1] if row else meta.chain_base)
 
     def body(self, zxid: int) -> bytes | None:
         """Return the transaction with this zxid, unverified, or None if there is no such row."""
-        row: Any = self.db.execute("SELECT body FROM txn WHERE zxid = ?", (zxid,)).fetchone()
-        return None if row is None else bytes(row[0])
+        sql = "SELECT zxid, body FROM txn WHERE zxid = ?"
+        rows = self.values.run(_all, self.db, self.values, sql, (zxid,))
+        return bytes(rows[0][1]) if rows else None
 
     def joined(self, after: int, upto: int, size: int) -> tuple[int, bytes, list[int]]:
         """Read about `size` bytes of transactions in (after, upto], concatenated for speed. Returns
         the zxid before the first (above `after` if rows were purged), the bytes, and the length of
         each transaction. Raises LogCorrupt if a row is damaged."""
         if self.row_bytes(after, upto) >= JOINED_ROW_BYTES:
-            return self._joined_here(after, upto, size)
+            before, _, piece, piece_lengths = self.values.run(self._joined_here, after, upto, size)
+            return before, piece, piece_lengths
         content = BytesIO()
         lengths: list[int] = []
         begin, rows = after, JOINED_ROWS_FIRST
         while size > 0:
-            with self.db:
-                before, last, piece, piece_lengths = self._joined(after, upto, rows)
+            before, last, piece, piece_lengths = self.values.run(
+                self._joined, after, upto, rows, size
+            )
             if not lengths:
                 begin = before
             if not piece_lengths or (lengths and before != after):
@@ -554,21 +669,35 @@ class LogReader:
             return meta.purged_to, meta.chain_base
         return row[0], row[1]
 
-    def _joined_here(self, after: int, upto: int, size: int) -> tuple[int, bytes, list[int]]:
-        """Do the work of `joined` in Python, which is faster than SQLite for large rows."""
+    def _joined_here(self, after: int, upto: int, size: int) -> tuple[int, int, bytes, list[int]]:
+        """Do the work of `_joined` in Python, which is faster than SQLite for large rows."""
         content = BytesIO()  # each row is freed at once, so that the next one reuses its pages
         lengths: list[int] = []
         with self.db:
             before, crc = self._chain_at(after)
-            for _, body in _checked(self.db, self.path, before, upto, crc, JOINED_BYTES):
-                lengths.append(content.write(body))
-                if content.tell() >= size:
-                    break
-        return before, content.getvalue(), lengths
+            last = before
+            with closing(self.db.execute(SELECT, (before, upto, -1))) as cursor:
+                for stored in cursor:
+                    row = _resolved(self.values, stored)
+                    crc = _verified(self.path, row, last, crc)
+                    last = row[0]
+                    lengths.append(content.write(row[1]))
+                    if content.tell() >= size:
+                        break
+        return before, last, content.getvalue(), lengths
 
-    def _joined(self, after: int, upto: int, rows: int) -> tuple[int, int, bytes, list[int]]:
-        """Concatenate at most `rows` log rows in (after, upto], in the caller's read transaction.
-        Returns (zxid before the first row, last zxid, bytes, length of each row)."""
+    def _joined(
+        self, after: int, upto: int, rows: int, size: int
+    ) -> tuple[int, int, bytes, list[int]]:
+        """Concatenate at most `rows` log rows in (after, upto], and of value files about `size`
+        bytes. Returns (zxid before the first row, last zxid, bytes, length of each row)."""
+        with self.db:
+            result = self._joined_by_sqlite(after, upto, rows, size)
+        return result
+
+    def _joined_by_sqlite(
+        self, after: int, upto: int, rows: int, size: int
+    ) -> tuple[int, int, bytes, list[int]]:
         before, crc = self._chain_at(after)
         row: Any = self.db.execute(NEXT, (before, upto)).fetchone()
         if row is None:
@@ -588,22 +717,27 @@ class LogReader:
                 self.db.limit(apsw.SQLITE_LIMIT_LENGTH, longest)
         piece, lengths = result
         last, last_crc = self._chain_at(end)
-        if crc32(piece, crc) != last_crc:
-            bodies = [body for _, body in _checked(self.db, self.path, before, end, crc)]
-            return before, last, b"".join(bodies), list(map(len, bodies))
+        if crc32(piece, crc) != last_crc or TAG in piece:
+            return self._joined_here(before, end, size)
         return before, last, piece, json.loads(lengths)
+
+    def _slice_before(self, zxid: int) -> tuple[list[Any], bool, tuple[int, int]]:
+        """Return the last rows below `zxid`, the newest first; whether there may be more; and the
+        zxid and CRC before them."""
+        with self.db:
+            rows, more = _slice(self.db, self.values, BACKWARDS, (zxid,))
+            first = self._chain_at(rows[-1][0] - 1) if rows else (0, 0)
+        return rows, more, first
 
     def backwards(self) -> Iterator[tuple[int, bytes]]:
         """Yield (zxid, body) of every row, the newest first. Raises LogCorrupt at a damaged row."""
         before = MAX_ZXID
         while True:
-            with self.db:
-                rows, more = _slice(self.db, BACKWARDS, (before,))
-                first = self._chain_at(rows[-1][0] - 1) if rows else (0, 0)
+            rows, more, first = self.values.run(self._slice_before, before)
             earlier = [*((zxid, crc) for zxid, _, crc in rows[1:]), first]
             for (zxid, body, stored), (good, crc) in zip(rows, earlier, strict=False):
                 if not isinstance(body, bytes) or crc32(body, crc) != stored:
-                    raise _corrupt(self.path, zxid, good)
+                    raise _corrupt(self.path, zxid, good, body)
                 yield zxid, body
             if not more:
                 return

@@ -21,6 +21,7 @@ from zkd.storage.txnlog.log import (
     LogReader,
     follows,
 )
+from zkd.storage.txnlog.values import is_reference, wrong_checksum
 
 Row = tuple[int, bytes]
 """The zxid and the bytes of a transaction."""
@@ -85,7 +86,7 @@ class ZkdLog:
         """The previous row's zxid and its possible CRCs, to which this row's CRC is chained."""
         while True:
             try:
-                part = self._slice(position, upto)
+                part = self._log.values.run(self._slice, position, upto)
             except UNREADABLE as error:
                 readable = self._readable_after(position, upto)
                 end = "" if readable is None else f" and before 0x{readable:x}"
@@ -118,12 +119,15 @@ class ZkdLog:
         if not isinstance(body, bytes) or len(body) < HEADER_BYTES or zxid_of(body) != zxid:
             on_fault(Fault(self._where, f"transaction 0x{zxid:x} is damaged"))
             return False, (zxid if fits else before + 1, {stored})
+        if is_reference(body):
+            on_fault(Fault(self._where, wrong_checksum(zxid, body)))
+            return False, (zxid, {stored})
         if not fits:
             on_fault(Fault(self._where, missing(before, zxid)))
         elif values:
             possible = {zlib.crc32(body, value) for value in values}
             if stored not in possible:
-                on_fault(Fault(self._where, f"the checksum of transaction 0x{zxid:x} is wrong"))
+                on_fault(Fault(self._where, wrong_checksum(zxid, body)))
                 return False, (zxid, possible | {stored})
         return True, (zxid, {stored})
 
@@ -137,7 +141,8 @@ class ZkdLog:
             size = 0
             cursor = db.execute(SELECT, (place, upto, READ_SLICE))
             try:
-                for zxid, body, stored in cursor:
+                for zxid, column, stored in cursor:
+                    body = self._log.values.body(column)
                     part.rows.append((zxid, body, stored))
                     size += len(body) if isinstance(body, bytes) else 0
                     if size >= READ_SLICE_BYTES:
