@@ -29,7 +29,7 @@ CREATE TABLE meta(key TEXT PRIMARY KEY, value) WITHOUT ROWID;
 
 LOGS: Final[dict[int, Format]] = {
     1: Format("4caec1a", _LOG_TABLES),
-    3: Format("", _LOG_TABLES),
+    3: Format("a0ea9656", _LOG_TABLES),
 }
 
 _BESIDE_NODES: Final = """
