@@ -79,7 +79,7 @@ def print_faults():
     print(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
 
 keep_no_large_blocks()
-with reusing_large_blocks():
+with reusing_large_blocks(16 << 20):
     print_faults()
 return_free_memory()
 print_faults()

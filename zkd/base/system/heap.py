@@ -41,9 +41,11 @@ def keep_no_large_blocks() -> None:
 
 
 @contextmanager
-def reusing_large_blocks() -> Iterator[None]:
-    """Suspend `keep_no_large_blocks` for a task that allocates and frees many large blocks."""
-    keep_freed_memory()
+def reusing_large_blocks(largest: int) -> Iterator[None]:
+    """Suspend `keep_no_large_blocks` for a task that allocates and frees many blocks of up to
+    `largest` bytes."""
+    _call("mallopt", M_TRIM_THRESHOLD, 2 * largest)
+    _call("mallopt", M_MMAP_THRESHOLD, largest)
     try:
         yield
     finally:

@@ -14,6 +14,8 @@ else:
     from backports import zstd
 
 PIECE_BYTES: Final = 1 << 20
+BLOCK_BYTES: Final = 128 << 10
+"""The bytes that are compressed at once. A larger result would be copied through fresh memory."""
 OPTIONS: Final[dict[int, int]] = {
     zstd.CompressionParameter.compression_level: 1,
     zstd.CompressionParameter.checksum_flag: 1,
@@ -35,8 +37,10 @@ def packed(chunks: Iterable[bytes]) -> Iterator[bytes]:
     """The chunks as one Zstandard frame, in pieces."""
     compressor = zstd.ZstdCompressor(options=OPTIONS)
     for chunk in chunks:
-        if piece := compressor.compress(chunk):
-            yield piece
+        view = memoryview(chunk)
+        for at in range(0, len(view), BLOCK_BYTES):
+            if piece := compressor.compress(view[at : at + BLOCK_BYTES]):
+                yield piece
     yield compressor.flush()
 
 

@@ -80,6 +80,7 @@ def record(timeline: ServerTimeline, origin: ServerOrigin, upto: int) -> Iterato
         begin(timeline, origin)
         timeline.files.append(put_segment(timeline.store, timeline.name, segment))
         after = segment.last
+        del segment  # the next one reuses its memory
         yield timeline.files[-1]
 
 

@@ -190,7 +190,7 @@ class Recorder:
                 if time.monotonic() >= self._segment_at or self._is_much(timeline.log, settled):
                     if self._segment_at:  # the first segment waits for no member
                         self.collect(settled)
-                    with self._files, reusing_large_blocks():
+                    with self._files, reusing_large_blocks(2 * SEGMENT_BYTES):
                         self._record(timeline, settled)
             finally:  # on a full disk the upkeep makes room
                 if time.monotonic() >= self._upkeep_at or self._allowance <= 0:
