@@ -62,7 +62,7 @@ class StorageSettings:
     """The number of log rows that are kept even if the tree already contains them."""
     log_retain_bytes: int = 1024 * MIB
     """The size of the log above which fewer than `log_retain` rows are kept."""
-    log_values_threshold: int = 96 * KIB
+    log_values_threshold: int = 64 * KIB
     """The bytes of large transactions in a batch from which they go to a value file. With 0, none
     do, and a start moves the transactions of existing value files into their rows."""
     reserve_bytes: int = 8 * MIB

@@ -138,7 +138,7 @@ class OwnSettings:
     log_values_threshold: int = own(
         "log.values.threshold",
         kinds.BYTES,
-        96 * 1024,
+        64 * 1024,
         "Total size from which the large transactions of one batch are written to a value file "
         "beside transactions.db. This saves CPU time and disk writes, but takes a second fsync.",
         note="0 disables value files, and the next start moves their contents into "
