@@ -25,15 +25,21 @@ from zkd.base import failpoints
 
 NOT_REACHED = (
     "log.epoch", "log.truncate", "log.truncated", "generation.", "snapshot.", "tree.checkpoint",
-    "member.", "format.", "migration.", "names.", "export.",
+    "member.", "format.", "migration.", "names.", "export.", "log.values-unlisted",
 )  # fmt: skip
 """Points that only an ensemble, a restore, a snapshot, an older folder or many megabytes of changes
 pass; the storage's own tests kill there."""
 AFTER_A_DEATH_OF = {"peer.between-begins": "storage"}
 """Points that are passed only when another process comes back while the rest is there."""
 CAUSE_S = 0.7
-SETTINGS = {"flush.interval": "20", "log.retain": "200", "preAllocSize": "1024"}
-"""The tree is flushed, the log checkpointed and purged often, so that their points are reached."""
+SETTINGS = {
+    "flush.interval": "20",
+    "log.retain": "200",
+    "preAllocSize": "1024",
+    "log.values.threshold": "90",
+}
+"""The tree is flushed, the log checkpointed and purged often, and value files are written, so
+that their points are reached."""
 
 
 def names() -> list[str]:

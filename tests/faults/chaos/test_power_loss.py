@@ -43,20 +43,23 @@ from tests.integration.ensembles.scenes import (
     same_trees,
 )
 from zkd import cli
-from zkd.storage.files import find_log
+from zkd.storage.files import find_log, value_files
 from zkd.storage.txnlog.log import LogReader
 
 pytestmark = pytest.mark.slow("repetitions")  # not every machine has loop devices
 
+VALUES = {"log.values.threshold": "90"}
+"""The longer transactions go to value files."""
 BUSY = {
     "flush.interval": "20",
     "log.retain": "200",
+    **VALUES,
     "preAllocSize": "1024",
     "snapshot.interval": "1s",
     "snapshot.slot": "0",
     "history.retain": "1m,1GB",
 }
-"""Flushes, checkpoints, purges, snapshots and segments come often."""
+"""Flushes, checkpoints, purges, snapshots and segments come often, and value files are used."""
 VECTORS = ROOT / "tests" / "vectors"
 RECONFIG = 16
 
@@ -198,6 +201,7 @@ def test_flushes_checkpoints_purges_snapshots_and_segments(disk: Disk) -> None:
     wanted = (
         r"fdatasync data/tree-N\.db-wal",
         r"f(data)?sync data/transactions\.db",
+        r"fdatasync data/transactions\.db-values-N",
         r"link data/snapshots/.*",
         r"rename data/history/callers\.jsonl",
     )
@@ -226,6 +230,27 @@ def test_flushes_checkpoints_purges_snapshots_and_segments(disk: Disk) -> None:
                     restore_copy(server, data / "history")
                 for snapshot in sorted((data / "snapshots").glob("*.zkd"))[-1:]:
                     restore_copy(server, snapshot)
+
+
+@pytest.mark.parametrize("key", ["log.retain", "log.values.threshold"])
+def test_removal_of_value_files(disk: Disk, key: str) -> None:
+    """With 0 for the key, a server purges the files, or moves their contents into the rows."""
+    settings = VALUES | {"history.retain": "off", "flush.interval": "20"}
+    with server_on(disk, settings) as server:
+        for _ in range(2):
+            server.start()
+            written(server)
+            tree = moments.served(server.port)
+            server.kill()
+    with server_on(disk, settings | {key: "0"}) as server, FileSteps(disk, SEED, ROUNDS) as steps:
+        server.spawn(steps.environment)
+        until(lambda: not value_files(disk.directory / "data"))
+        server.kill()
+        assert_steps(steps, r"unlink data/transactions\.db-values-N")
+        for _ in steps.losses():
+            zkd("check", server.config)
+            with recovered(server):
+                assert moments.served(server.port) == tree
 
 
 @pytest.mark.parametrize("by_commands", [False, True])
@@ -264,7 +289,7 @@ def test_backup_rounds(disk: Disk, by_commands: bool) -> None:
 def test_restore(disk: Disk, option: str) -> None:
     """The server has the old tree or the new tree, and the new tree after the command's end."""
     snapshot = disk.directory.parent / "snapshot.zkd"
-    with server_on(disk, {"dataLogDir": str(disk.directory / "log")}) as server:
+    with server_on(disk, VALUES | {"dataLogDir": str(disk.directory / "log")}) as server:
         server.start()
         written(server)
         zkd("snapshot", server.config, "--output", snapshot)
@@ -326,7 +351,7 @@ def test_migration_of_format_1(disk: Disk) -> None:
 @pytest.mark.parametrize("way", [SNAP, TRUNC, "reconfig"])
 def test_member(folder: Path, way: str) -> None:
     """Member 3 writes its epochs, and installs a snapshot, cuts its log, or rewrites zoo.cfg."""
-    settings = QUICK | (SHORT if way == SNAP else LONG)
+    settings = QUICK | VALUES | (SHORT if way == SNAP else LONG)
     if way == "reconfig":
         settings |= {"reconfigEnabled": "true", "skipACL": "yes"}
     kinds = "ZZZZ" if way == "reconfig" else "ZZZ"  # the observer never runs

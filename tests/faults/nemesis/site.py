@@ -124,6 +124,8 @@ class Site(AsyncEnsemble):
         """The members can be started meanwhile. All are killed at the end."""
         self._secure()
         self.settings |= _mode_settings(self.topology)
+        if self.topology.is_current:  # the longer transactions go to value files
+            self.settings["log.values.threshold"] = "90"
         (self.folder / "log.yaml").write_text("level: debug\n")  # says why a connection was closed
         if self.topology.clocks:
             (self.folder / "clocks").mkdir()

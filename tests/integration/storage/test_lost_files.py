@@ -76,15 +76,16 @@ def lines(server: Server, *events: str) -> list[str]:
     [
         remove("transactions.db*"),
         remove("transactions.db-shm", "tree-1.db-wal"),
+        remove("transactions.db-values-*"),
         remove("tree-1.db"),
         remove_all,
         move,
         replace,
     ],
-    ids=["log", "beside", "tree", "folder", "moved", "replaced"],
+    ids=["log", "beside", "values", "tree", "folder", "moved", "replaced"],
 )
 def test_what_is_removed_is_written_again(act: Callable[[Path], None]) -> None:
-    with testing.server() as server:
+    with testing.server({"log.values.threshold": "90"}) as server:
         client = server.client(timeout=20.0, connection_retry=RETRY, command_retry=RETRY)
         session = client.client_id[0]
         client.create("/mine", ephemeral=True)

@@ -19,12 +19,14 @@ from storage_model import Model, open_engine
 
 from zkd.storage.engine import Engine
 from zkd.storage.settings import StorageSettings
+from zkd.storage.txnlog import values
 
 ALONE = StorageSettings(
     flush_interval_s=0.0,
     log_wal_bytes=64 * 1024,
     tree_wal_bytes=32 * 1024,
     log_retain=200,
+    log_values_threshold=300,
     reserve_bytes=0,
 )
 MEMBER = StorageSettings(
@@ -33,6 +35,7 @@ MEMBER = StorageSettings(
     tree_wal_bytes=32 * 1024,
     reserve_bytes=0,
     commit_on_append=False,
+    log_values_threshold=300,
 )
 
 
@@ -90,6 +93,7 @@ def member(engine: Engine) -> None:
 
 def main() -> None:
     folder, mode = Path(sys.argv[1]), sys.argv[2]
+    values.FILE_BYTES = 1000
     engine = open_engine(folder, ALONE if mode == "alone" else MEMBER)
     engine.open_incarnation()
     (alone if mode == "alone" else member)(engine)
