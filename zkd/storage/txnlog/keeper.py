@@ -215,7 +215,6 @@ class LogKeeper:
         self._allowed = allowed
         waiting = self.log.count(max(needed_above, self._opened_end))
         self.backlog_bytes = used * waiting // max(1, self.rows)
-        self.log.values.uncache(needed_above)
         with suppress(OSError):  # the engine notices a removed file
             disk = os.statvfs(self.log.path)
             available = disk.f_bavail * disk.f_frsize + self.log.path.stat().st_size

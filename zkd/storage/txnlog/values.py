@@ -78,7 +78,6 @@ class ValueFile:
     size: int = 0
     purged: int = 0
     """The number of bytes at the file's beginning whose rows are known to be purged."""
-    is_cached: bool = False
 
     @property
     def key(self) -> str:
@@ -93,7 +92,7 @@ class ValueWriter:
         self.files: dict[int, ValueFile] = {}
         self._current: ValueFile | None = None
         self._worker = ThreadPoolExecutor(1, thread_name_prefix="values")
-        """Frees the pages and blocks of files, which takes milliseconds for each."""
+        """Closes removed files. That frees their blocks, which takes milliseconds."""
         for key, last in meta.items():
             if match := KEY.fullmatch(str(key)):
                 number = int(match[1], 16)
@@ -129,7 +128,7 @@ class ValueWriter:
         number = secrets.randbits(64)
         path = value_path(self._log.parent, number)
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
-        file = self.files[number] = ValueFile(number, path, 0, fd, is_cached=True)
+        file = self.files[number] = ValueFile(number, path, 0, fd)
         with suppress(OSError):
             status = self._log.stat()
             os.fchown(fd, status.st_uid, status.st_gid)
@@ -155,14 +154,6 @@ class ValueWriter:
     def ending_by(self, zxid: int) -> list[ValueFile]:
         """Return the files that no row above `zxid` refers to."""
         return [file for file in self.files.values() if file.last <= zxid]
-
-    def uncache(self, zxid: int) -> None:
-        """Drop the complete files up to `zxid` from the page cache. Later files then reuse their
-        pages, which is cheaper than taking new ones."""
-        for file in self.ending_by(zxid):
-            if file.is_cached and file is not self._current:
-                file.is_cached = False
-                self._worker.submit(os.posix_fadvise, file.fd, 0, 0, os.POSIX_FADV_DONTNEED)
 
     def remove(self, files: Iterable[ValueFile]) -> None:
         """Remove files that have durably left the log's list."""
@@ -208,7 +199,8 @@ class ValueReader:
     def __init__(self, log: Path, held: Mapping[int, ValueFile] | None = None) -> None:
         self.log = log
         self._held = {} if held is None else held
-        self._open: dict[int, int] = {}
+        self._open: dict[int, tuple[int, int]] = {}
+        """The descriptor of each open file, and its size when it was opened."""
         self._missing: set[int] = set()
 
     def run(self, read: Callable[..., T], *arguments: Any) -> T:
@@ -221,7 +213,7 @@ class ValueReader:
         finally:
             self._missing.clear()
             while self._open:
-                os.close(self._open.popitem()[1])
+                os.close(self._open.popitem()[1][0])
 
     def body(self, stored: Any) -> Any:
         """Return the unverified transaction for the `body` of a row, within `run`. If the file
@@ -233,8 +225,8 @@ class ValueReader:
         if number in self._missing:
             return stored
         try:
-            fd = self._descriptor(number)
-            if offset + length > os.lseek(fd, 0, os.SEEK_END):
+            fd, size = self._open.get(number) or self._opened(number)
+            if offset + length > size and offset + length > os.fstat(fd).st_size:
                 return stored
             body = os.pread(fd, length, offset)
         except FileNotFoundError:
@@ -246,9 +238,9 @@ class ValueReader:
         # Queries read the row's copy of the header, so the checksum must cover that copy too.
         return body if body.startswith(header) else header + body
 
-    def _descriptor(self, number: int) -> int:
+    def _opened(self, number: int) -> tuple[int, int]:
         if (file := self._held.get(number)) and file.fd >= 0:
-            return file.fd
-        if number not in self._open:
-            self._open[number] = os.open(value_path(self.log.parent, number), os.O_RDONLY)
+            return file.fd, file.size
+        fd = os.open(value_path(self.log.parent, number), os.O_RDONLY)
+        self._open[number] = fd, os.fstat(fd).st_size
         return self._open[number]
