@@ -21,6 +21,8 @@ from zkd.storage.engine import Engine
 from zkd.storage.errors import LogFailed
 from zkd.storage.repair.check import check
 
+IN_ROWS = replace(SMALL, log_values_threshold=0)
+"""Large values fill the log's WAL."""
 READER = """
 import apsw, sys
 db = apsw.Connection(sys.argv[1], flags=apsw.SQLITE_OPEN_READONLY)
@@ -68,7 +70,7 @@ def fill_and_checkpoint(engine: Engine, model: Model) -> None:
 
 def assert_whole(folder: Path, model: Model) -> None:
     """After a restart, more writes and an orderly stop."""
-    engine = open_engine(folder)
+    engine = open_engine(folder, IN_ROWS)
     engine.open_incarnation()
     assert engine.durable == model.zxid
     for _ in range(3):
@@ -82,7 +84,7 @@ def assert_whole(folder: Path, model: Model) -> None:
 def test_a_failed_sync_of_the_last_checkpoint_keeps_the_wal(tmp_path: Path, file: str) -> None:
     model = Model()
     with faulty() as faults:
-        engine = open_engine(tmp_path, replace(SMALL, vfs="faulty"))
+        engine = open_engine(tmp_path, replace(IN_ROWS, vfs="faulty"))
         engine.open_incarnation()
         grow(engine, model, 3)
         faults.arm("sync", file, "eio")
@@ -96,7 +98,7 @@ def test_a_failed_sync_of_the_last_checkpoint_keeps_the_wal(tmp_path: Path, file
 def test_a_failed_checkpoint_of_the_thread_is_noticed_at_the_close(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    engine = open_engine(tmp_path)
+    engine = open_engine(tmp_path, IN_ROWS)
     engine.open_incarnation()
     grow(engine, Model(), 30)
 
@@ -115,7 +117,7 @@ def test_a_failed_checkpoint_of_the_thread_is_noticed_at_the_close(
 
 def test_the_last_checkpoint_is_synced_without_force_sync(tmp_path: Path) -> None:
     with faulty() as faults:
-        engine = open_engine(tmp_path, replace(SMALL, vfs="faulty", force_sync=False))
+        engine = open_engine(tmp_path, replace(IN_ROWS, vfs="faulty", force_sync=False))
         engine.open_incarnation()
         grow(engine, Model(), 3)
         faults.seen.clear()
@@ -126,7 +128,7 @@ def test_the_last_checkpoint_is_synced_without_force_sync(tmp_path: Path) -> Non
 def test_a_sync_of_the_log_that_fails_for_want_of_room_is_not_repeated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    engine = open_engine(tmp_path)
+    engine = open_engine(tmp_path, IN_ROWS)
     engine.open_incarnation()
     grow(engine, Model(), 30)
     monkeypatch.setattr(os, "fdatasync", no_room)
@@ -140,11 +142,11 @@ def test_a_sync_of_the_log_that_fails_for_want_of_room_is_not_repeated(
 def test_pages_that_a_failed_sync_of_the_log_has_lost_are_copied_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shared: bool
 ) -> None:
-    open_engine(tmp_path).close()
+    open_engine(tmp_path, IN_ROWS).close()
     path, model = tmp_path / "log" / "transactions.db", Model()
     on_disk = path.read_bytes()
     with held_open(path) if shared else contextlib.nullcontext():
-        engine = open_engine(tmp_path)
+        engine = open_engine(tmp_path, IN_ROWS)
         engine.open_incarnation()
         grow(engine, model, 30)
 
@@ -166,11 +168,11 @@ def test_a_flush_of_the_tree_that_a_failed_sync_has_lost_is_made_again(
 ) -> None:
     """The disk has zeros in place of the new frames. The page cache shows the frames until it is
     dropped, and writes them only if they are changed again."""
-    open_engine(tmp_path).close()
+    open_engine(tmp_path, IN_ROWS).close()
     path, model = tmp_path / "data" / "tree-1.db", Model()
     wal = database.wal_path(path)
     with held_open(path) as ask:
-        engine = open_engine(tmp_path, replace(SMALL, flush_interval_s=0.0))
+        engine = open_engine(tmp_path, replace(IN_ROWS, flush_interval_s=0.0))
         engine.open_incarnation()
         synced = wal.read_bytes()
         grow(engine, model, 3)
@@ -200,7 +202,7 @@ def test_a_flush_of_the_tree_that_a_failed_sync_has_lost_is_made_again(
         with monkeypatch.context() as patch:
             patch.setattr(os, "pwrite", write)
             patch.setattr(os, "posix_fadvise", drop_cache)
-            engine = open_engine(tmp_path)
+            engine = open_engine(tmp_path, IN_ROWS)
         if not evicted:
             assert ask("SELECT count(*) FROM node") == seen, "readers lose nothing that they saw"
         engine.close()
