@@ -141,7 +141,8 @@ class OwnSettings:
         64 * 1024,
         "Total size from which the large transactions of one batch are written to a value file "
         "beside transactions.db. This saves CPU time and disk writes, but takes a second fsync.",
-        note="0 disables value files, and the next start moves their contents into "
+        note="Transactions are large from 1 kB. Raise the threshold if fsync is slow. "
+        "0 disables value files, and the next start moves their contents into "
         "transactions.db, as a rollback to 1.0.0 requires. With forceSync=no, none are written.",
         minimum=0,
     )
