@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus.messages import ReplyMessage
-from zkd.base.bus.queries import Query, pack
+from zkd.base.bus.queries import AskMembers, Query, pack
 
 if TYPE_CHECKING:
     from zkd.base.bus.bus import Bus
@@ -17,11 +17,20 @@ ANSWER_LIMIT_S: Final = 1.0
 """The seconds for which `Questions` waits for the replies to a query."""
 
 
+def answer_limit_s(query: Query) -> float:
+    """Return how long the replies to a query are awaited. The peer first waits for the members."""
+    return ANSWER_LIMIT_S + (query.timeout_s if isinstance(query, AskMembers) else 0.0)
+
+
 class OpenQuestion:
     """One query to several processes, with the answers that have arrived."""
 
     def __init__(
-        self, ident: int, missing: Iterable[str], then: Callable[[OpenQuestion], None]
+        self,
+        ident: int,
+        missing: Iterable[str],
+        then: Callable[[OpenQuestion], None],
+        limit_s: float,
     ) -> None:
         self.ident = ident
         self.then = then
@@ -29,7 +38,7 @@ class OpenQuestion:
         """The answers, by the name of the process."""
         self.missing = set(missing)
         """Processes that have not answered."""
-        self.deadline = time.monotonic() + ANSWER_LIMIT_S
+        self.deadline = time.monotonic() + limit_s
 
 
 class Questions:
@@ -44,7 +53,7 @@ class Questions:
         self, query: Query, names: Iterable[str], then: Callable[[OpenQuestion], None]
     ) -> OpenQuestion:
         """Query the named processes; call `then` once, when all have replied or the wait ends."""
-        question = OpenQuestion(next(self._idents), names, then)
+        question = OpenQuestion(next(self._idents), names, then, answer_limit_s(query))
         self._open[question.ident] = question
         form = pack(query)
         for name in question.missing:

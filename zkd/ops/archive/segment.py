@@ -17,7 +17,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import accumulate, compress, repeat
-from operator import gt, itemgetter
+from operator import gt
 from typing import Final
 
 from zkd.base.errors import BAD_JSON
@@ -36,7 +36,7 @@ placeholders for data."""
 
 _ZXID_AND_TIME: Final = struct.Struct(">12xqq")
 _TIME: Final = struct.Struct(">20xq")
-_session: Final = itemgetter(slice(8))
+_SESSION: Final = struct.Struct(">q")
 
 
 def zxid_of(body: bytes) -> int:
@@ -136,7 +136,8 @@ class Segment(Sequence[bytes]):
 
     def sessions(self) -> set[int]:
         """The sessions that its transactions belong to."""
-        return {int.from_bytes(raw, "big", signed=True) for raw in set(map(_session, self))}
+        headers = map(_SESSION.unpack_from, repeat(self.content), self._offsets[:-1])
+        return {session for (session,) in set(headers)}
 
     def containing(self, needles: Iterable[bytes]) -> Iterator[bytes]:
         """The transactions in which one of the needles begins, in their order."""

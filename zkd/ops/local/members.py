@@ -13,7 +13,7 @@ between members", has the bytes, the limits and the kinds of silence.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -99,6 +99,20 @@ def ask(
         mend = "see the server's log; try again if a process has just restarted"
         raise OperatorError("no response from: admin, peer", str(sockets), mend)
     return checked(_replies(replies.get("admin"), replies.get("peer"), query), topic, arguments)
+
+
+def ask_others(
+    ask_peer: Callable[[AskMembers], Reply | None],
+    topic: str,
+    arguments: Any,
+    only: Collection[int],
+) -> Replies:
+    """Ask the other members in `only` through an open link to the peer, which is much cheaper than
+    the sockets that `ask` creates. `ask_peer` returns None if the peer does not respond."""
+    query = AskMembers(pack_question(topic, arguments, compress=False), TIMEOUT_S, sorted(only))
+    if (peer := ask_peer(query)) is None:
+        return Replies(silent=dict.fromkeys(only, Silence("error", "the peer does not respond")))
+    return checked(_replies(None, peer, query), topic, arguments)
 
 
 def checked(replies: Replies, topic: str, arguments: Any) -> Replies:

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Collection
-from contextlib import closing
-from pathlib import Path
 from typing import Any, Final
 
 from zkd.base.bus.queries import Reply, Statistics
@@ -20,8 +18,9 @@ from zkd.ops.archive.store import FolderStore
 from zkd.ops.local.processes import living
 from zkd.server.admin.author_collector import end_of_run, next_stored
 from zkd.server.admin.member_reports import MemberState
-from zkd.storage.files import HISTORY_NAME, find_log
-from zkd.storage.txnlog.log import MAX_ZXID, LogReader, count_between
+from zkd.server.admin.shared_log import SharedLog
+from zkd.storage.files import HISTORY_NAME
+from zkd.storage.txnlog.log import MAX_ZXID, count_between
 
 PAGE_FILES: Final = 16
 PAGE_CALLERS: Final = 5000
@@ -45,20 +44,22 @@ def callers(state: MemberState, question: Any) -> dict[str, Any]:
     }
     known = _unfiled(state, reports, min((after for after, _ in ranges.values()), default=MAX_ZXID))
     store = FolderStore(config.data_dir / HISTORY_NAME)
-    kept = _kept(store, config.data_log_dir) if ranges else []
+    kept = _kept(store, state.recorder.shared_log) if ranges else []
     pages = []
     for server, (after, asked_upto) in ranges.items():
         begin, upto = first_run(kept, after, asked_upto)
         unfiled = [caller for caller in known if caller.server == server and caller.last > after]
-        unfiled = _of_writers(certain_callers(unfiled, upto), after, upto, config.data_log_dir)
+        unfiled = _of_writers(
+            certain_callers(unfiled, upto), after, upto, state.recorder.shared_log
+        )
         pages.append(page(store, unfiled, server, begin, upto))
     return {"pages": pages}
 
 
-def _kept(store: FolderStore, log_dir: Path) -> list[tuple[int, int]]:
+def _kept(store: FolderStore, shared: SharedLog) -> list[tuple[int, int]]:
     """The ranges of zxids for which this member keeps callers: its segments, and its log after
     them. The log may reach back further, but callers leave with their segments."""
-    with closing(LogReader(find_log(log_dir), cache_bytes=0)) as log:
+    with shared.reader() as log:
         purged_to = log.meta().purged_to
     filed = [(file.after, file.last) for file in segment_files(store, [(0, MAX_ZXID)])]
     return [*filed, (max([purged_to, *(last for _, last in filed)]), MAX_ZXID)]
@@ -129,11 +130,11 @@ def _unfiled(state: MemberState, reports: list[Reply], after: int) -> Callers:
     return known
 
 
-def _of_writers(callers: list[Caller], after: int, upto: int, log_dir: Path) -> list[Caller]:
+def _of_writers(callers: list[Caller], after: int, upto: int, shared: SharedLog) -> list[Caller]:
     """Leave out the idle connections among callers, unless it is cheaper to send them all."""
     if len(callers) * FEW_CALLERS <= count_between(after, upto):
         return callers
-    with closing(LogReader(find_log(log_dir), cache_bytes=0)) as log, log.db:
+    with shared.reader() as log, log.db:
         if log.meta().purged_to > after:
             return callers
         rows: Any = log.db.execute(SESSIONS, (after, upto))

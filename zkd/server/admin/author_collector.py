@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Mapping, Set
-from contextlib import closing
-from pathlib import Path
+from collections.abc import Mapping, Set
 from typing import Final
 
+from zkd.base.bus.queries import AskMembers, Reply
 from zkd.config import Config
 from zkd.ops.archive.filed_callers import segment_files
 from zkd.ops.archive.store import FolderStore
@@ -20,8 +19,8 @@ from zkd.ops.local import members
 from zkd.ops.local.authors import CALLERS, callers_of, range_question, ranges_of
 from zkd.ops.local.members import Silence
 from zkd.server.admin.history import Recorder, failure_fields
-from zkd.storage.files import HISTORY_NAME, find_log
-from zkd.storage.txnlog.log import LogReader
+from zkd.server.admin.questions import ThreadQuestions
+from zkd.storage.files import HISTORY_NAME
 from zkd.telemetry.logs import Log
 
 EVERY_S: Final = 1.0
@@ -36,10 +35,10 @@ class AuthorCollector:
     methods."""
 
     def __init__(
-        self, config: Config, log: Log, recorder: Recorder, sockets: Callable[[], Path]
+        self, config: Config, log: Log, recorder: Recorder, questions: ThreadQuestions
     ) -> None:
         self._config, self._log, self._recorder = config, log, recorder
-        self._sockets = sockets
+        self._questions = questions
         self._silent: set[int] = set()
         self._unfinished: set[int] = set()
         """The former members whose position has just changed. Each needs another round."""
@@ -97,7 +96,7 @@ class AuthorCollector:
         others = next_stored(stored, 0, upto)
         after = {sid: next_stored(stored, zxid, upto) for sid, zxid in copied.items()}
         question = range_question(after, others, upto)
-        replies = members.ask(self._sockets(), CALLERS, question, only=asked)
+        replies = members.ask_others(self._ask_peer, CALLERS, question, asked)
         self._silent, self._asked = set(replies.silent), (upto, time.monotonic())
         if not left_out:
             self._distant_due = time.monotonic() + DISTANT_EVERY_S
@@ -112,9 +111,12 @@ class AuthorCollector:
         moved = {sid for sid, zxid in (reached | progress.ahead).items() if zxid != after[sid]}
         self._unfinished = moved - asked - left_out
 
+    def _ask_peer(self, query: AskMembers) -> Reply | None:
+        return self._questions.wait(query, ["peer"]).by_name.get("peer")
+
     def _stored(self, upto: int) -> list[tuple[int, int]]:
         """The ranges of the transactions that this member has, each as `after` and `upto`."""
-        with closing(LogReader(find_log(self._config.data_log_dir), cache_bytes=0)) as log:
+        with self._recorder.shared_log.reader() as log:
             logged = log.meta().purged_to, upto
         store = FolderStore(self._config.data_dir / HISTORY_NAME)
         return [logged, *((file.after, file.last) for file in segment_files(store, [(0, upto)]))]

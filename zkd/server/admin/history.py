@@ -32,7 +32,8 @@ from zkd.ops.archive.store import FolderStore
 from zkd.ops.archive.timeline import first_restorable, shortfall_ms, timelines
 from zkd.ops.local.processes import refresh_tree_file
 from zkd.server.admin.callers import CallerJournal
-from zkd.storage.files import HISTORY_NAME, find_log
+from zkd.server.admin.shared_log import SharedLog
+from zkd.storage.files import HISTORY_NAME
 from zkd.storage.stagger import wait_for_slot
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader, count_between
 from zkd.telemetry.logs import Log
@@ -43,6 +44,9 @@ LOOK_EVERY_S: Final = 0.5
 """A transaction is recorded one look after it was committed: by then its caller has arrived."""
 SEGMENT_S: Final = 120.0
 """A transaction is put into a segment at the latest after this time."""
+REST_S: Final = 2.0
+SEGMENTS_AT_ONCE: Final = 8
+"""After a recording, the next waits REST_S or for this many segments, which reuse one buffer."""
 UPKEEP_S: Final = 60.0
 UPKEEP_SHARE: Final = 32
 """The files are compared with their limits after this time, or when this part of the room has been
@@ -74,6 +78,7 @@ class Recorder:
         self._errors = metrics.counter("zkd_history_errors_total")
         self._store = FolderStore(config.data_dir / HISTORY_NAME)
         self.callers = CallerJournal(self._store)
+        self.shared_log = SharedLog(config.data_log_dir)
         self.collect: Callable[[int], None] = lambda _: None
         """Fetches the other members' callers up to a zxid, so that the next segment has them."""
         self._files = threading.Lock()
@@ -97,6 +102,7 @@ class Recorder:
         """Id, generation and losses of the log when the last work was done."""
         self._launches_seen: Iterable[int] | None = None
         self._recorded = 0
+        self._recorded_at = -math.inf
         self._allowance = sys.maxsize
         """The bytes that may be written before the next upkeep."""
         self._segment_at = self._upkeep_at = self._snapshot_at = 0.0
@@ -111,6 +117,7 @@ class Recorder:
     def stop(self, timeout_s: float) -> None:
         """End the thread after the segment at hand; the log keeps the rest."""
         self._ending.set()
+        self.shared_log.close()
 
     def learn(
         self, callers: Callers, ranges: Iterable[tuple[int, int]], reached: Mapping[int, int]
@@ -129,6 +136,8 @@ class Recorder:
         settled, pause_s, reported = -1, LOOK_EVERY_S, ""
         while not self._ending.wait(pause_s):
             before, settled, pause_s = settled, self.committed, LOOK_EVERY_S
+            if before == settled:
+                self.shared_log.close()
             if not self._config.history_retain:
                 self.needed_above, self._log_identity, self._shortfall_s = MAX_ZXID, None, 0.0
                 continue
@@ -156,7 +165,7 @@ class Recorder:
             return True
         if settled == self._recorded:
             return False
-        with closing(LogReader(find_log(self._config.data_log_dir))) as log:
+        with self.shared_log.reader() as log:
             meta = log.meta()
             if (meta.id, meta.generation, meta.losses) != self._log_identity:
                 return True
@@ -165,8 +174,11 @@ class Recorder:
     def _is_much(self, log: LogReader, settled: int) -> bool:
         """Whether what is not recorded fills a segment, or would keep the log from its purge."""
         rows = count_between(self._recorded, settled)
-        size = rows * log.row_bytes(self._recorded, settled)
-        return rows > self._config.log_retain // 2 or size >= SEGMENT_BYTES // 2
+        if rows > self._config.log_retain // 2:
+            return True
+        is_rested = time.monotonic() >= self._recorded_at + REST_S
+        least = SEGMENT_BYTES // 2 if is_rested else SEGMENTS_AT_ONCE * SEGMENT_BYTES
+        return rows * log.row_bytes(self._recorded, settled) >= least
 
     def _work(self, settled: int) -> None:
         """Record what is due. At intervals take a snapshot if needed, and remove old files."""
@@ -201,7 +213,7 @@ class Recorder:
         return self._config.history_retain.time_ms / 1000 / PERIODS
 
     def _record(self, timeline: ServerTimeline, settled: int) -> None:
-        self._segment_at = math.inf
+        self._segment_at, self._recorded_at = math.inf, time.monotonic()
         timeline.callers = self.callers.known()
         for file in recording.record(timeline, origin_of(self._config), settled):
             if 0 < self._recorded < file.after:

@@ -33,10 +33,8 @@ from zkd.plugins.guard import Late, PluginFaults, run_limited
 from zkd.plugins.loader import Loaded
 from zkd.plugins.provider_metrics import is_sound
 from zkd.server.admin.commits import decode
+from zkd.server.admin.shared_log import SharedLog
 from zkd.storage.errors import LogCorrupt
-from zkd.storage.files import LOG_NAME
-from zkd.storage.repair.presence import Identity, identity
-from zkd.storage.txnlog.log import LogReader
 from zkd.telemetry import logs
 
 # -- the cursor: the position of an observer in the log, in a file of its own ----------------------
@@ -395,24 +393,18 @@ class _Task:
 # later. The file is opened on first use, and again after an error.
 
 
-class ObservedLog:
-    """Reads the log in `folder`. For one thread at a time."""
-
-    def __init__(self, folder: Path) -> None:
-        self._path = folder / LOG_NAME
-        self._reader: LogReader | None = None
-        self._identity: Identity | None = None
-        """Which file is open."""
+class ObservedLog(SharedLog):
+    """Reads the log for commit observers."""
 
     def history(self) -> str | None:
         """Return the name of the history to which zxids belong: the log's ID, and how often the
         log's end was discarded. None if the log cannot be read."""
         try:
-            meta = self._open().meta()
+            with self.reader() as reader:
+                meta = reader.meta()
             return meta.id.hex() + (f"-{meta.losses}" if meta.losses else "")
         except (apsw.Error, OperatorError) as error:
-            logs.get("admin").warning("log.unreadable", file=str(self._path), error=str(error))
-            self.close()
+            logs.get("admin").warning("log.unreadable", file=str(self.path), error=str(error))
             return None
 
     def read(self, after: int, limit: int) -> list[tuple[int, bytes]]:
@@ -421,33 +413,18 @@ class ObservedLog:
         rows: list[tuple[int, bytes]] = []
         size = 0
         try:
-            for row in self._open().read(after):
-                rows.append(row)
-                size += len(row[1])
-                if len(rows) >= limit or size >= BATCH_BYTES:
-                    break
+            with self.reader() as reader:
+                for row in reader.read(after):
+                    rows.append(row)
+                    size += len(row[1])
+                    if len(rows) >= limit or size >= BATCH_BYTES:
+                        break
         except LogCorrupt as error:
-            meta = self._open().meta()
+            with self.reader() as reader:
+                meta = reader.meta()
             if meta.purged_to <= error.good:
                 raise
             if not rows:
                 # A snapshot starts a new chain of checksums; a purge continues the chain.
                 raise LogPurged(meta.purged_to, by_snapshot=meta.chain_base == 0) from None
-        except BaseException:
-            self.close()
-            raise
         return rows
-
-    def _open(self) -> LogReader:
-        if self._reader is not None and identity(self._path) != self._identity:
-            self.close()  # the file was removed, and storage has written another one
-        if self._reader is None:
-            self._reader = LogReader(self._path)
-            self._identity = identity(self._path)
-        return self._reader
-
-    def close(self) -> None:
-        """Close the file. The next read opens it again."""
-        if self._reader is not None:
-            self._reader.close()
-            self._reader = None

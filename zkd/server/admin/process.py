@@ -97,7 +97,7 @@ class Admin:
         self.snapshots = Snapshots(config, log, questions, count_failure, sockets)
         self.recorder = Recorder(config, log, registry)
         self.views = OwnViews(config, questions)
-        self._authors = AuthorCollector(config, log, self.recorder, sockets)
+        self._authors = AuthorCollector(config, log, self.recorder, questions)
         self.recorder.collect = self._authors.collect
         ports = (listener.getsockname()[1] for listener in child.admin_listeners)
         port = next(ports, config.admin_server_port)

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from zkd.base.bus.bus import Bus
 from zkd.base.bus.queries import Query, Reply, Statistics, pack
-from zkd.base.bus.questions import ANSWER_LIMIT_S, OpenQuestion, Questions
+from zkd.base.bus.questions import OpenQuestion, Questions, answer_limit_s
 
 SLACK_S: Final = 0.5
 """How much longer a thread waits for the main loop than the main loop for the processes."""
@@ -67,7 +67,7 @@ class ThreadQuestions:
         """Ask and wait for the answers. Raises TimeoutError if the main loop is stalled."""
         done = threading.Event()
         answers = self.ask(query, done.set, only)
-        if not done.wait(ANSWER_LIMIT_S + SLACK_S):
+        if not done.wait(answer_limit_s(query) + SLACK_S):
             raise TimeoutError("the admin process is busy")
         return answers
 
