@@ -100,6 +100,9 @@ class TreeState:
         self._tenant_paths = self.tenants.owners
         self._digested = settings.digest_enabled
         self._saved_totals = self._totals()
+        self._in_group = False
+        self._parent: PNode | None = None
+        """In a group of changes, the last parent whose children changed. Its digest is outdated."""
 
     def get(self, path: str) -> PNode | None:
         """Return the node at `path`, or None. Later transactions change the object in place."""
@@ -132,12 +135,16 @@ class TreeState:
         self.nodes.reached(zxid)
 
     def begin(self) -> None:
-        """Begin a group of changes, which the caller must end with `commit` or `rollback`."""
+        """Begin a group of changes, which the caller must end with `commit` or `rollback`.
+        Until then, `digest` is not current."""
         self.nodes.begin()
+        self._in_group = True
         self._saved_totals = self._totals()
 
     def commit(self) -> None:
         """Keep the changes since `begin`."""
+        self._leave_parent()
+        self._in_group = False
         self.nodes.commit()
 
     def rollback(self) -> None:
@@ -146,6 +153,7 @@ class TreeState:
             self.digest, self.node_count, self.data_bytes, self.ephemerals_created,
             self.ephemerals_deleted, self.ttl_created, self.ttl_deleted,
         ) = self._saved_totals  # fmt: skip
+        self._in_group, self._parent = False, None
         self.nodes.rollback()
 
     def _totals(self) -> tuple[int, int, int, int, int, int, int]:
@@ -171,6 +179,24 @@ class TreeState:
             self.digest = wrapped(self.digest - node.digest + after)
             node.digest = after
 
+    def _set_parent_stat(self, path: str, parent: PNode, stat: bytes, zxid: int) -> None:
+        """Replace a parent's stat. A multi that creates or deletes many of its children saves the
+        parent and computes its digest only once."""
+        if not self._in_group:
+            self.set_stat(path, parent, stat, zxid)
+            return
+        if parent is not self._parent:
+            self._leave_parent()
+            self.nodes.save(path, parent)
+            self._parent = parent
+        parent.stat = stat
+        self.nodes.touch(path, parent, zxid)
+
+    def _leave_parent(self) -> None:
+        parent, self._parent = self._parent, None
+        if parent is not None and len(parent.stat):
+            self._redigest(parent)
+
     def create(
         self,
         path: str,
@@ -188,7 +214,6 @@ class TreeState:
         becomes `cversion`, and its pzxid `zxid`, only if `cversion` is ahead of the stored one."""
         node = self.nodes.vacant(path)
         self.nodes.save(path, node)
-        self.nodes.save(parent_path, parent)
         size = len(data) if data else 0
         stat = of_new(zxid, time_ms, raw_owner, size)
         old = parent.stat
@@ -198,7 +223,7 @@ class TreeState:
             pstat = with_children(old, cversion, children + 1, zxid)
         else:
             pstat = with_children(old, count, children + 1, read_i64_be(old, PZXID))
-        parent.stat = pstat
+        self._set_parent_stat(parent_path, parent, pstat, zxid)
 
         if self._digested and not path.startswith(SYSTEM_PREFIX):
             pcrc = crc32(path.encode())
@@ -206,20 +231,14 @@ class TreeState:
                 pcrc = crc32(data, pcrc)
             digest = stat_digest(stat, pcrc)
             node.pcrc, node.digest = pcrc, digest
-            before = parent.digest
-            after = stat_digest(pstat, parent.pcrc or 0)
-            parent.digest = after
-            self.digest = wrapped(self.digest + digest - before + after)
+            self.digest = wrapped(self.digest + digest)
         else:
             node.pcrc, node.digest = None, 0
-            if parent.pcrc is not None:
-                self._redigest(parent)
         node.stat, node.acl, node.born, node.top = stat, acl, zxid, ""
         if parent.top is not None:
             name = path[path.rfind("/") + 1 :]
             if name > parent.top:
                 parent.top = name
-        self.nodes.touch(parent_path, parent, zxid)
         self.nodes.touch(path, node, zxid)
 
         self.node_count += 1
@@ -311,7 +330,6 @@ class TreeState:
     ) -> str | None:
         """Delete a node; return the subtree whose zookeeper_stats needs an update, or None."""
         self.nodes.save(path, node)
-        self.nodes.save(parent_path, parent)
         old = node.stat
         raw_owner = owner(old)
         size = data_length(old)
@@ -324,12 +342,8 @@ class TreeState:
         if zxid > pzxid:
             pzxid = zxid
         pstat = with_children(pstat, read_i32_be(pstat, CVERSION), children - 1, pzxid)
-        parent.stat = pstat
-        if parent.pcrc is not None:
-            after = stat_digest(pstat, parent.pcrc)
-            self.digest = wrapped(self.digest - node.digest - parent.digest + after)
-            parent.digest = after
-        self.nodes.touch(parent_path, parent, zxid)
+        self._set_parent_stat(parent_path, parent, pstat, zxid)
+        self.digest = wrapped(self.digest - node.digest)
 
         self.node_count -= 1
         self.data_bytes -= len(path) + size
@@ -549,7 +563,7 @@ def _replay_create(state: TreeState, reader: Reader, txn: Applied, op: int) -> N
         return
     if cversion is None or cversion == -1:
         cversion = int_at(parent.stat, CVERSION) + 1
-    node = state.get(path)
+    node = state.get(path) if state.nodes.exists_below(parent, parent_path, path) else None
     if node is None:
         state.create(
             path, parent_path, parent, data, acl, raw, cversion, txn.zxid, txn.time_ms, effects

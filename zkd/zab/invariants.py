@@ -39,8 +39,8 @@ def _check_learner(state: PeerState, learner: Learner) -> None:
         assert state.current == learner.epoch, "NEWLEADER is acknowledged in an epoch kept"
     if phase is LearnerPhase.BROADCAST:
         assert learner.committed <= state.positions.received, "committed <= received"
-        floor = max(state.positions.logged, start_of(learner.epoch), learner.committed)
-        assert learner.serving().acked <= floor, "acked <= logged"
+        floor = max(state.positions.logged, learner.committed)
+        assert learner.serving().acked <= max(floor, start_of(learner.epoch)), "acked <= logged"
 
 
 def _check_leader(state: PeerState, leader: Leader) -> None:
