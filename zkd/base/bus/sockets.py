@@ -24,14 +24,15 @@ the end.
 from __future__ import annotations
 
 import contextlib
+import os
 import select
 import socket
-import struct
 from collections import deque
 from pathlib import Path
 from typing import Any, Final
 
 import zmq
+from librt.strings import BytesWriter, read_i32_le, write_i32_le
 
 from zkd.base.bus.messages import Message, encode
 from zkd.base.bus.places import direct_place, is_there, listen, place
@@ -39,7 +40,7 @@ from zkd.base.bus.places import direct_place, is_there, listen, place
 RECONNECT_MS: Final = 5
 """The milliseconds between attempts to connect to a ZeroMQ inbox that is not bound yet."""
 READ_BYTES: Final = 1 << 18
-"""The size in bytes of an inbox's read buffer. A longer message gets a buffer of its own."""
+"""The most bytes that an inbox reads at once. A longer message gets a buffer of its own."""
 SEND_BUFFER_BYTES: Final = 1 << 20
 """The SO_SNDBUF of a `StreamOutbox`. It is large, as a full buffer costs the sender wakeups."""
 APART_BYTES: Final = 1 << 16
@@ -50,14 +51,18 @@ EMPTY: Final = b""
 LENGTH_BYTES: Final = 4
 RING: Final = bytes(LENGTH_BYTES)
 """An empty frame, which only wakes the receiver."""
-UNHEARD: Final = 0xFFFFFFFF
+UNHEARD: Final = -1
 """A length prefix that tells the receiver to stop polling this socket, so that a message need not
 wake it. The sender then wakes the receiver, when necessary, through a second socket."""
-LEAST_ROOM: Final = 1 << 14
-"""The minimum free bytes in the inbox's buffer for a read; with fewer, a new one is allocated."""
-_LENGTH: Final = struct.Struct("<I")
-_pack_length: Final = _LENGTH.pack
-_unpack_length: Final = _LENGTH.unpack_from
+COPIED_BYTES: Final = 1 << 13
+"""The size below which copying a received message is cheaper than a view of it."""
+_read: Final = os.read
+
+
+def _pack_length(length: int) -> bytes:
+    out = BytesWriter()
+    write_i32_le(out, length)
+    return out.getvalue()
 
 
 class _Stream:
@@ -65,7 +70,7 @@ class _Stream:
 
     def __init__(self, sock: socket.socket) -> None:
         self.sock = sock
-        self.recv_into = sock.recv_into
+        self.fd = sock.fileno()
         self.rest = b""
         """The received bytes of an incomplete length prefix."""
         self.long: memoryview | None = None
@@ -104,11 +109,8 @@ class Inbox:
         self._ready: list[Any] = []
         """The messages that have been read. The first `_taken` of them have been returned."""
         self._taken = 0
-        self._buffer = memoryview(bytearray(READ_BYTES))
         self.unread = False
         """Whether a sender's socket may still hold bytes that the last `recv` did not read."""
-        self._used = 0
-        """The number of bytes at the start of the read buffer that hold undelivered messages."""
         if listener is not None:
             self._epoll.register(listener.fileno(), select.EPOLLIN)
         self.fd = self._epoll.fileno()
@@ -132,7 +134,7 @@ class Inbox:
 
     def recv(self, timeout_s: float = 0.0) -> Any:
         """Return the next encoded message, or b"" if none arrives within `timeout_s`; other socket
-        events can end the wait early. The next call may overwrite the returned buffer."""
+        events can end the wait early."""
         while not self._ready:
             self.unread = False
             events = self._poll(timeout_s, EVENTS_MAX)
@@ -165,32 +167,23 @@ class Inbox:
         if stream.long is not None:
             self.unread = True
             return self._take_long(stream, stream.long)
-        if not self._ready:
-            self._used = 0
-        data = self._buffer[self._used :] if self._used else self._buffer
-        if len(data) < LEAST_ROOM:
-            data = memoryview(bytearray(READ_BYTES))
-        room = len(data)
         try:
-            size = stream.recv_into(data)
+            data: bytes = _read(stream.fd, READ_BYTES)
         except BlockingIOError:
             return False
         except OSError:
-            size = 0
-        if not size:
+            data = EMPTY
+        if not len(data):
             self._end(stream)
             return False
-        self._used += size
-        more = size == room
+        more = len(data) == READ_BYTES
         self.unread |= more
-        if stream.rest:
-            data = memoryview(stream.rest + data[:size])
-            size = len(data)
-            stream.rest = b""
-        pos = 0
+        if len(stream.rest):
+            data, stream.rest = stream.rest + data, b""
+        pos, size = 0, len(data)
         while size - pos >= LENGTH_BYTES:
             start = pos + LENGTH_BYTES
-            length: int = _unpack_length(data, pos)[0]
+            length: int = read_i32_le(data, pos)
             if length == UNHEARD:
                 self._epoll.modify(stream.sock.fileno(), 0)  # epoll still reports a hangup
                 self._unheard.append(stream)
@@ -199,19 +192,21 @@ class Inbox:
             if start + length > size:
                 stream.long = memoryview(bytearray(length))
                 stream.have = size - start
-                stream.long[: stream.have] = data[start:size]
+                stream.long[: stream.have] = memoryview(data)[start:]
                 return more
             pos = start + length
-            if length:
+            if length >= COPIED_BYTES:
+                self._ready.append(memoryview(data)[start:pos])
+            elif length:
                 self._ready.append(data[start:pos])
         if pos < size:
-            stream.rest = bytes(data[pos:size])
+            stream.rest = data[pos:]
         return more
 
     def _take_long(self, stream: _Stream, message: memoryview) -> bool:
         """Read more of an incomplete message; return True if it is now complete."""
         try:
-            size = stream.recv_into(message[stream.have :])
+            size = stream.sock.recv_into(message[stream.have :])
         except BlockingIOError:
             return False
         except OSError:
@@ -385,12 +380,17 @@ class StreamOutbox(Outbox):
             self._write_apart(length, frame)
 
     def send_frames(self, frames: list[bytes]) -> None:
-        """Queue several encoded messages, for which the receiver is woken once."""
+        """Queue several encoded messages, waking the receiver once for all short ones."""
         parts: list[bytes] = []
         for frame in frames:
             parts.append(_pack_length(len(frame)))
-            parts.append(frame)
-        self._write(b"".join(parts))
+            if len(frame) < APART_BYTES:
+                parts.append(frame)
+            else:
+                self._write_apart(b"".join(parts), frame)
+                parts = []
+        if parts:
+            self._write(b"".join(parts))
         if self._bell is not None:
             self._ring()
 
@@ -411,21 +411,21 @@ class StreamOutbox(Outbox):
             self._waiting.append(memoryview(data)[sent:])
             self._inbox.wait_for(self, True)
 
-    def _write_apart(self, length: bytes, frame: bytes) -> None:
-        """Send a length prefix and a long message without copying them into one buffer."""
+    def _write_apart(self, head: bytes, frame: bytes) -> None:
+        """Send `head`, which ends with a length prefix, and a long message without joining them."""
         sent = 0
         if self._open and not self._waiting:
             try:
-                sent = self.sock.sendmsg((length, frame))
+                sent = self.sock.sendmsg((head, frame))
             except BlockingIOError:
                 pass
             except OSError:
                 self._gone()
-        if sent < LENGTH_BYTES:
-            self._write(length[sent:])
-            sent = LENGTH_BYTES
-        if sent < LENGTH_BYTES + len(frame):
-            self._write(memoryview(frame)[sent - LENGTH_BYTES :])
+        if sent < len(head):
+            self._write(head[sent:])
+            sent = len(head)
+        if sent < len(head) + len(frame):
+            self._write(memoryview(frame)[sent - len(head) :])
 
     def flush(self) -> None:
         """Send as much of the queued data as the socket takes."""

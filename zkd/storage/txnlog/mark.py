@@ -17,7 +17,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from librt.strings import BytesWriter, write_i32_be, write_i64_be
+
 from zkd.base.checksums import crc32
+from zkd.base.jute.codec import long, wrap_int
 from zkd.storage.files import MARK_NAME, find_mark
 from zkd.storage.txnlog.log import LogMeta, LogReader
 
@@ -26,9 +29,6 @@ MAGIC: Final = b"zkdm"
 _MARK: Final = struct.Struct(">4s4xq16sqqqqqqq")
 _CRC: Final = struct.Struct(">I")
 _ZXID: Final = struct.Struct(">q")
-_pack_zxid: Final = _ZXID.pack
-_pack_mark: Final = _MARK.pack
-_pack_crc: Final = _CRC.pack
 
 
 @dataclass
@@ -75,22 +75,25 @@ class Mark:
     def write(self, claims: MarkClaims) -> None:
         """Write `claims`, the record of what is durable, to the mark file without an fsync."""
         self._seq = seq = self._seq + 1
-        body = _pack_mark(
-            MAGIC,
-            seq,
-            claims.log_id,
-            claims.cut,
-            claims.incarnation,
-            claims.accepted_epoch,
-            claims.current_epoch,
-            claims.zxid,
-            claims.generation,
-            claims.tree_synced,
-        )
-        committed = _pack_zxid(claims.committed)
-        slot = body + _pack_crc(crc32(body)) + committed + _pack_crc(crc32(body + committed))
+        slot = BytesWriter()  # the layout of _MARK, which would take several times as long
+        slot.write(MAGIC)
+        write_i32_be(slot, 0)
+        write_i64_be(slot, seq)
+        slot.write(claims.log_id)
+        write_i64_be(slot, claims.cut)
+        write_i64_be(slot, claims.incarnation)
+        write_i64_be(slot, claims.accepted_epoch)
+        write_i64_be(slot, claims.current_epoch)
+        write_i64_be(slot, claims.zxid)
+        write_i64_be(slot, claims.generation)
+        write_i64_be(slot, claims.tree_synced)
+        crc: int = crc32(slot.getvalue())
+        committed = long(claims.committed)
+        write_i32_be(slot, wrap_int(crc))
+        slot.write(committed)
+        write_i32_be(slot, wrap_int(crc32(committed, crc)))
         try:
-            os.pwrite(self._fd, slot, (seq & 1) * SLOT)
+            os.pwrite(self._fd, slot.getvalue(), (seq & 1) * SLOT)
         except OSError as e:
             if e.errno not in (errno.ENOSPC, errno.EDQUOT):
                 raise  # an overwrite can fail on a full disk; an older mark is still true
@@ -124,7 +127,7 @@ def read_mark(path: Path) -> tuple[MarkClaims | None, int]:
         if seq > best_seq:
             best, best_seq = MarkClaims(*fields), seq
             rest = content[at + len(slot) : at + len(slot) + _ZXID.size + _CRC.size]
-            if rest[_ZXID.size :] == _pack_crc(crc32(body + rest[: _ZXID.size])):
+            if rest[_ZXID.size :] == _CRC.pack(crc32(body + rest[: _ZXID.size])):
                 best.committed = _ZXID.unpack_from(rest)[0]
     return best, best_seq
 
