@@ -60,9 +60,10 @@ class Measured(Row):
         return self.rising or not all(one.warm for one in self.warm_ups.values())
 
 
-def sustained_rate(result: Result, cores: int = CORES) -> float:
+def sustained_rate(*results: Result, cores: int = CORES) -> float:
     """The rate if the load is extended by the time that all cores need for the deferred work."""
-    return result.ops_per_s * result.load_s / (result.load_s + result.deferred_cpu_s / cores)
+    ops = sum(result.ops_per_s * result.load_s for result in results)
+    return ops / sum(result.load_s + result.deferred_cpu_s / cores for result in results)
 
 
 def cpu_us(result: Result) -> float:

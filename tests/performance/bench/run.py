@@ -30,7 +30,7 @@ from tests.performance.bench.targets import BASE, ZKD, Section
 from tests.runner import CommandLine, markdown, positive, progress, run_program, write_report
 
 FLUSH_S = 2.1
-"""zkd begins to flush its tree within this time after a write (`flush.interval`)."""
+"""zkd begins a cheap flush within this time after a write. A costly one falls in a later round."""
 
 
 @contextlib.contextmanager

@@ -52,7 +52,7 @@ LATE_SHARE = 0.25
 """The generator was late if a percentile of its delays exceeds this share of that of a latency."""
 HEAD = (
     "Case", f"{BASE} ops/s", f"{ZKD} ops/s", "Ratio", f"{BASE} CPU µs", f"{ZKD} CPU µs",
-    "p99 ratio", "Unadjusted ratio", "Target", "Met",
+    "p99 ratio", "Unadjusted ratio", "All rounds", "Target", "Met",
 )  # fmt: skip
 OPEN_HEAD = (
     "Latency", f"{BASE} ms", f"{ZKD} ms", "Ratio", "Target", "Met",
@@ -131,6 +131,11 @@ def _verdict(
     return [f"{target:.2f}", met]
 
 
+def _overall(row: Measured) -> float:
+    """The ratio of all rounds together. A median omits rare work, such as a flush or a snapshot."""
+    return sustained_rate(*row.runs[ZKD]) / sustained_rate(*row.runs[BASE])
+
+
 def cells(section: Section, row: Measured) -> list[str]:
     """One line of the table. A row that is cold or has wrong answers gets no ratio."""
     rate = _ratio(section, row, sustained_rate)
@@ -141,6 +146,7 @@ def cells(section: Section, row: Measured) -> list[str]:
         _range(rate) if rate else _flaw(section, row),
         *(f"{row.median(server, cpu_us) / section.members:,.1f}" for server in (BASE, ZKD)),
         *(f"{one.median:.2f}" if one else "-" for one in others),
+        f"{_overall(row):.2f}" if rate else "-",
         *_verdict(rate and rate.median, _target(section, row.case)),
     ]
 
@@ -194,7 +200,12 @@ def mean(section: Section) -> str:
     value = math.prod(ratios) ** (1 / len(ratios))
     target, met = _verdict(value, MEAN_TARGETS.get(section.members) if section.judged else None)
     verdict = "" if target == "-" else f" Target: {target}. Met: {met}."
-    return f"Geometric mean of the {len(ratios)} cases: {value:.2f}.{verdict}"
+    published = set(map(parse_case, PUBLISHED))
+    overall = math.prod(_overall(row) for row in section.rows if row.case in published)
+    return (
+        f"Geometric mean over all rounds: {overall ** (1 / len(ratios)):.2f}. "
+        f"Geometric mean of the {len(ratios)} cases: {value:.2f}.{verdict}"
+    )
 
 
 def _results(section: Section) -> str:

@@ -131,7 +131,7 @@ def line(apache=(1000,) * 9, zkd=1200, *, members=1, case="set@64x1", first=WARM
 def test_a_row_has_rates_cpu_time_per_member_and_a_verdict():
     assert line(zkd=1300, members=3) == [
         "set 64x1", "1,000", "1,300", "1.30 (1.30 to 1.30)", "100.0", "76.9", "1.00", "1.30",
-        "1.30", "yes",
+        "1.30", "1.30", "yes",
     ]  # fmt: skip
     assert line(zkd=1190)[-2:] == ["1.20", "NO"]
     assert line(case="ephemeral@64x1", members=3)[-2:] == ["-", "-"]
@@ -148,11 +148,17 @@ def test_a_row_has_rates_cpu_time_per_member_and_a_verdict():
 )
 def test_a_cold_or_wrong_row_has_no_ratio(why, shown):
     cells = line(**why)
-    assert (cells[3], cells[6], cells[7], cells[9]) == (shown, "-", "-", "-")
+    assert (cells[3], *cells[6:9], cells[10]) == (shown, "-", "-", "-", "-")
 
 
 def measured(case, apache, zkd):
     return Measured(parse_case(case), {BASE: apache, ZKD: zkd}, {BASE: WARM, ZKD: WARM})
+
+
+def test_rare_work_counts_in_the_ratio_of_all_rounds():
+    row = measured("set", [loaded(1000)] * 3, [loaded(1000), loaded(400), loaded(1000)])
+    cells = targets.cells(Section(3, warm=WARM), row)
+    assert (cells[3], cells[8]) == ("1.00 (0.40 to 1.00)", "0.80")
 
 
 def test_the_geometric_mean_needs_the_published_cases_and_takes_no_other():
