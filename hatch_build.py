@@ -118,6 +118,7 @@ zkd/storage/txnlog/keeper.py
 zkd/storage/txnlog/mark.py
 zkd/storage/treefile/noderows.py
 zkd/storage/txnlog/replay.py
+zkd/storage/treefile/schedule.py
 zkd/storage/treefile/sums.py
 zkd/storage/treefile/writer.py
 zkd/tree/acl.py

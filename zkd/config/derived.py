@@ -109,6 +109,7 @@ def storage_settings(config: Config) -> StorageSettings:
         tree=tree_settings(config),
         flush_interval_s=config.flush_interval / 1000,
         flush_bytes=min(flush_bytes, config.flush_bytes or flush_bytes),
+        flush_slack_bytes=0 if config.flush_bytes else flush_bytes // 2,
     )
 
 

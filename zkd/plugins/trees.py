@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
 from typing import Final
@@ -218,7 +218,7 @@ def open_current(
             try:
                 end = min(upto, log.last())  # a busy server may write faster than this reads
                 if upto in (0, MAX_ZXID) and is_member(reader.db):
-                    end = max(reader.zxid, marked_committed(log_dir, log))
+                    end = _intact_upto(log, reader.zxid, marked_committed(log_dir, log))
                 rows = log.read(reader.zxid, end)
                 return CurrentTree(reader, rows, settings, progress)
             except LogCorrupt as corrupt:
@@ -229,6 +229,14 @@ def open_current(
                 reader.close()
                 raise
         raise AssertionError("unreachable")
+
+
+def _intact_upto(log: LogReader, after: int, upto: int) -> int:
+    """The last zxid up to which the log is readable, so that damage does not hide the tree."""
+    with suppress(LogCorrupt, apsw.CorruptError):
+        for zxid, _ in log.read(after, upto):
+            after = zxid
+    return after
 
 
 def require_data(server: Config) -> None:

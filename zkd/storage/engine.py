@@ -21,7 +21,7 @@ import apsw
 
 from zkd.base import failpoints
 from zkd.base.bus.messages import Txn
-from zkd.base.bus.txns import BODY, body_bytes
+from zkd.base.bus.txns import ZXID, rows_of
 from zkd.base.errors import OperatorError
 from zkd.storage import database
 from zkd.storage.errors import DiskFull, FilesLost, LogFailed, LogFull, TreeDamaged
@@ -170,6 +170,8 @@ class Engine:
         except BaseException:
             self._close_files()
             raise
+        self._recovered = self.committed
+        """The committed zxid at startup. The age of the changes up to that zxid is unknown."""
 
     def _recover(self, opened: Opened, progress: Progress | None) -> None:
         renew_digest(opened.tree, self.settings)
@@ -283,7 +285,14 @@ class Engine:
         self.owns_next_tree = False
 
     def append(self, txns: list[Txn]) -> int:
-        """Write a non-empty batch of consecutive transactions durably, and return the last zxid.
+        """Log transactions and queue their effects for the tree. Returns the last zxid."""
+        self.append_rows(rows_of(txns))
+        self.add_effects(txns)
+        return self.durable
+
+    def append_rows(self, rows: list[Txn]) -> None:
+        """Write a non-empty batch of consecutive (zxid, body) durably. The caller must pass the
+        same transactions to `add_effects`, before any other change of the log and before `close`.
         Raises LogFailed, or LogFull, after which nothing is accepted until `open_incarnation`."""
         if not self.accepting:
             self._require_alive()
@@ -291,7 +300,7 @@ class Engine:
                 f"{self.log_dir}: the disk is full: writes are suspended until space is freed"
             )
         try:
-            self.log.append(txns, BODY)
+            self.log.append(rows)
             failpoints.hit("log.after-commit")
         except (apsw.Error, OSError) as e:
             raise self._classify(e) from e
@@ -301,13 +310,21 @@ class Engine:
         except OSError as e:
             raise self._classify(e) from e
         failpoints.hit("log.after-mark")
-        self.keeper.appended(len(txns), body_bytes(txns))
+        size = 0
+        for row in rows:
+            body: bytes = row[1]
+            size += len(body)
+        self.keeper.appended(len(rows), size)
         if self.settings.commit_on_append:
-            self._queue.add_committed(txns)
             self.committed = zxid
-        else:
-            self._queue.add_uncommitted(txns)
-        return zxid
+
+    def add_effects(self, txns: list[Txn]) -> None:
+        """Queue the next transactions for the tree, except those whose append has failed."""
+        if txns and txns[-1][ZXID] > self.durable:
+            txns = [txn for txn in txns if txn[ZXID] <= self.durable]
+        if txns:
+            self._queue.add(txns)
+            self._queue.commit(self.committed)
 
     def commit(self, zxid: int) -> None:
         """In an ensemble, mark the transactions up to `zxid` as committed. They must be durable."""
@@ -383,6 +400,7 @@ class Engine:
         self._files.watch(new)
         self.keeper.recount()
         self.must_synchronize = ""
+        self._mark_synced = self._recovered = 0
         self._claim()
         self.mark.sync()
 
@@ -417,6 +435,7 @@ class Engine:
         self.full = True
         self.reserve.release()
         self.keeper.became_full()
+        self.request_flush(0.0)  # only flushed transactions can be purged
 
     # -- removed or moved files ----- -----------------------------------------------------------
 
@@ -469,10 +488,15 @@ class Engine:
 
     def fold_recent(self) -> None:
         """Pass committed transactions to the tree writer while they are in the CPU cache. Call this
-        after each append. At most one batch is left for `work`, which alone would fall behind."""
+        soon after appends. At most one batch is left for `work`, which alone would fall behind."""
         if not self._queue.has_pending_rows:
             while self._fold(0.0) and self._queue.batches > 1:
                 pass
+
+    def request_flush(self, age_s: float) -> int:
+        """Make a flush due if the tree file lacks a change older than `age_s`, or one from before
+        the start. Returns the zxid at which the file has all such changes."""
+        return self.tree.request_flush(age_s, self._recovered)
 
     def _purgeable(self) -> int:
         """Return the last zxid that may be purged from the log. Rows that the history archive or a

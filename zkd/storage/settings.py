@@ -42,12 +42,14 @@ class StorageSettings:
     turns at heavy disk work. A reconfiguration may change both. None for a standalone server."""
     tree: TreeSettings = field(default_factory=TreeSettings)
     """The settings that tell whether a znode's ephemeralOwner is a session or a TTL."""
-    flush_interval_s: float = 2.0
+    flush_interval_s: float = 30.0
     """The longest that a committed transaction waits to be written to the tree file."""
     flush_count: int = 50_000
     """The number of changed znodes in memory at which they are written to the tree file."""
     flush_bytes: int = 32 * MIB
     """The bytes of changes in memory at which they are written to the tree file."""
+    flush_slack_bytes: int = 0
+    """The further bytes of changes that may wait while many writes replace buffered values."""
     log_wal_bytes: int = 32 * MIB
     """The size to which the log's WAL grows, and at which it is checkpointed and reused."""
     tree_wal_bytes: int = 16 * MIB

@@ -5,7 +5,7 @@ and the whole quorum would be slow at once. Unix time is therefore divided into 
 for each member, in the order of their IDs. The clocks must agree to a fraction of a slot.
 
     work              starts                          does not wait if
-    tree flush        in its slot of a 2 s cycle      the memory limit or snapCount is reached
+    tree flush        in its slot of a 2 s cycle      it is urgent (schedule.py), or asked for
     tree checkpoint   one second after that slot      the WAL has tripled, or the disk is full
     log checkpoint    in its slot of 150 ms           the WAL has grown by half, or a full disk
     timed snapshot    in its slot of snapshot.slot    snapshot.slot=0

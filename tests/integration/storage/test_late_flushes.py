@@ -1,10 +1,12 @@
-"""Readers see current data although the tree file is flushed late."""
+"""Readers see current data, and writers do not wait, although the tree file is flushed late."""
 
 from __future__ import annotations
 
 import time
 
+import pytest
 from kazoo.client import KazooClient
+from kazoo.security import OPEN_ACL_UNSAFE, make_acl
 
 from tests.harness.admin import ON, Api, port_of
 from tests.harness.ensemble import Ensemble
@@ -54,3 +56,22 @@ def test_a_killed_member_has_what_it_had_committed(run_zkd: RunZkd) -> None:
         assert run_zkd("sql", folder, query)[1].startswith("op\ncreate\n")
         ensemble.start(1)
         assert ensemble.client(1, read_only=True).exists("/a/5999")
+
+
+@pytest.mark.parametrize("holder", ["frontend", "peer"])
+def test_writes_that_wait_for_memory_cause_a_flush(holder: str) -> None:
+    """A changed znode pins its old data in a front-end, and its old ACL in the peer. Storage counts
+    neither, so it would wait for over 10 s."""
+    long_acl = [*OPEN_ACL_UNSAFE, make_acl("digest", "x" * 4000 + ":y", read=True)]
+    data, acl = (bytes(4000), None) if holder == "frontend" else (b"", long_acl)
+    with server(LATE | {"cache.bytes": "16MB"}) as running:
+        client, paths = running.client(), [f"/{number}" for number in range(1700)]
+        for request in [client.create_async(path, data, acl) for path in paths]:
+            request.get()
+        if holder == "frontend":
+            requests = [client.set_acls_async(path, OPEN_ACL_UNSAFE) for path in paths]
+            requests += [client.get_async(path) for path in paths]
+        else:
+            requests = [client.set_async(path, b"") for path in paths]
+        requests += [client.set_async("/0", bytes(9000)) for _ in range(60)]
+        assert requests[-1].get(timeout=8).version >= 60

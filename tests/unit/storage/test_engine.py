@@ -28,6 +28,7 @@ from storage_model import (
     work_until,
 )
 
+from zkd.base.bus.txns import rows_of
 from zkd.base.errors import OperatorError
 from zkd.storage import database
 from zkd.storage.engine import Engine
@@ -565,3 +566,23 @@ def test_appends_do_not_keep_waiting_for_a_long_read_of_the_log(busy_log, monkey
     reader.db.execute("COMMIT")
     overtake_checkpoints(engine, model, 6)
     assert engine.keeper.checkpoints
+
+
+def test_the_tree_gets_no_effects_of_rows_that_were_not_logged(tmp_path: Path) -> None:
+    engine, model = open_engine(tmp_path), Model()
+    engine.open_incarnation()
+    logged = [model.create("/a")]
+    refused = model.copy().create("/refused")
+    engine.append_rows(rows_of(logged))
+    engine.add_effects([*logged, refused])
+    engine.append([model.create("/b")])
+    engine.close()
+    assert dump(tmp_path) == expected(model)
+
+
+def test_a_reader_can_have_the_changes_from_before_a_start_flushed(tmp_path: Path) -> None:
+    model = kill_after_400_transactions(tmp_path)
+    engine = open_engine(tmp_path, replace(SMALL, flush_interval_s=3600.0))
+    assert engine.tree_zxid < engine.request_flush(3600.0) == model.zxid
+    work_until(engine, lambda: engine.tree_zxid == model.zxid)
+    engine.close()

@@ -9,8 +9,8 @@ Who sends what to whom:
 
     front-end -> peer      JOIN, REQUESTS, TOUCH, CONN_CLOSED
                            in an ensemble also CONFIRM, CLAIM, SPARE, RECALL
-    front-end -> storage   JOIN
-    peer      -> storage   OPEN, TXNS
+    front-end -> storage   JOIN, FLUSH
+    peer      -> storage   OPEN, TXNS, ROWS
                            in an ensemble also COMMITTED, EPOCHS, TRUNCATE, INSTALL, LEARNERS_NEED
     peer      -> front-end BEGIN, TXNS, ANSWERS, GRANT, CLOSE_CONN, REJOIN
                            in an ensemble also COMMITTED, CONFIGURED, CONFIRMED, TERM, FRESH,
@@ -307,6 +307,16 @@ class RecalledMessage(NamedTuple):
 # From the peer to storage.
 
 
+class RowsMessage(NamedTuple):
+    """A batch of transactions that storage can log without decoding their effects."""
+
+    incarnation: int
+    rows: list[Txn]
+    """The zxid and the encoded transaction of each."""
+    txns: bytes
+    """The same batch as an encoded TXNS message, for the tree."""
+
+
 class OpenMessage(NamedTuple):
     """The peer's request to storage to begin a new incarnation. The answer is OPENED or FAILED."""
 
@@ -350,6 +360,16 @@ class LearnersNeedMessage(NamedTuple):
 
     incarnation: int
     zxid: int
+
+
+# From a front-end to storage.
+
+
+class FlushMessage(NamedTuple):
+    """Asks for a flush of the tree, because unflushed changes delay clients. Storage cannot know
+    that: the other processes also hold the unchanged data and ACLs of changed znodes."""
+
+    launch: int
 
 
 # From storage.
@@ -520,6 +540,8 @@ KINDS: Final[dict[type, int]] = {
     SpareMessage: 56,
     RecallMessage: 57,
     RecalledMessage: 58,
+    FlushMessage: 59,
+    RowsMessage: 60,
 }
 """The number that stands for each type of message on the bus."""
 _TYPES: Final = {kind: message_type for message_type, kind in KINDS.items()}
@@ -549,6 +571,10 @@ def requests_frame(launch: int, sent_ms: int, items: list[RequestItem]) -> bytes
 
 def txns_frame(incarnation: int, seq: int, txns: list[Txn], data_in_bodies: bool = False) -> bytes:
     return _dumps((KINDS[TxnsMessage], incarnation, seq, txns, data_in_bodies), _VERSION)
+
+
+def rows_frame(incarnation: int, rows: list[Txn], txns: bytes) -> bytes:
+    return _dumps((KINDS[RowsMessage], incarnation, rows, txns), _VERSION)
 
 
 def committed_frame(incarnation: int, zxid: int) -> bytes:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from zkd.base.bus.messages import Txn, TxnsMessage, txns_frame
+from zkd.base.bus.messages import Txn, TxnsMessage, rows_frame, txns_frame
 
 ZXID: Final = 0
 LAUNCH: Final = 1
@@ -28,6 +28,8 @@ LARGE_BYTES: Final = 4096
 in EFFECTS for front-ends. Sending large data twice costs more than removing one copy."""
 APART_BYTES: Final = 512
 """From this size on, an effect's znode data may be sent as offsets into the transaction's bytes."""
+FEW_TXNS: Final = 4
+"""The most transactions in a batch for which encoding ROWS costs more than it saves."""
 RECORD: Final = 32
 """The byte offset of the record in an encoded transaction, which is the size of the TxnHeader."""
 DATA: Final = 3
@@ -53,6 +55,18 @@ def for_storage(incarnation: int, seq: int, batch: list[Txn]) -> bytes:
     if are_large(batch):
         return txns_frame(incarnation, seq, without_data(batch), data_in_bodies=True)
     return txns_frame(incarnation, seq, batch)
+
+
+def rows_of(batch: list[Txn]) -> list[Txn]:
+    """Return the (zxid, encoded transaction) of each transaction, which is all that is logged."""
+    return [(txn[ZXID], txn[BODY]) for txn in batch]
+
+
+def with_rows(incarnation: int, batch: list[Txn], frame: bytes) -> bytes:
+    """Wrap `frame`, the result of `for_storage`, in ROWS if the batch has many small writes."""
+    if len(batch) <= FEW_TXNS or len(frame) >= LARGE_BYTES * len(batch):
+        return frame
+    return rows_frame(incarnation, rows_of(batch), frame)
 
 
 def of_message(message: TxnsMessage) -> list[Txn]:

@@ -143,7 +143,8 @@ class OwnSettings:
         "beside transactions.db. This saves CPU time and disk writes, but takes a second fsync.",
         note="Transactions are large from 1 kB. Raise the threshold if fsync is slow. "
         "0 disables value files, and the next start moves their contents into "
-        "transactions.db, as a rollback to 1.0.0 requires. With forceSync=no, none are written.",
+        "transactions.db, as a rollback to 1.0.0 requires. With forceSync=no or "
+        "autopurge.purgeInterval=0, none are written.",
         minimum=0,
     )
     history_retain: kinds.Retention = own(
@@ -183,8 +184,9 @@ class OwnSettings:
     flush_interval: int = own(
         "flush.interval",
         kinds.duration(),
-        2000,
+        30_000,
         "Maximum time before a committed change is flushed to the tree database; at least 10 ms.",
+        note="A flush waits about 10 ms for each changed znode, and 2 s if fewer than 200 changed.",
         minimum=10,
         reloadable=True,
     )

@@ -439,6 +439,9 @@ class FrontEndProcess:
         if self.from_peer.tree_version != self.from_peer.newest_tree_version:
             self.commits.read_newest_tree()
         self.writes.tick()
+        slows_reads = self.replica.started and self.replica.view.needs_flush
+        if self._storage is not None and (slows_reads or self.writes.needs_flush()):
+            self._storage.send(messages.FlushMessage(self.child.launch))
         for client in self.writes.paused:  # they are silent because they are not read
             self.clients.touch(client, now)
         self.authenticator.retry_undecided(now)

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus import messages
-from zkd.base.bus.txns import are_large, for_storage, without_bodies
+from zkd.base.bus.txns import are_large, for_storage, with_rows, without_bodies
 from zkd.server.peer.primary import Primary
 from zkd.server.peer.sessions import Conn, FrontEndLink
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S, HeldTxns
@@ -118,7 +118,7 @@ class Standalone(Primary):
             failpoints.hit("peer.before-storage")
             if not large:
                 self._to_frontends(frame, wake=False)
-            storage.outbox.send_frame(frame)
+            storage.outbox.send_frame(with_rows(storage.incarnation, batch, frame))
             failpoints.hit("peer.after-storage")
             if large:
                 frame = messages.txns_frame(storage.incarnation, storage.seq, without_bodies(batch))

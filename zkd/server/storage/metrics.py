@@ -12,7 +12,7 @@ from random import random
 from typing import TYPE_CHECKING, Final
 
 from zkd.base.bus.messages import Txn
-from zkd.base.bus.txns import BODY, EFFECTS, ZXID
+from zkd.base.bus.txns import EFFECTS, ZXID
 from zkd.base.jute.txn import time_of
 from zkd.storage.files import LOG_NAME, TREES
 from zkd.storage.repair import saving
@@ -92,14 +92,16 @@ class StorageMetrics(Metrics):
 
     # -- recording-----------------------------------------------------------------------------
 
-    def appended(self, batch: list[Txn], took_s: float) -> None:
-        """Record a batch of transactions whose commit to the log took `took_s` seconds."""
-        prepared_ms = time_of(batch[0][BODY])
-        late_ms = max(0, int(time.time() * 1000) - prepared_ms)
-        now = time.monotonic()
-        self._batches.append((took_s, len(batch), late_ms, batch[-1][ZXID], now))
+    def appended(self, rows: list[Txn], took_s: float, now: float) -> None:
+        """Record the commit of (zxid, body) rows to the log, which took `took_s` until `now`."""
+        late_ms = max(0, int(time.time() * 1000) - time_of(rows[0][1]))
+        self._batches.append((took_s, len(rows), late_ms, rows[-1][ZXID], now))
+
+    def count_writes(self, batch: list[Txn]) -> None:
+        """Count logged transactions by their namespaces and paths."""
         self._tally.add(batch)
         if self._samples:
+            now = time.monotonic()
             if now >= self._tick_began + TICK_S:
                 self._begin_tick(now)
             self._unsampled += len(batch)
@@ -145,10 +147,10 @@ class StorageMetrics(Metrics):
     def _count(self) -> None:
         """Add the buffered timings and sizes of log commits to the metrics."""
         batches, self._batches = self._batches, []
-        if not batches:
-            return
         for name, sums in self._tally.take().items():
             self._writes_by.add_sum(name, *sums)
+        if not batches:
+            return
         times_ms = [round(took_s * 1000) for took_s, _, _, _, _ in batches]
         sizes = [size for _, size, _, _, _ in batches]
         self._fsync.add_all(times_ms)

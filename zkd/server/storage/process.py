@@ -1,8 +1,9 @@
 """The main loop of the storage process, and its handlers of bus messages.
 
-The loop appends all waiting transactions (TXNS) to the log with one fsync, and announces DURABLE.
-Between batches, it updates the tree file and purges the log in short slices. After an append has
-failed on a full disk, nothing is accepted until the next incarnation.
+The loop appends all waiting transactions (ROWS, TXNS) to the log with one fsync, and announces
+DURABLE. It looks at their effects later, for many batches at once. Between batches, it updates the
+tree file and purges the log in short slices. After an append has failed on a full disk, nothing is
+accepted until the next incarnation.
 
 On a standalone server, a durable transaction is committed. In an ensemble, the peer sends
 COMMITTED, and orders new epochs, a truncation, or the installation of a snapshot. Each order is
@@ -20,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.base import failpoints
 from zkd.base.bus import messages
 from zkd.base.bus.queries import Flush, Query, Reply, Reset, Statistics, reply
-from zkd.base.bus.txns import of_message
+from zkd.base.bus.txns import of_message, rows_of
 from zkd.base.errors import OperatorError
 from zkd.base.units import WAIT_MAX_S
 from zkd.config.derived import storage_settings
@@ -39,8 +40,15 @@ from zkd.telemetry import logs
 if TYPE_CHECKING:
     from zkd.server.child import Child
 
-UPKEEP_EVERY_S: Final = 0.02
-"""The interval between the main loop's periodic checks, and its longest wait for a message."""
+IDLE_S: Final = 0.02
+"""The main loop's longest wait for a message."""
+UPKEEP_EVERY_S: Final = 0.1
+"""The interval between the main loop's periodic checks while messages keep arriving."""
+WORK_BYTES: Final = 16 << 10
+"""The bytes of messages after which the loop looks for background work without being idle."""
+UNPACK_BYTES: Final = 512 << 10
+"""The bytes of messages after which their effects are decoded, counted and folded. Doing that for
+many batches together takes a fraction of the time, because the code stays in the CPU cache."""
 WORK_EVERY_S: Final = 0.001
 """The interval between slices of background work while messages keep arriving."""
 REST_S: Final = 0.005
@@ -52,8 +60,11 @@ PAUSE_S: Final = 0.001
 it, storage would hold a CPU core for milliseconds that the peer or a front-end may need."""
 FILES_EVERY_S: Final = 0.25
 """The interval between checks for data files that were removed or moved."""
+HELD_AGE_S: Final = 0.5
+"""The age from which changes are flushed for a front-end that asks. Younger changes are not the
+cause if the memory of the last flush is still being freed."""
 REPORT_EVERY_S: Final = 1.0
-"""The minimum interval between progress reports while the tree file is converted at startup."""
+"""The minimum interval between reports on the progress of a replay or conversion at startup."""
 TIMES_EVERY_S: Final = 600.0
 """The interval between updates of the data files' timestamps, so that cleanup jobs spare them."""
 WAL_MEND: Final = (
@@ -72,7 +83,7 @@ class StorageProcess:
         settings = replace(storage_settings(config), must_exist=child.served)
         self.began = monotonic()
         self._reported_at = 0.0
-        """The monotonic time of the last progress report on the tree file's format conversion."""
+        """The monotonic time of the last report on the progress of the start."""
         self.restored = maintenance.run_pending_restores(config, settings, self.log, child.alive)
         """The result of the restore that ran at the start of this launch; empty if none ran."""
         if not config.distributed:
@@ -99,6 +110,9 @@ class StorageProcess:
         """Whether transactions of the current incarnation are appended to the log."""
         self.committed = 0
         """The zxid in the peer's last COMMITTED message; 0 once the engine has been given it."""
+        self._packed: list[bytes | list[messages.Txn]] = []
+        """The logged batches whose effects the engine lacks, most of them as encoded TXNS."""
+        self._packed_bytes = self._bytes_since_work = 0
         self.slow_commits = 0
         self.delay_s = self.poll_s = 0.0
         """flushDelay and maxWriteQueuePollTime: the waits to fill a batch and for each message."""
@@ -128,7 +142,10 @@ class StorageProcess:
     def _report_replay(self, done: int, total: int) -> None:
         """Report to the supervisor how much of the log has been replayed at startup."""
         self.child.alive()
-        took_s = monotonic() - self.began
+        now = monotonic()
+        if now < self._reported_at + REPORT_EVERY_S:
+            return
+        self._reported_at, took_s = now, now - self.began
         left_s = took_s / done * (total - done) if done else 0.0
         progress = f"Recovering: {done * 100 // total} %, {done} of {total} transactions replayed"
         self.child.say(status=f"{progress}, {left_s:.0f} s left")
@@ -185,23 +202,38 @@ class StorageProcess:
         child.ready()
         now = monotonic()
         while not child.stopping:
-            wait_s = PAUSE_S if more_work else UPKEEP_EVERY_S
+            wait_s = PAUSE_S if more_work else IDLE_S
             frame = self.inbox.recv(wait_s)
-            if frame:
+            quiet = not frame
+            if not quiet:
                 self._receive(frame)
-                self.engine.fold_recent()
             before, now = now, monotonic()
-            if not frame:
+            if quiet:
                 self.metrics.stalls.late(now - before - wait_s)
-            if not frame or now >= work_at:
-                more_work = self._work(quiet=not frame)
+            needs_upkeep = now >= upkeep_at or (quiet and not more_work)
+            if needs_upkeep or self._packed_bytes >= UNPACK_BYTES:
+                self._unpack()
+            may_have_work = more_work or needs_upkeep or self._bytes_since_work >= WORK_BYTES
+            if quiet or (may_have_work and now >= work_at):
+                self._bytes_since_work = 0
+                more_work = self._work(quiet=quiet)
                 work_at = now + (WORK_EVERY_S if more_work else REST_S)
             self.subscribers.notify_peer(now)
-            if now >= upkeep_at:
-                upkeep_at = now + UPKEEP_EVERY_S
+            if needs_upkeep:
+                upkeep_at = now + min(UPKEEP_EVERY_S, self.engine.settings.flush_interval_s / 4)
                 self._upkeep(now)
         while self._receive(b""):
             pass
+        self._unpack()
+
+    def _unpack(self) -> None:
+        """Give the engine and the metrics the effects of the batches that have been logged."""
+        packed, self._packed, self._packed_bytes = self._packed, [], 0
+        for batch in packed:
+            txns = of_message(messages.decode(batch)) if isinstance(batch, bytes) else batch
+            self.metrics.count_writes(txns)
+            self.engine.add_effects(txns)
+            self.engine.fold_recent()
 
     def _work(self, *, quiet: bool) -> bool:
         """Update the tree file, checkpoint or purge the log for about SLICE_S; return True if more
@@ -243,9 +275,9 @@ class StorageProcess:
         while True:
             if frame:
                 message = messages.decode(frame)
-                if isinstance(message, messages.TxnsMessage):
-                    if message.incarnation == incarnation:
-                        batch += of_message(message)
+                if isinstance(message, (messages.RowsMessage, messages.TxnsMessage)):
+                    if message.incarnation == incarnation and self.accepting:
+                        batch += self._take_rows(message, len(frame))
                         while len(batch) >= self.batch_max:
                             full = True
                             self._append(batch[: self.batch_max])
@@ -278,20 +310,32 @@ class StorageProcess:
             self._commit()
         return full
 
+    def _take_rows(self, message: messages.Message, size: int) -> list[messages.Txn]:
+        """Return the rows in a ROWS or TXNS of `size` bytes, and keep the effects for `_unpack`."""
+        self._packed_bytes += size
+        self._bytes_since_work += size
+        if isinstance(message, messages.RowsMessage):
+            self._packed.append(message.txns)
+            return message.rows
+        assert isinstance(message, messages.TxnsMessage)
+        txns = of_message(message)
+        self._packed.append(txns)
+        return rows_of(txns)
+
     def _append(self, batch: list[messages.Txn]) -> None:
-        """Write a batch with one commit of the log (one fsync), and announce that it is durable."""
+        """Log (zxid, body) rows with one commit (one fsync), and announce that they are durable."""
         if not self.accepting:
             return
         began = monotonic()
         try:
-            self.engine.append(batch)
+            self.engine.append_rows(batch)
         except LogFull as e:
             self._refuse(str(e))
             return
         failpoints.hit("storage.after-fsync")
         took_s = monotonic() - began
         self.subscribers.announce()
-        self.metrics.appended(batch, took_s)
+        self.metrics.appended(batch, took_s, began + took_s)
         if took_s > self.slow_commit_s:
             self.slow_commits += 1
             self.log.warning("log.slow_commit", ms=round(took_s * 1000), rows=len(batch))
@@ -315,10 +359,13 @@ class StorageProcess:
     # -- other messages ------------------------------------------------------------------------
 
     def _handle(self, message: messages.Message) -> None:
+        self._unpack()
         if isinstance(message, messages.OpenMessage):
             self._open(message.peer_launch)
         elif isinstance(message, messages.JoinMessage):
             self.subscribers.join(message.name, message.launch)
+        elif isinstance(message, messages.FlushMessage):
+            self.engine.request_flush(HELD_AGE_S)
         elif isinstance(message, messages.QueryMessage):
             self.bus.answer(message, self._reply)
         elif isinstance(message, messages.LearnersNeedMessage):
@@ -425,7 +472,7 @@ class StorageProcess:
         return reply(query, self._statistics, {Reset: self._reset, Flush: self._flush})
 
     def _flush(self, order: Flush) -> Reply:
-        return {"flushing_to": self.engine.tree.request_flush(order.age_s)}
+        return {"flushing_to": self.engine.request_flush(order.age_s)}
 
     def _reset(self, order: Reset) -> None:
         if order.scope == "server":

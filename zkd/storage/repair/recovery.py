@@ -15,6 +15,7 @@ from pathlib import Path
 import apsw
 
 from zkd.base import failpoints
+from zkd.base.bus.messages import Txn
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_folder
 from zkd.storage import database, formats, identity
@@ -63,6 +64,8 @@ REPLAY_ROWS = 10_000
 """The number of replayed transactions from which the tree file is written before the server starts,
 so that the other processes need not replay them too."""
 PROGRESS_ROWS = 256
+GROUP_BYTES = 8 << 10
+"""The bytes of replayed transactions that are passed to the tree writer together."""
 FORGET_ROWS = 1000
 GIVEN_UP_ROWS = 1000
 """The maximum number of discarded transactions that `zkd check --accept-log-end` lists."""
@@ -170,7 +173,7 @@ def _open_files(
                 cache_bytes=settings.log_cache_bytes,
                 vfs=settings.vfs,
                 force_sync=settings.force_sync,
-                values_threshold=settings.log_values_threshold,
+                values_threshold=settings.log_values_threshold if settings.purge else 0,
             )
             mark = Mark(log_dir)
             if log.meta.generation == 0:
@@ -185,10 +188,11 @@ def _open_files(
             if not created:
                 _check_tree(opened, settings, progress)
                 _check_log(opened, settings, progress)
-            for path in log.values.unlisted():  # not earlier: a refused log may get its WAL back
-                path.unlink()
-            if log.meta.format != formats.LOG and not settings.log_values_threshold:
-                log.absorb_values(progress)
+            if not opened.must_synchronize:  # an incomplete log may be replaced by the right one
+                for path in log.values.unlisted():
+                    path.unlink()
+                if log.meta.format != formats.LOG and not settings.log_values_threshold:
+                    log.absorb_values(progress)
             tree, opened.migration = migrated(log, tree, settings, migrating)
             opened.tree = tree
             opened.committed = max(
@@ -468,7 +472,8 @@ def renew_digest(tree: TreeWriter, settings: StorageSettings) -> None:
 
 
 def _reading(tree: TreeWriter, settings: StorageSettings) -> closing[TreeReader]:
-    return closing(TreeReader(tree.path, cache_bytes=settings.tree_cache_bytes, vfs=settings.vfs))
+    cache_bytes = max(settings.tree_cache_bytes, settings.flush_bytes)  # other caches are empty
+    return closing(TreeReader(tree.path, cache_bytes=cache_bytes, vfs=settings.vfs))
 
 
 def _replay_some(
@@ -480,11 +485,17 @@ def _replay_some(
 ) -> int:
     """Replay until the changes take as much memory as the two flushes of a running server, and
     return the number of transactions."""
-    count, tree = 0, opened.tree
+    count, size, tree = 0, 0, opened.tree
+    txns: list[Txn] = []
     for zxid, body in opened.log.verify(tree.taken):
-        tree.accumulate([replayed_txn(zxid, body, apply(body))])
-        count += 1
-        if progress is not None and (done + count) % PROGRESS_ROWS == 0:
+        txns.append(replayed_txn(zxid, body, apply(body)))
+        count, size = count + 1, size + len(body)
+        is_reported = (done + count) % PROGRESS_ROWS == 0
+        if size < GROUP_BYTES and done + count < total and not (is_reported or tree.fuzzy):
+            continue
+        tree.accumulate(txns)
+        txns, size = [], 0
+        if progress is not None and is_reported:
             progress(done + count, total)
         is_full = tree.pinned_bytes >= 2 * tree.settings.flush_bytes
         if done + count == total or (is_full and not tree.fuzzy):

@@ -3,6 +3,7 @@
 schema.py, sums.py   its rows and their checksums
 reader.py            reads the tree at one zxid, in any process
 writer.py            flushes transactions, with changes.py, noderows.py and counters.py
+schedule.py          when a flush is due
 generation.py        writes a whole new tree
 migration.py         copies a tree of an earlier format
 stored_settings.py   the server's settings in the `meta` table

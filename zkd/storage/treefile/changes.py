@@ -39,6 +39,8 @@ class Changes:
         "_closed_digest",
         "_digest_body",
         "bytes",
+        "effect_count",
+        "logged_bytes",
         "nodes",
         "owners",
         "sessions",
@@ -55,6 +57,8 @@ class Changes:
         """The timeout in ms of each changed session, or None if the session was closed."""
         self.zxid = 0
         self.txns = 0
+        self.effect_count = self.logged_bytes = 0
+        """The number of the transactions' effects, and the size of the transactions in the log."""
         self.bytes = 0
         """The estimated bytes of memory that all changes take."""
         self._digest_body = b""
@@ -69,12 +73,14 @@ class Changes:
                 self._digest_body = body
                 self.effects(txn[EFFECTS])
             self.txns += 1
+            self.logged_bytes += len(body)
         if txn is not None:
             self.zxid = txn[ZXID]
 
     def effects(self, effects: list[fx.Effect]) -> None:
         """Add the effects of one transaction."""
         nodes = self.nodes
+        self.effect_count += len(effects)
         path: str
         data: bytes | None
         acl: bytes | None

@@ -27,22 +27,23 @@ from zkd.base import failpoints
 from zkd.base.bus.messages import Txn
 from zkd.storage import database
 from zkd.storage.settings import StorageSettings
-from zkd.storage.stagger import since_slot, wait_for_slot
+from zkd.storage.stagger import wait_for_slot
 from zkd.storage.treefile import schema
 from zkd.storage.treefile.changes import Changes
 from zkd.storage.treefile.counters import TopCounters
 from zkd.storage.treefile.noderows import NodeRows
+from zkd.storage.treefile.schedule import CYCLE_S, delay_s, is_urgent
 from zkd.storage.treefile.sums import intact
 from zkd.tree import ephemeral
 from zkd.tree.effects import Effect
 from zkd.tree.paths import CONFIG as CONFIG_PATH
 
 FRAME_BYTES = database.FRAME_HEADER_BYTES + database.PAGE_BYTES
-CHUNK = 32
+CHUNK = 128
 """The number of rows written to the tree file between two checks for an order to stop."""
 TRASH = 1000
 """The number of already written changes that `work` frees between two checks of its deadline."""
-RUN = 512
+RUN = 2048
 """The number of changed paths that a flush sorts in one step, to write znodes in key order."""
 SAMPLED = 32
 """`in_order` takes one in this many paths as a sample, to divide the paths into even pieces."""
@@ -50,8 +51,6 @@ READERS_S = 0.2
 """The delay before a checkpoint, in which the tree file's readers can move to its newest state."""
 RETRY_S = 1.0
 """The pause before a flush is retried after a full disk."""
-CYCLE_S = 2.0
-"""The period in which each member of an ensemble has one turn to write its tree file."""
 OVERDUE_WALS = 3
 """The multiple of `tree_wal_bytes` at which a member checkpoints without waiting for its turn."""
 
@@ -112,7 +111,7 @@ class TreeWriter:
         """The Unix time at which the oldest unwritten change was buffered."""
         self._planned_by: StorageSettings | None = None
         self._after_s = 0.0
-        """How long changes are buffered (`_flush_after_s`), cached until the settings change."""
+        """How long changes are buffered (`delay_s`). It is computed again when it has passed."""
         self._flushing: Changes | None = None
         self._began = 0.0
         self._requested = 0
@@ -204,26 +203,12 @@ class TreeWriter:
         new = self._new
         if not new.txns or now < self._retry_at or self.fuzzy:
             return False
-        if self._requested > self.zxid:
-            return True
         settings = self.settings
-        if self._planned_by is not settings:
-            self._planned_by, self._after_s = settings, self._flush_after_s()
-        return (
-            now - self._since >= self._after_s
-            or len(new.nodes) >= settings.flush_count
-            or new.bytes >= settings.flush_bytes
-        )
-
-    def _flush_after_s(self) -> float:
-        """Return how long the oldest buffered change waits to be written: `flush_interval_s`, or
-        less in an ensemble, whose members write in turns so that they are not all slow at once."""
-        interval_s, ranked = self.settings.flush_interval_s, self.settings.rank
-        if ranked is None:
-            return interval_s
-        rank, members = ranked()
-        slot_s = min(interval_s, CYCLE_S) / members
-        return interval_s - since_slot(rank, members, slot_s, self._since_unix + interval_s)
+        if self.zxid < self._requested <= self.taken or is_urgent(new, settings):
+            return True
+        if self._planned_by is not settings or now - self._since >= self._after_s:
+            self._planned_by, self._after_s = settings, delay_s(new, settings, self._since_unix)
+        return now - self._since >= self._after_s
 
     def _may_checkpoint(self, now: float) -> bool:
         """Whether a due checkpoint may begin. Ensemble members take turns, so a member waits unless
@@ -292,14 +277,14 @@ class TreeWriter:
         finally:
             self._hurried = False
 
-    def request_flush(self, age_s: float) -> int:
-        """Make a flush due if a buffered change is older than `age_s`. Returns the zxid at which
-        the file has all such changes, or its present zxid if it cannot be written now."""
+    def request_flush(self, age_s: float, at_least: int) -> int:
+        """Make a flush due if a buffered change is older than `age_s`, or the file is below the
+        zxid `at_least`. Returns the zxid to wait for, or the present one if none can be written."""
         if self.full or self.fuzzy:
             return self.zxid
-        if self._new.txns and time.monotonic() - self._since >= age_s:
-            self._requested = self.taken
-            return self.taken
+        if self.zxid < at_least or (self._new.txns and time.monotonic() - self._since >= age_s):
+            self._requested = max(self.taken, at_least)
+            return self._requested
         return self.zxid if self._flushing is None else self._flushing.zxid
 
     def retry(self) -> None:

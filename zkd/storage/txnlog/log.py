@@ -139,14 +139,14 @@ def count_between(after: int, last: int) -> int:
     return last & 0xFFFF_FFFF if after < last else 0
 
 
-def chained(rows: Sequence[tuple[Any, ...]], body_index: int, end: int, crc: int) -> list[Any]:
-    """Return zxid, body and chained CRC of each new log row, in one flat list. Each of `rows` has
-    its zxid first and its body at `body_index`. The log now ends at zxid `end`, with CRC `crc`."""
+def chained(rows: Sequence[tuple[Any, ...]], end: int, crc: int) -> list[Any]:
+    """Return zxid, body and chained CRC of each new log row, in one flat list. Each of `rows` is
+    (zxid, body). The log now ends at zxid `end`, with CRC `crc`."""
     values: list[Any] = []
     chain: Any = crc
     for row in rows:
         zxid: int = row[0]
-        body: bytes = row[body_index]
+        body: bytes = row[1]
         assert zxid == end + 1 or zxid >> 32 > end >> 32, (hex(end), hex(zxid))
         chain = crc32(body, chain)
         end = zxid
@@ -237,9 +237,9 @@ class LogWriter:
 
     # -- appending -----------------------------------------------------------------------------
 
-    def append(self, rows: Sequence[tuple[Any, ...]], body_index: int = 1) -> None:
-        """Commit rows durably, all or none. Each has its zxid first, its body at `body_index`."""
-        values = chained(rows, body_index, self.end, self._crc)  # SQLite's commit does the fsync
+    def append(self, rows: Sequence[tuple[Any, ...]]) -> None:
+        """Commit (zxid, body) rows durably, all or none."""
+        values = chained(rows, self.end, self._crc)  # SQLite's commit does the fsync
         failpoints.hit("log.before-insert")
         statements, size = insertion(values)
         if 0 < self._threshold <= size:
@@ -408,7 +408,7 @@ class LogWriter:
     ) -> None:
         """In one durable transaction, switch to the tree file `generation`, which is at `zxid`,
         replace all rows by `rows`, and set `epochs` (accepted, current) if given."""
-        inserts = chained(rows, 1, zxid, 0)
+        inserts = chained(rows, zxid, 0)
         values: dict[str, int] = {
             "generation": generation,
             "purged_to": zxid,

@@ -73,10 +73,7 @@ class FoldQueue:
         """The number of committed batches that wait in memory."""
         return len(self._committed)
 
-    def add_committed(self, txns: list[Txn]) -> None:
-        self._committed.append(txns)
-
-    def add_uncommitted(self, txns: list[Txn]) -> None:
+    def add(self, txns: list[Txn]) -> None:
         self._uncommitted.append(txns)
 
     def commit(self, zxid: int) -> None:

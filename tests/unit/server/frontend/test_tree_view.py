@@ -296,6 +296,7 @@ def test_a_leaf_that_was_pinned_becomes_a_prepared_reply_when_it_is_read() -> No
     cache = Cache(8000)  # too small for a changed node to stay where it is
     view = view_of(disk, cache)
     view.install(1, (fx.CREATED, "/a", stat(1), b"data", None))
+    view.get("/a")
     view.applied, disk.zxid, disk.nodes = 1, 1, {"/a": (b"data", stat(1), None)}
     assert view.advance()
     assert not view.unpin()
@@ -329,6 +330,7 @@ def test_a_full_cache_packs_leaves_that_were_pinned() -> None:
     for zxid in range(1, 401):
         disk.nodes[f"/n{zxid}"] = (bytes(100), stat(zxid), None)
         view.install(zxid, (fx.CREATED, f"/n{zxid}", stat(zxid), bytes(100), None))
+        view.get(f"/n{zxid}")
         view.applied = disk.zxid = zxid
         assert view.advance()
         assert not view.unpin()
@@ -358,6 +360,7 @@ def test_pinned_nodes_take_room_from_the_cache() -> None:
         path = f"/new{zxid}"
         view.install(zxid, (fx.CREATED, path, stat(zxid), bytes(1000), None))
         disk.nodes[path] = (bytes(1000), stat(zxid), None)
+        view.get(path)
         assert view.cache_bytes + view.pinned_bytes <= 100_000
     view.applied = disk.zxid = 51
     assert view.advance()
@@ -382,3 +385,27 @@ def test_a_listing_goes_on_when_the_view_begins_anew() -> None:
     assert sorted(names) == [str(i) for i in range(10)]
     view.holds -= 1
     assert view.advance()
+
+
+def test_a_listing_does_not_grow_with_the_children_that_came_and_went() -> None:
+    view = view_of(Disk(0, {"/lock/old": (b"", stat(0), None)}), Cache(1 << 20))
+    view.install(1, (fx.DELETED, "/lock/old", 0))
+    for zxid in range(2, 2000, 2):
+        view.install(zxid, (fx.CREATED, f"/lock/{zxid}", stat(zxid), b"", None))
+        assert [name for part in view.listing("/lock", 10) for name in part] == [str(zxid)]
+        view.install(zxid + 1, (fx.DELETED, f"/lock/{zxid}", 0))
+    assert len(view._changed_names("/lock")) == 2
+
+
+def test_znodes_that_nobody_has_read_stay_out_of_the_cache() -> None:
+    disk, cache = Disk(), Cache(1 << 20)
+    view = view_of(disk, cache)
+    for zxid in range(1, 1001):
+        view.install(zxid, (fx.CREATED, f"/{zxid}", stat(zxid), b"data", None))
+        disk.nodes[f"/{zxid}"] = (b"data", stat(zxid), None)
+    disk.zxid = view.applied = 1000
+    assert view.advance()
+    while view.unpin():
+        pass
+    assert cache.bytes == 0
+    check(view, disk.nodes, "/1")

@@ -122,7 +122,6 @@ class Member:
         self.metrics = MemberMetrics(parts.metrics, parts.metrics.marks)
         self.driver = Driver(loop)
         self.service = ClientService(
-            loop,
             self.config,
             self.driver,
             parts.storage,

@@ -3,7 +3,8 @@
 A znode whose last change is not yet in the tree file is *pinned*: it must stay in memory. Once the
 file has the change, the znode is *settled*: it stays among the changed znodes for a while, because
 it is likely to change again. Other znodes, and missing paths, are cached (cache.py) while there is
-room. Changed znodes and the cache share one memory budget.
+room. Changed znodes and the cache share one memory budget. A znode that no client has read never
+enters the cache, so its changes do not search the cache either.
 
 If only the stat of an uncached znode changes, its data and ACL are UNKNOWN, and are read from the
 tree file when they are needed.
@@ -59,6 +60,10 @@ PREPARED_DATA: Final = 1 << 4
 """The bit in `Node.prepared` that says that the znode's getData reply may be cached."""
 NOT_LISTED: Final = 1 << 3 | PREPARED_DATA
 """The bits in `Node.prepared` for replies that list no children: exists and getData."""
+MANY_CHANGES: Final = 5000
+"""A read that examines more unflushed changes than this makes the front-end ask for a flush."""
+READ_SLOTS: Final = 1 << 19
+"""The size of the table of paths that were read. As it fills, more changes search the cache."""
 CACHE_SHARE: Final = 8
 """The cache keeps at least 1/CACHE_SHARE of the memory that it shares with changed znodes."""
 SETTLED_SHARE: Final = 16
@@ -138,6 +143,12 @@ class TreeView:
         self._lists: dict[str, bytes] = {}
         """For some parents, the encoded vector of their children's names."""
         self._lists_bytes = 0
+        self._listed: dict[str, dict[str, int]] = {}
+        """`_changed_names` of the parents that were listed since the tree file last changed."""
+        self.needs_flush = False
+        """Whether a read has had to examine many changes that the tree file lacks."""
+        self._read_paths = bytearray(READ_SLOTS)
+        """By the hash of a path: 1 if a client has read such a path."""
 
     @property
     def cache_bytes(self) -> int:
@@ -157,6 +168,7 @@ class TreeView:
         """Return the znode at `path` as a `Node`, whose `stat` is empty if the znode is missing, or
         as the body of its getData reply if it is cached in that form. `request` is an optional
         shortcut: the encoded getData for `path`, without a watch."""
+        self._read_paths[hash(path) & READ_SLOTS - 1] = 1
         node = self._changed.get(path)
         if node is not None:
             self.hits += 1
@@ -254,34 +266,42 @@ class TreeView:
     def _changed_names(self, path: str) -> dict[str, int]:
         """Return the children of `path` that were created or deleted after the tree file's zxid,
         each with the zxid of that change, negated for a deletion."""
+        if path in self._listed:
+            return self._listed[path]
         changed: dict[str, int] = {}
-        for bucket in self._buckets:
-            changed.update(bucket.names.get(path, ()))
-        changed.update(self._bucket.names.get(path, ()))
+        for bucket in (*self._buckets, self._bucket):
+            if path in bucket.names:
+                changed.update(bucket.names[path])
+        if changed:
+            self._listed[path] = changed
         return changed
 
     def listing(self, path: str, slice_names: int) -> Iterator[list[str]]:
         """Yield a znode's child names in slices, as they were when the iteration began. The caller
         must increment `holds` while it iterates, so that the tree file's reader stays open."""
-        changed = self._changed_names(path)
+        current = self._changed_names(path)
+        changed = current.copy()
         reader = self.reader
         after = ""
         while True:
             names, more = reader.children(path, after, slice_names)
             after = names[-1] if more else ""
             if changed:
-                names = [name for name in names if changed.get(name, 1) > 0]
-                for name in names:
-                    changed.pop(name, None)
+                names = [name for name in names if changed.pop(name, 1) > 0]
             yield names
             if not more:
                 break
-        # The remaining names were created or deleted since T.
+        # The file lacks the remaining names. Forgetting the deleted ones keeps the listing of a
+        # lock or a queue from growing with all children that came and went since the last flush.
+        for name, zxid in changed.items():
+            if zxid < 0 and current.get(name) == zxid:
+                del current[name]
         yield [name for name, zxid in changed.items() if zxid > 0]
 
     def page(self, path: str, after: str, limit: int) -> tuple[list[str], bool]:
         """Return up to `limit` child names past `after` in UTF-8 order, and whether more exist."""
         changed = self._changed_names(path)
+        self.needs_flush |= len(changed) > MANY_CHANGES
         created = sorted(name for name, zxid in changed.items() if zxid > 0 and name > after)
         read: list[str] = []
         more = True
@@ -308,6 +328,7 @@ class TreeView:
             for name, zxid in names.items()
         }
         changed = list(latest.items())
+        self.needs_flush |= len(changed) > MANY_CHANGES
         place: tuple[str, str] | None = None
         while True:
             count, place = reader.count_below(path, place, COUNT_AT_ONCE)
@@ -321,7 +342,9 @@ class TreeView:
     def ephemerals(self, owner: int) -> set[str]:
         """Return the paths of a session's ephemeral znodes."""
         paths = set(self.reader.ephemerals_for_client(owner))
-        for path, zxid in self._owned.get(owner, {}).items():
+        changed = self._owned.get(owner, {})
+        self.needs_flush |= len(changed) > MANY_CHANGES
+        for path, zxid in changed.items():
             if zxid > 0:
                 paths.add(path)
             else:
@@ -399,8 +422,14 @@ class TreeView:
         del self._changed[path]
         self._uncount(node)
 
+    def _may_be_read(self, path: str) -> bool:
+        """Return False only if no client has read `path`, so that the cache has nothing of it."""
+        return self._read_paths[hash(path) & READ_SLOTS - 1] != 0
+
     def _node_to_change(self, path: str, kind: int) -> Node:
         """Return a `Node` for a path that is about to change, and drop the path's cache entries."""
+        if not self._may_be_read(path):
+            return Node(b"", UNKNOWN, UNKNOWN, 0)
         cached: Node | None = self._cache.drop(path)
         if kind == fx.CREATED:  # there were no replies about it
             return Node(b"", UNKNOWN, UNKNOWN, 0)
@@ -445,6 +474,8 @@ class TreeView:
         if names is None:
             names = changed[parent] = {}
         names[name] = mark
+        if parent in self._listed:
+            self._listed[parent][name] = mark
         if parent in self._lists:
             self._forget_children(parent)
 
@@ -463,6 +494,7 @@ class TreeView:
             return False
         self.reader.close()
         self.reader = reader
+        self._listed, self.needs_flush = {}, False
         if self._bucket.last and self.applied <= reader.zxid:
             self._next_bucket(self.applied + 1)
         return True
@@ -493,7 +525,8 @@ class TreeView:
             else:
                 self._forget(path, node)
                 self._make_room(0)
-                self._release(path, node)
+                if self._may_be_read(path):
+                    self._release(path, node)
         self._make_room(0)
         return limit
 
@@ -526,6 +559,7 @@ class TreeView:
         self.reader = reader
         self.applied = reader.zxid
         self._changed = {}
+        self._listed, self.needs_flush = {}, False
         self._turns.clear()
         self._cache.clear()
         self._cache.limit = self._budget

@@ -64,7 +64,7 @@ class BulkyBudget:
 
     def __init__(self, in_flight_max: int, unflushed_max: int) -> None:
         self._in_flight_max = in_flight_max
-        self._unflushed_max = unflushed_max
+        self.unflushed_max = unflushed_max
         self._sent = 0
         """The number of writes of any size that have been sent to the peer."""
         self._writes: deque[tuple[int, int]] = deque()
@@ -92,7 +92,7 @@ class BulkyBudget:
             self._in_flight -= writes.popleft()[1]
         if self._in_flight >= self._in_flight_max:
             return True
-        return unflushed_bytes >= self._unflushed_max and not self._one_may_pass
+        return unflushed_bytes >= self.unflushed_max and not self._one_may_pass
 
 
 class LargeMultis:
@@ -314,6 +314,12 @@ class WriteQueue:
         self._bulky.let_one_pass()
         if self._queued:
             self.release()
+
+    def needs_flush(self) -> bool:
+        """Return whether unflushed changes take so much memory that some writes would wait."""
+        replica = self._replica
+        limit = min(self._bulky.unflushed_max, replica.cache_bytes * MULTIS_PERCENT // 100)
+        return replica.pinned_bytes >= limit or self._grant.writes in (HOLD, HOLD_MULTIS)
 
     def release(self) -> None:
         """Send queued writes and resume paused connections, as far as there is room now."""

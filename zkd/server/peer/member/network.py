@@ -12,10 +12,12 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.jute import election as votes
 from zkd.config.derived import tree_settings
+from zkd.ops.local.processes import FLUSH_WITHIN_S, refresh_tree_file
 from zkd.server.peer.member import settings
 from zkd.server.peer.member.connector import LeaderConnector
 from zkd.server.peer.member.links import QuorumLinks
@@ -128,8 +130,10 @@ class Network:
         self.ports = LearnerPorts(
             loop, config, link, driver, links, self.connector.addresses, tasks
         )
+        wait_s = min(FLUSH_WITHIN_S, config.init_limit * config.tick_time / 1000 / 8)
+        refresh_tree = partial(refresh_tree_file, config, wait_s)
         self.transfers = SyncTransfers(
-            snapshots, driver, links, remote, holds, tasks, metrics, send_failed
+            snapshots, driver, links, remote, holds, tasks, metrics, send_failed, refresh_tree
         )
         check_ms = settings.reachability_ms(config)
         self._check = None if check_ms is None else ReachabilityCheck(loop, check_ms, self._all)

@@ -75,7 +75,7 @@ class MemberProcess:
         self.member_metrics = metrics = MemberMetrics(parts.metrics, parts.metrics.marks)
         self.driver = driver = Driver(loop)
         self.service = service = ClientService(
-            loop, config, driver, parts.storage, parts.frontends, parts.validator, metrics
+            config, driver, parts.storage, parts.frontends, parts.validator, metrics
         )
         self.upkeep = Upkeep(loop, parts.validator, service)
         self.network = network = Network(
@@ -123,6 +123,7 @@ class MemberProcess:
         self._on_inbox()
         await self.over.wait()
         if not isinstance(self.failure, SupervisorGone):
+            self.service.announce_to_storage()
             await self.network.stop()
 
     def _on_control(self) -> None:
@@ -303,6 +304,7 @@ class MemberProcess:
         if self.config.leader_preferred and service.leads:
             self.leader_move.prefer(self.config, self.learners.in_step(), now)
         service.submit()
+        service.announce_to_storage()
 
     def _expire_sessions(self, now: float) -> None:
         role = self.service.role

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus import messages
-from zkd.base.bus.txns import BODY, ZXID, are_large, for_storage, without_bodies
+from zkd.base.bus.txns import BODY, ZXID, are_large, for_storage, with_rows, without_bodies
 from zkd.config.derived import election_wait_s, staleness_s
 from zkd.config.servers import OBSERVER
 from zkd.server.peer.member.pacing import Pacing
@@ -26,8 +26,6 @@ from zkd.zab.electing.votes import ServerState
 from zkd.zab.inputs import Propose
 
 if TYPE_CHECKING:
-    import asyncio
-
     from zkd.config import Config
     from zkd.server.peer.frontends import FrontEndLinks
     from zkd.server.peer.member.driver import Driver
@@ -37,12 +35,8 @@ if TYPE_CHECKING:
     from zkd.tree.state import Applied
     from zkd.zab.outputs import Committed, Serving, Synced, Touched
 
-STORAGE_AFTER_S: Final = 0.01
-"""The longest time by which storage learns of a commit later than the front-ends."""
 BEGIN_BYTES: Final = 64 << 20
 """The most bytes of transactions in a BEGIN; beyond that, front-ends read commits from disk."""
-TIMER_S: Final = 0.001
-"""The resolution of the loop's timers."""
 
 
 class _Queued:
@@ -59,7 +53,6 @@ class ClientService:
 
     def __init__(
         self,
-        loop: asyncio.AbstractEventLoop,
         config: Config,
         driver: Driver,
         storage: StorageLink,
@@ -68,7 +61,6 @@ class ClientService:
         metrics: MemberMetrics,
     ) -> None:
         self._config = config
-        self._loop = loop
         self._driver = driver
         self._storage = storage
         self._frontends = frontends
@@ -98,9 +90,6 @@ class ClientService:
         """The zxid of the last transaction sent to the front-ends; later ones are in `_queue`."""
         self._storage_knows = 0
         """The last zxid that was reported to storage as committed."""
-        self._storage_due = 0.0
-        """The deadline for the next COMMITTED to storage."""
-        self._announcing: asyncio.TimerHandle | None = None
 
     # -- beginning and end ---------------------------------------------------------------------
 
@@ -316,21 +305,21 @@ class ClientService:
         """Send a batch to storage, and queue it for the front-ends until it is committed."""
         storage = self._storage
         incarnation, seq = storage.incarnation, storage.seq + len(self._queue)
-        large = are_large(batch)
         frame = for_storage(incarnation, seq, batch)
         self.held.add(batch, frame)
         assert storage.outbox is not None
         failpoints.hit("peer.before-storage")
-        if large or self.announced <= self._storage_knows:
-            storage.outbox.send_frame(frame)
+        logged = with_rows(incarnation, batch, frame)
+        if self.announced <= self._storage_knows:
+            storage.outbox.send_frame(logged)
         else:  # storage is woken once for both
             self._storage_knows = self.announced
             storage.outbox.send_frames(
-                [messages.committed_frame(incarnation, self.announced), frame]
+                [messages.committed_frame(incarnation, self.announced), logged]
             )
         failpoints.hit("peer.after-storage")
         if self.begun:
-            if large:
+            if are_large(batch):
                 frame = messages.txns_frame(incarnation, seq, without_bodies(batch))
             self._queue.append(_Queued(batch[0][ZXID], batch[-1][ZXID], frame))
 
@@ -353,14 +342,10 @@ class ClientService:
             self._announce()
 
     def _announce(self) -> None:
-        if self.announced <= self._storage_knows:
-            self._storage_due = monotonic() + STORAGE_AFTER_S
         zxid = self.announced = self.committed
         self.held.drop(zxid)
         if self.begun:
             self._send_committed(zxid)
-        if self._announcing is None:
-            self._announcing = self._loop.call_later(STORAGE_AFTER_S, self._announce_to_storage)
 
     def _send_committed(self, zxid: int) -> None:
         """Send the front-ends the queued batches up to `zxid` together with their COMMITTED."""
@@ -375,16 +360,10 @@ class ClientService:
             link.outbox.send_frames(frames)
             failpoints.hit("peer.between-frontends")
 
-    def _announce_to_storage(self) -> None:
-        """Tell storage the last commit when that is due, unless a batch has already told it."""
-        self._announcing = None
+    def announce_to_storage(self) -> None:
+        """Tell storage the last commit, unless a batch has. No client waits for this."""
         connected = self._storage.outbox is not None and self._driver.core is not None
-        if not connected or self.announced <= self._storage_knows:
-            return
-        left_s = self._storage_due - monotonic()
-        if left_s > TIMER_S:  # the next transactions may still take it along
-            self._announcing = self._loop.call_later(left_s, self._announce_to_storage)
-        else:
+        if connected and self.announced > self._storage_knows:
             self._storage_knows = self.announced
             self._storage.send(messages.CommittedMessage(self._storage.incarnation, self.announced))
 

@@ -6,6 +6,7 @@ While this server receives a snapshot, the Zab core gets no packet from that con
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -44,8 +45,11 @@ class SyncTransfers:
         tasks: Tasks,
         metrics: MemberMetrics,
         send_failed: Callable[[Exception], None],
+        refresh_tree: Callable[[], None],
     ) -> None:
-        """Start without transfers. `send_failed` gets each error in synchronizing a learner."""
+        """Start without transfers. `send_failed` gets each error in synchronizing a learner.
+        `refresh_tree` blocks until the tree file is recent."""
+        self._refresh_tree = refresh_tree
         self._settings = settings
         self._driver = driver
         self._links = links
@@ -74,6 +78,10 @@ class SyncTransfers:
     async def _send_snapshot(self, link: Link, conn: int) -> None:
         self._holds.hold(link, 0)  # the zxid of the snapshot is not known yet
         try:
+            # The learner keeps all transactions above the snapshot in memory until it has them.
+            await asyncio.to_thread(self._refresh_tree)
+            if link.closed:
+                return
             if link in self._remote.opening:
                 zxid = await self._remote.send_snapshot(link)
             else:

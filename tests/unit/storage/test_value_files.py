@@ -308,3 +308,23 @@ def test_the_values_return_to_their_rows_even_after_an_interruption(scene, point
     assert scene.state() == (1, 0)
     with scene.reader() as reader:
         assert list(reader.db.execute("SELECT zxid, body FROM txn")) == scene.rows
+
+
+def test_a_member_keeps_the_files_that_an_older_log_does_not_list(tmp_path):
+    member, path = replace(LAZY, commit_on_append=False), tmp_path / "log" / LOG_NAME
+    open_engine(tmp_path, member).close()
+    older = path.read_bytes()
+    with closing(open_engine(tmp_path, member)) as engine:
+        engine.open_incarnation()
+        engine.append([Model().create("/a", bytes(5000))])
+    path.write_bytes(older)
+    with closing(open_engine(tmp_path, member)) as engine:
+        assert engine.must_synchronize
+    assert value_files(path.parent)
+
+
+def test_a_log_that_is_never_purged_has_no_value_files(tmp_path):
+    with closing(open_engine(tmp_path, replace(LAZY, purge=False))) as engine:
+        engine.open_incarnation()
+        engine.append([Model().create("/a", bytes(5000))])
+    assert not value_files(tmp_path / "log")
