@@ -27,6 +27,7 @@ def test_the_wait_follows_the_cost_up_to_the_interval():
     assert 10 <= delay_s(changed(1000), DEFAULTS, 0) < 12
     assert delay_s(changed(20, size=MIB), DEFAULTS, 0) == DEFAULTS.flush_interval_s
     assert delay_s(changed(1000), replace(DEFAULTS, flush_interval_s=0.5), 0) == 0.5
+    assert delay_s(changed(1), replace(DEFAULTS, flush_interval_s=3600), 0) == 240
 
 
 def test_members_flush_in_turns_within_the_interval():

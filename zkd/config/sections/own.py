@@ -186,7 +186,7 @@ class OwnSettings:
         kinds.duration(),
         30_000,
         "Maximum time before a committed change is flushed to the tree database; at least 10 ms.",
-        note="A flush waits about 10 ms for each changed znode, and 2 s if fewer than 200 changed.",
+        note="A flush waits 10 ms per changed znode, and at least a fifteenth of this time.",
         minimum=10,
         reloadable=True,
     )

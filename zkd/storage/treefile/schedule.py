@@ -13,8 +13,9 @@ from zkd.storage.stagger import since_slot
 from zkd.storage.treefile.changes import Changes
 
 CYCLE_S: Final = 2.0
-"""The period in which each member of an ensemble has one turn to write its tree file. A cheap flush
-waits no longer."""
+"""The period in which each member of an ensemble has one turn to write its tree file."""
+CHEAP_FLUSHES_AN_INTERVAL: Final = 15
+"""A cheap flush waits for this part of `flush.interval`, and for at least one cycle."""
 DELAY_S_A_PAGE: Final = 0.01
 """The wait for each page that a flush may write. Writing a page takes under 1% of that."""
 PAGE_BYTES: Final = 4096
@@ -46,7 +47,9 @@ def delay_s(changes: Changes, settings: StorageSettings, since_unix: float) -> f
     """Return how long after `since_unix`, the time of the oldest change, a flush is due. A member
     takes its last turn within the wait, so that the members are not all slow at once."""
     pages = len(changes.nodes) + changes.bytes // PAGE_BYTES
-    wait_s = min(max(CYCLE_S, pages * DELAY_S_A_PAGE), settings.flush_interval_s)
+    longest_s = settings.flush_interval_s
+    shortest_s = max(CYCLE_S, longest_s / CHEAP_FLUSHES_AN_INTERVAL)
+    wait_s = min(max(shortest_s, pages * DELAY_S_A_PAGE), longest_s)
     if settings.rank is None:
         return wait_s
     rank, members = settings.rank()
