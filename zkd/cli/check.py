@@ -108,7 +108,8 @@ def _accepted(given_up: GivenUp) -> list[str]:
     if given_up.forgotten:
         lines.append(
             f"removed the log entries up to 0x{given_up.forgotten:x}, because one of them was "
-            "damaged; the tree contains their changes, so nothing is lost"
+            "damaged; the tree contains their changes"
+            + ("" if given_up.reason else ", so nothing is lost")
         )
     if not given_up.reason:
         return lines or ["nothing had to be given up: the log is complete"]

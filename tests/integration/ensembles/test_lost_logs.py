@@ -9,6 +9,7 @@ import pytest
 from tests.harness.ensemble import Ensemble, Writer
 from tests.harness.waiting import until
 from zkd import cli
+from zkd.storage.files import value_files
 from zkd.testing.throwaway import Server
 
 
@@ -35,6 +36,22 @@ def test_a_member_without_its_log_takes_the_data_of_the_leader() -> None:
         ensemble.start(sid)
         ensemble.alike(written)
         assert "member.must_synchronise" in ensemble.servers[sid].log.read_text()
+
+
+@pytest.mark.slow("ensembles")
+def test_a_member_that_cannot_replay_its_log_takes_the_data_of_the_leader() -> None:
+    with Ensemble(3, **{"flush.interval": "1h"}) as ensemble:
+        sid = ensemble.leader() % 3 + 1
+        ensemble.client().create("/large", bytes(200_000))
+        written = written_to(ensemble)
+        ensemble.kill(sid)
+        (path,) = value_files(ensemble.servers[sid].data_dir)
+        path.unlink()
+        ensemble.start(sid)
+        ensemble.alike(written)
+        log = ensemble.servers[sid].log.read_text()
+        assert "member.must_synchronise" in log
+        assert "process.died" not in log
 
 
 @pytest.mark.slow("ensembles")

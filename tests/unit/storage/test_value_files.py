@@ -328,3 +328,18 @@ def test_a_log_that_is_never_purged_has_no_value_files(tmp_path):
         engine.open_incarnation()
         engine.append([Model().create("/a", bytes(5000))])
     assert not value_files(tmp_path / "log")
+
+
+def test_harmless_damage_does_not_hide_the_loss_of_transactions_that_the_tree_lacks(scene):
+    scene.engine.work(1.0)
+    scene.engine.tree.flush()
+    scene.write(3000, 3000)
+    scene.kill()
+    scene.paths[0].unlink()
+    (finding,) = check(scene.folder / "data", scene.folder / "log")
+    assert "the tree already contains" in finding.mend
+    for path in value_files(scene.folder / "log"):
+        path.unlink()
+    (finding,) = check(scene.folder / "data", scene.folder / "log")
+    assert "0xa " in finding.what
+    assert "the tree already contains" not in finding.mend

@@ -173,7 +173,8 @@ def _check_agreement(
 def _check_live_log(
     log: LogReader, meta: LogMeta, tree_zxid: int | None, progress: Progress
 ) -> list[FileFinding]:
-    """Check the log's structure and rows, starting over if the server purges unchecked rows."""
+    """Check the log's structure and rows, starting over if the server purges unchecked rows.
+    Damage is reported as harmless only if all rows that the tree lacks are intact."""
     findings = [FileFinding(str(log.path), text, MEND_LOG) for text in _structure(log.db)]
     meta = log.meta()  # that took a while
     while True:
@@ -184,12 +185,25 @@ def _check_live_log(
             if meta.purged_to <= e.good:
                 mend = GO_ON
                 if tree_zxid is not None and e.zxid <= tree_zxid:
+                    if loss := _damage_after(log, tree_zxid):
+                        return [*findings, FileFinding(str(log.path), loss, mend)]
                     mend = (
                         "the tree already contains this transaction, so the server can start "
                         "without it; `zkd check --accept-log-end` removes the log up to this "
                         "transaction"
                     )
                 return [*findings, FileFinding(str(log.path), e.what, mend)]
+
+
+def _damage_after(log: LogReader, zxid: int) -> str:
+    """Return the message for the first damaged row above `zxid`, or "" if there is none."""
+    try:
+        for _ in log.read(zxid, log.last()):
+            pass
+    except LogCorrupt as e:
+        if log.meta().purged_to <= e.good:
+            return e.what
+    return ""
 
 
 def check_log(log: LogReader, meta: LogMeta, progress: Progress) -> list[FileFinding]:

@@ -84,10 +84,13 @@ class Disk:
         """Whether a digest mismatch has stopped all writes until the next incarnation."""
         self._differs: Applied | None = None
         """The last applied transaction, if its digest differs from the digest of the tree."""
+        self._awaits_snapshot = False
+        """Whether storage has found the log incomplete or damaged."""
 
-    def begin(self, durable: int) -> None:
+    def begin(self, durable: int, *, awaits_snapshot: bool = False) -> None:
         """Start with a new incarnation of storage, whose log ends at `durable`."""
         self.logged = self.sent = durable
+        self._awaits_snapshot = awaits_snapshot
         self._queue.clear()
         self._under_way = None
         self._fenced = False
@@ -234,6 +237,7 @@ class Disk:
         end = under_way.txns[-1][TXN_ZXID] if under_way.txns else zxid
         self.logged = self.sent = end
         self._put_aside = ""
+        self._awaits_snapshot = False
         self._service.snapshot_installed(zxid, end)
         self._snapshot_installed(zxid)
         self.reload()
@@ -283,6 +287,8 @@ class Disk:
         except LogCorrupt as e:
             loading.close()
             self._loading = None
+            if self._awaits_snapshot:
+                return  # receiving a snapshot needs no tree
             if e.good != loading.base.zxid or storage.tree_version == self._version_read:
                 raise  # real damage, and not rows that were purged during the load
             more = True

@@ -182,7 +182,7 @@ class Lifecycle:
             epoch=stored.current_epoch,
             trusted=stored.trusted,
         )
-        self.disk.begin(stored.logged)
+        self.disk.begin(stored.logged, awaits_snapshot=bool(incomplete))
         self._driver.feed(i.Oracle(settings.read_oracle(self._config)), i.Tick())
 
     def on_failed(self, message: FailedMessage) -> None:
