@@ -91,7 +91,8 @@ def test_zkbench_checks_data_of_any_size(size: int) -> None:
 def test_zkbench_finds_a_wrong_answer(fault: str, workload: str) -> None:
     for server, seconds in attempts(fault):
         result = zkbench(server.port, workload, seconds)
-        if not server.fault:
+        # An old value is no fault if the read was sent before the write was acknowledged.
+        if not server.fault and (result.bad or fault != "stale"):
             break
     assert result.bad_kinds.get(fault, 0) >= 1, result.bad_kinds
 
