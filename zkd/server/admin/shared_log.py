@@ -36,7 +36,7 @@ class SharedLog:
                 raise
 
     def close(self) -> None:
-        """Close the file. The next read opens it again."""
+        """Close the connection to the log. The next read opens a new connection."""
         with self._lock:
             if self._reader is not None:
                 self._reader.close()

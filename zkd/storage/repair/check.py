@@ -196,7 +196,7 @@ def _check_live_log(
 
 
 def _damage_after(log: LogReader, zxid: int) -> str:
-    """Return the message for the first damaged row above `zxid`, or "" if there is none."""
+    """Describe the first damaged log row above `zxid`. Returns "" if those rows are intact."""
     try:
         for _ in log.read(zxid, log.last()):
             pass
