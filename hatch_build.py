@@ -41,6 +41,7 @@ MODULES = """
 zkd/base/checksums.py
 zkd/base/failpoints.py
 zkd/base/bus/messages.py
+zkd/base/bus/shared.py
 zkd/base/bus/sockets.py
 zkd/base/bus/txns.py
 zkd/base/jute/codec.py

@@ -6,7 +6,7 @@ kinds of outbox:
 - `QueueOutbox`, a ZeroMQ PUSH socket, for statistics and other messages that may wait a moment;
 - `StreamOutbox`, a Unix stream socket, for the messages of a client's write. ZeroMQ wakes an I/O
   thread on each side for every message, which on two cores is a third of a write's latency.
-  `bus.transport=zeromq` uses only ZeroMQ.
+  Long messages go through shared memory (shared.py). `bus.transport=zeromq` uses only ZeroMQ.
 
 A sender need not wake the receiver: a message of `send_unheard` is read with the next message from
 any sender. The receiver then stops polling that stream, so each other message on it is followed by
@@ -36,6 +36,8 @@ from librt.strings import BytesWriter, read_i32_le, write_i32_le
 
 from zkd.base.bus.messages import Message, encode
 from zkd.base.bus.places import direct_place, is_there, listen, place
+from zkd.base.bus.shared import BUFFER_BYTES, SharedBuffer
+from zkd.base.system.syscalls import memory_file
 
 RECONNECT_MS: Final = 5
 """The milliseconds between attempts to connect to a ZeroMQ inbox that is not bound yet."""
@@ -43,8 +45,8 @@ READ_BYTES: Final = 1 << 18
 """The most bytes that an inbox reads at once. A longer message gets a buffer of its own."""
 SEND_BUFFER_BYTES: Final = 1 << 20
 """The SO_SNDBUF of a `StreamOutbox`. It is large, as a full buffer costs the sender wakeups."""
-APART_BYTES: Final = 1 << 16
-"""From this size on, a message and its length prefix go out by sendmsg, to avoid a copy."""
+SHARED_BYTES: Final = 1 << 11
+"""From this size on, a message goes through shared memory if there is room."""
 EVENTS_MAX: Final = 32
 """The number of sockets that one poll reports. By default, each poll allocates room for 1,023."""
 EMPTY: Final = b""
@@ -54,6 +56,8 @@ RING: Final = bytes(LENGTH_BYTES)
 UNHEARD: Final = -1
 """A length prefix that tells the receiver to stop polling this socket, so that a message need not
 wake it. The sender then wakes the receiver, when necessary, through a second socket."""
+SHARED: Final = -2
+"""A length prefix that is followed by the offset and the length of a message in shared memory."""
 COPIED_BYTES: Final = 1 << 13
 """The size below which copying a received message is cheaper than a view of it."""
 _read: Final = os.read
@@ -73,14 +77,29 @@ class _Stream:
         self.fd = sock.fileno()
         self.rest = b""
         """The received bytes of an incomplete length prefix."""
+        self.is_new = True
+        """Whether nothing has been read yet. The first bytes may bring shared memory along."""
+        self.shared: SharedBuffer | None = None
         self.long: memoryview | None = None
         """The buffer of a message that has not arrived completely; None between messages."""
         self.have = 0
         """The number of bytes received so far of the incomplete message."""
 
+    def read_first(self) -> bytes:
+        """Read the first bytes, and map the sender's shared memory if possible. Raises OSError."""
+        data, descriptors, _, _ = socket.recv_fds(self.sock, READ_BYTES, 1)
+        self.is_new = False
+        for descriptor in descriptors:
+            with contextlib.suppress(OSError):  # the sender then uses only the socket
+                self.shared = SharedBuffer(descriptor)
+                self.shared.release()
+            os.close(descriptor)
+        return data
+
 
 class Inbox:
-    """Receives all messages for this process. Messages from one outbox keep their order."""
+    """Receives all messages for this process. Messages from one outbox keep their order. The
+    caller must decode each message before it asks for the next one."""
 
     def __init__(
         self,
@@ -109,6 +128,8 @@ class Inbox:
         self._ready: list[Any] = []
         """The messages that have been read. The first `_taken` of them have been returned."""
         self._taken = 0
+        self._borrowed: list[SharedBuffer] = []
+        """The shared memory that holds some of the messages that have been read."""
         self.unread = False
         """Whether a sender's socket may still hold bytes that the last `recv` did not read."""
         if listener is not None:
@@ -136,6 +157,7 @@ class Inbox:
         """Return the next encoded message, or b"" if none arrives within `timeout_s`; other socket
         events can end the wait early."""
         while not self._ready:
+            self._release()
             self.unread = False
             events = self._poll(timeout_s, EVENTS_MAX)
             if not events:
@@ -155,6 +177,7 @@ class Inbox:
     def read(self) -> Any:
         """Return the next buffered message, or b"". Only `recv` reads the sockets for new ones."""
         if not self._ready:
+            self._release()
             return EMPTY
         message = self._ready[self._taken]
         self._taken += 1
@@ -162,13 +185,18 @@ class Inbox:
             self._ready, self._taken = [], 0
         return message
 
+    def _release(self) -> None:
+        while self._borrowed:
+            self._borrowed.pop().release()
+
     def _take(self, stream: _Stream) -> bool:
         """Read from a sender's socket, and queue the messages. Return True if more may wait."""
         if stream.long is not None:
             self.unread = True
             return self._take_long(stream, stream.long)
+        more = stream.is_new  # a read ends at bytes that bring a descriptor
         try:
-            data: bytes = _read(stream.fd, READ_BYTES)
+            data: bytes = stream.read_first() if more else _read(stream.fd, READ_BYTES)
         except BlockingIOError:
             return False
         except OSError:
@@ -176,7 +204,7 @@ class Inbox:
         if not len(data):
             self._end(stream)
             return False
-        more = len(data) == READ_BYTES
+        more |= len(data) == READ_BYTES
         self.unread |= more
         if len(stream.rest):
             data, stream.rest = stream.rest + data, b""
@@ -188,6 +216,15 @@ class Inbox:
                 self._epoll.modify(stream.sock.fileno(), 0)  # epoll still reports a hangup
                 self._unheard.append(stream)
                 pos = start
+                continue
+            if length == SHARED:
+                if start + 2 * LENGTH_BYTES > size:
+                    break
+                shared, pos = stream.shared, start + 2 * LENGTH_BYTES
+                assert shared is not None
+                length = read_i32_le(data, start + LENGTH_BYTES)
+                self._ready.append(shared.get(read_i32_le(data, start), length))
+                self._borrowed.append(shared)
                 continue
             if start + length > size:
                 stream.long = memoryview(bytearray(length))
@@ -335,14 +372,26 @@ class StreamOutbox(Outbox):
         self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES)
         self._send_some = self.sock.send
         self._open = True
+        self._shared: SharedBuffer | None = None
         try:
             self.sock.connect(self._place)
         except OSError:  # this launch has ended already
             self._open = False
         self.sock.setblocking(False)
+        with contextlib.suppress(OSError):  # the socket alone will do
+            self._share_memory()
+
+    def _share_memory(self) -> None:
+        descriptor = memory_file("zkd-bus")
+        try:
+            os.ftruncate(descriptor, BUFFER_BYTES)
+            self._shared = SharedBuffer(descriptor)
+            socket.send_fds(self.sock, [RING], [descriptor])
+        finally:
+            os.close(descriptor)
 
     def send_frame(self, frame: bytes) -> None:
-        self._send(frame)
+        self._write(self._framed(frame))
         if self._bell is not None:
             self._ring()
 
@@ -350,7 +399,7 @@ class StreamOutbox(Outbox):
         if self._may_have_bell:
             self._may_have_bell = False
             self._get_bell()
-        self._send(frame)
+        self._write(self._framed(frame))
         if self._waiting and self._bell is not None:
             self._ring()
 
@@ -372,29 +421,25 @@ class StreamOutbox(Outbox):
         with contextlib.suppress(OSError):
             self._bell.send(RING)
 
-    def _send(self, frame: bytes) -> None:
-        length = _pack_length(len(frame))
-        if len(frame) < APART_BYTES:
-            self._write(length + frame)
-        else:
-            self._write_apart(length, frame)
+    def _framed(self, frame: bytes) -> bytes:
+        """Return what the socket must carry for a message: its place, or its length and bytes."""
+        shared = self._shared
+        start = shared.put(frame) if shared is not None and len(frame) >= SHARED_BYTES else 0
+        if not start:
+            return _pack_length(len(frame)) + frame
+        reference = BytesWriter()
+        write_i32_le(reference, SHARED)
+        write_i32_le(reference, start)
+        write_i32_le(reference, len(frame))
+        return reference.getvalue()
 
     def send_frames(self, frames: list[bytes]) -> None:
-        """Queue several encoded messages, waking the receiver once for all short ones."""
-        parts: list[bytes] = []
-        for frame in frames:
-            parts.append(_pack_length(len(frame)))
-            if len(frame) < APART_BYTES:
-                parts.append(frame)
-            else:
-                self._write_apart(b"".join(parts), frame)
-                parts = []
-        if parts:
-            self._write(b"".join(parts))
+        """Queue several encoded messages, waking the receiver once."""
+        self._write(b"".join([self._framed(frame) for frame in frames]))
         if self._bell is not None:
             self._ring()
 
-    def _write(self, data: bytes | memoryview) -> None:
+    def _write(self, data: bytes) -> None:
         if not self._open:
             return
         if self._waiting:
@@ -410,22 +455,6 @@ class StreamOutbox(Outbox):
         if sent < len(data):
             self._waiting.append(memoryview(data)[sent:])
             self._inbox.wait_for(self, True)
-
-    def _write_apart(self, head: bytes, frame: bytes) -> None:
-        """Send `head`, which ends with a length prefix, and a long message without joining them."""
-        sent = 0
-        if self._open and not self._waiting:
-            try:
-                sent = self.sock.sendmsg((head, frame))
-            except BlockingIOError:
-                pass
-            except OSError:
-                self._gone()
-        if sent < len(head):
-            self._write(head[sent:])
-            sent = len(head)
-        if sent < len(head) + len(frame):
-            self._write(memoryview(frame)[sent - len(head) :])
 
     def flush(self) -> None:
         """Send as much of the queued data as the socket takes."""
@@ -457,7 +486,7 @@ class StreamOutbox(Outbox):
 
     def close(self, linger_ms: int = 0) -> None:
         self._inbox.wait_for(self, False)
-        self._open = False
+        self._open, self._shared = False, None
         self.sock.close()
         if self._bell is not None:
             self._bell.close()

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import marshal
+import random
+import socket
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,6 +15,7 @@ import pytest
 import zmq
 
 from zkd.base.bus.places import listen
+from zkd.base.bus.shared import BUFFER_BYTES
 from zkd.base.bus.sockets import Inbox, QueueOutbox, StreamOutbox
 
 LAUNCH = 7
@@ -69,6 +72,59 @@ def test_messages_come_in_order_whatever_their_size(bus: Bus) -> None:
         else:
             sender.recv()  # flushes what the receiver takes now
     assert [(number, len(data)) for number, data in found] == list(enumerate(sizes))
+    out.close()
+
+
+def connected(bus: Bus) -> tuple[Inbox, Inbox, StreamOutbox]:
+    """A receiver that has had the chance to map the sender's memory, the sender, and its outbox."""
+    receiver, sender = bus.inbox("peer"), bus.inbox("frontend 1")
+    out = StreamOutbox(sender, bus.folder, "peer", LAUNCH)
+    out.send_frame(marshal.dumps("first"))
+    assert take(receiver, 1) == ["first"]
+    assert not receiver.recv()
+    return receiver, sender, out
+
+
+def test_long_messages_keep_passing_beside_the_socket(bus: Bus) -> None:
+    receiver, _, out = connected(bus)
+    for number in range(10):
+        message = (number, bytes(BUFFER_BYTES * 2 // 3))  # the socket would need the sender's help
+        out.send_frame(marshal.dumps(message))
+        assert marshal.loads(receiver.recv()) == message
+        assert not receiver.read()
+    out.close()
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_no_message_is_overwritten_before_it_is_decoded(bus: Bus, seed: int) -> None:
+    receiver, sender, out = connected(bus)
+    dice, sent = random.Random(seed), []
+    for _ in range(400):
+        frame = receiver.recv()
+        for _ in range(dice.choice((0, 0, 1, 1, 2))):
+            sent.append(bytes([dice.randrange(256)]) * dice.choice((9, 5000, 300_000, 1_500_000)))
+            out.send_frame(marshal.dumps(sent[-1]))
+        if frame:
+            assert hash(marshal.loads(frame)) == hash(sent.pop(0))
+        sender.recv()
+    assert len(sent) < 100
+    out.close()
+
+
+def test_a_message_in_shared_memory_outlasts_its_sender(bus: Bus) -> None:
+    receiver, _, out = connected(bus)
+    out.send_frame(marshal.dumps(b"last" * 10_000))
+    out.close()
+    assert take(receiver, 1) == [b"last" * 10_000]
+
+
+def test_a_receiver_without_free_descriptors_gets_all_by_the_socket(
+    bus: Bus, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(socket, "recv_fds", lambda sock, size, _: (sock.recv(size), [], 0, None))
+    receiver, _, out = connected(bus)
+    out.send_frame(marshal.dumps(b"long" * 10_000))
+    assert take(receiver, 1) == [b"long" * 10_000]
     out.close()
 
 

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus.messages import NEW_SESSION, RequestItem, requests_frame
-from zkd.base.bus.sockets import APART_BYTES, Outbox
+from zkd.base.bus.sockets import Outbox
 from zkd.config import Config
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.flow.throttle import Throttle, is_request
@@ -17,6 +17,8 @@ from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 monotonic: Final = time.monotonic
 SEND_AT: Final = 32
 """The number of requests at which a batch is sent at once, so that the peer can start on it."""
+SEND_BYTES: Final = 64 << 10
+"""The size of a request that is sent at once, while it is in the CPU cache."""
 
 
 class ToPeer:
@@ -60,7 +62,7 @@ class ToPeer:
             return
         self.in_flight += 1
         self._add(client, xid, op, body, 0.0)
-        if len(self._batch) >= SEND_AT or len(body) >= APART_BYTES:
+        if len(self._batch) >= SEND_AT or len(body) >= SEND_BYTES:
             self.flush()
 
     def _add(
