@@ -1,14 +1,17 @@
-"""All processes of a server are killed under the benchmark's heaviest load of small writes.
+"""All processes of a server are killed under the benchmark's heaviest load of small or large
+writes. The time until the server accepts a write is printed.
 
-The time until the server accepts a write is printed. A member has no limit here: it shares the
-cores with the other members, which stay under full load during its restart.
+The other members stay under full load. They and the load generator must then leave one core to the
+restarting member, which would have a machine of its own.
 """
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
@@ -16,6 +19,7 @@ import pytest
 
 from tests.harness import wire
 from tests.harness.ensemble import Ensemble
+from tests.harness.process_tree import descendants
 from tests.harness.servers import READY_WITHIN_S, Server
 from tests.harness.waiting import until
 from tests.performance.bench import generator
@@ -24,7 +28,10 @@ from tests.performance.bench.generator import Case, Timing
 SERVES_WITHIN_S = 5.0
 LOAD_S = 15.0
 """The load before the kill, in which the server gathers changes that its tree's file lacks."""
-LOAD = Case("set", conns=9, depth=100, keys=100_000)
+LOADS = {
+    "small": Case("set", conns=9, depth=100, keys=100_000),
+    "large": Case("set", conns=16, size=200_000, keys=200),
+}
 SETTINGS = {"frontends": 1, "tickTime": 2000}
 
 
@@ -51,16 +58,26 @@ def lost(server: Server, acknowledged: Sequence[str]) -> Iterator[str]:
                     yield f"{path} {mzxid} {version}"
 
 
-def restart(victim: Server, servers: Sequence[Server], file: Path) -> float:
+def free_one_core() -> None:
+    """Keep all present child processes and their threads off the first core."""
+    cores = sorted(os.sched_getaffinity(0))
+    for pid in descendants(os.getpid()):
+        for thread in Path(f"/proc/{pid}/task").glob("*"):
+            with suppress(ProcessLookupError):
+                os.sched_setaffinity(int(thread.name), cores[1:] or cores)
+
+
+def restart(victim: Server, servers: Sequence[Server], case: Case, file: Path) -> float:
     """Kill and restart `victim`, check that no write is lost, and return the seconds."""
     generator.build()
     hosts = ",".join(server.hosts for server in servers)
-    assert not generator.run(hosts, Case("populate", 1, 8, keys=LOAD.keys), Timing()).bad
+    assert not generator.run(hosts, Case("populate", 1, 8, case.size, case.keys), Timing()).bad
     timing, options = Timing(LOAD_S + SERVES_WITHIN_S, 0.0), ("--no-setup", "--told", str(file))
     with ThreadPoolExecutor() as pool:
-        load = pool.submit(generator.run, hosts, LOAD, timing, options=options)
+        load = pool.submit(generator.run, hosts, case, timing, options=options)
         time.sleep(LOAD_S)
         victim.kill()
+        free_one_core()
         began = time.monotonic()
         victim.spawn()
         until(lambda: accepts_a_write(victim), READY_WITHIN_S, victim.tail)
@@ -74,14 +91,18 @@ def restart(victim: Server, servers: Sequence[Server], file: Path) -> float:
 
 
 @pytest.mark.slow("large")
-def test_a_restart_after_kill_9_under_full_load_serves_within_5_s(tmp_path: Path) -> None:
+@pytest.mark.parametrize("load", LOADS)
+def test_a_restart_after_kill_9_under_full_load_serves_within_5_s(load, tmp_path: Path) -> None:
     with Server(SETTINGS) as server:
-        assert restart(server, [server], tmp_path / "told") <= SERVES_WITHIN_S
+        assert restart(server, [server], LOADS[load], tmp_path / "told") <= SERVES_WITHIN_S
 
 
 @pytest.mark.slow("large")
+@pytest.mark.parametrize("load", LOADS)
 @pytest.mark.parametrize("role", ["follower", "leader"])
-def test_a_member_loses_nothing_by_kill_9_under_full_load(role: str, tmp_path: Path) -> None:
+def test_a_member_loses_nothing_by_kill_9_under_full_load(role, load, tmp_path: Path) -> None:
     with Ensemble("ZZZ", initLimit=10, syncLimit=5, **SETTINGS) as ensemble:
         sid = next(sid for sid in ensemble.servers if ensemble.role(sid) == role)
-        restart(ensemble.servers[sid], list(ensemble.servers.values()), tmp_path / "told")
+        servers = list(ensemble.servers.values())
+        took_s = restart(ensemble.servers[sid], servers, LOADS[load], tmp_path / "told")
+        assert took_s <= SERVES_WITHIN_S

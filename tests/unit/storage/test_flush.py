@@ -16,7 +16,7 @@ from tests.harness.wire import RAW_STAT
 from zkd.storage import formats
 from zkd.storage.treefile.changes import Changes
 from zkd.storage.treefile.counters import KEEP, ROOM, TopCounters
-from zkd.storage.treefile.noderows import ROWS_AT_ONCE, NodeRows
+from zkd.storage.treefile.noderows import RANGE_NAMES, ROWS_AT_ONCE, NodeRows
 from zkd.storage.treefile.writer import RUN, SAMPLED, in_order
 from zkd.storage.txnlog.log import LogReader, LogWriter
 from zkd.tree.effects import ACL, CHANGED, CREATED, DELETED, Effect
@@ -148,6 +148,19 @@ def test_new_nodes_are_written_also_where_there_was_one_before(
     assert found == expected
     assert rows.count == len(expected)
     assert rows.size == sum(len("/a/") + len(name) + len(data) for name, data in expected.items())
+
+
+@pytest.mark.parametrize("spared", [(), (7,), (0, 3 * RANGE_NAMES - 1), range(1, 40, 2)])
+@pytest.mark.parametrize("without_row", [(), (9,)])
+def test_a_flush_deletes_only_the_named_siblings(spared, without_row) -> None:
+    db = apsw.Connection(":memory:")
+    db.execute(formats.TREES[formats.TREE].tables)
+    rows, numbers = NodeRows(db, TopCounters("[1000, []]")), range(3 * RANGE_NAMES)
+    rows.write([created(number, 1, b"data") for number in numbers if number not in without_row], 0)
+    rows.write([(DELETED, f"/a/{number:03d}", 0) for number in numbers if number not in spared], 1)
+    left = [f"{number:03d}" for number in spared if number not in without_row]
+    assert [name for (name,) in db.execute("SELECT name FROM node ORDER BY name")] == left
+    assert (rows.count, rows.size) == (len(left), len(left) * len("/a/000data"))
 
 
 def statement_bytes(db: apsw.Connection) -> int:

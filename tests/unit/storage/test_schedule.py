@@ -41,7 +41,8 @@ def test_members_flush_in_turns_within_the_interval():
     [
         (1000, 50, 100, False),
         (1000, 80, 100, True),  # the replay of many transactions
-        (1, 200, MIB, True),  # and of large ones
+        (1, 200, MIB, False),
+        (1, 300, MIB, True),  # and of large ones
         (40, 1, MIB, True),  # memory
         (40, 2, MIB, False),
         (50, 2, MIB, True),

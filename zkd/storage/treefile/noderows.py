@@ -29,9 +29,19 @@ ROWS_AT_ONCE: Final = 32
 """The maximum number of znodes in one INSERT. Batching saves a quarter of the time."""
 MORE_VALUES: Final = "," + PUT_NODE[PUT_NODE.rindex("(") :]
 PUT: Final = PUT_NODE.replace("INSERT", "INSERT OR REPLACE")
-CHILDREN: Final = "FROM node WHERE parent = ? AND name IN "
+INSERT: Final = PUT_NODE.replace("INSERT", "INSERT OR FAIL")
+"""A conflict keeps the rows before it, so SQLite need not save pages for undoing the statement."""
+CHILDREN: Final = "FROM node WHERE parent = ? AND name "
 COUNT_CHILDREN: Final = "SELECT count(*), total(length(name) + ifnull(length(data), 0)) " + CHILDREN
 DELETE_CHILDREN: Final = "DELETE " + CHILDREN
+RANGE: Final = "BETWEEN ? AND ?"
+IS_RANGE: Final = (
+    f"SELECT group_concat(name, '/') = ? FROM (SELECT name {CHILDREN}{RANGE} ORDER BY name LIMIT ?)"
+)
+"""The query for whether a range of a znode's children has exactly some names, joined by slashes."""
+RANGE_NAMES: Final = 16
+"""From this many deleted siblings on, a flush tests whether they are adjacent. Deleting a range
+takes half the time of looking each name up."""
 SET_DATA: Final = (
     "UPDATE node SET data = ?, data_sum = ?, stat = ?, stat_sum = ? WHERE parent = ? AND name = ?"
 )
@@ -102,7 +112,11 @@ class NodeRows:
 
     def _delete(self, parent: str, names: list[str]) -> None:
         """Delete the rows of these children of `parent`; a short-lived child may have no row."""
-        among, values = f"({','.join('?' * len(names))})", [parent, *names]
+        among, values = RANGE, [parent, names[0], names[-1]]
+        if len(names) < RANGE_NAMES or not (
+            self.db.execute(IS_RANGE, ["/".join(names), *values, len(names) + 1]).get
+        ):
+            among, values = f"IN ({','.join('?' * len(names))})", [parent, *names]
         row: Any = self.db.execute(COUNT_CHILDREN + among, values).fetchone()
         count: int
         count, size = row
@@ -114,32 +128,21 @@ class NodeRows:
     def _insert(self, fresh: list[Effect]) -> list[Effect]:
         """Insert new znodes, and return the effects that were skipped because a row exists."""
         left: list[Effect] = []
-        for at in range(0, len(fresh), ROWS_AT_ONCE):
-            batch = fresh[at : at + ROWS_AT_ONCE]
+        at, most = 0, ROWS_AT_ONCE
+        while batch := fresh[at : at + most]:
             values: list[Any] = []
             for entry in batch:
                 values.extend(_row(entry))
+            before: int = self.db.total_changes()
             try:
-                self.db.execute(PUT_NODE + MORE_VALUES * (len(batch) - 1), values)
-            except apsw.ConstraintError:  # none of them was written
-                left += [batch[index] for index in self._insert_each([_row(new) for new in batch])]
-        self.count += len(fresh) - len(left)
-        self.size += _size(fresh) - _size(left)
-        return left
-
-    def _insert_each(self, rows: Values) -> list[int]:
-        """Insert rows one by one. Returns the indexes of the rows whose path already exists."""
-        left: list[int] = []
-        at = 0
-        while at < len(rows):
-            before = self.db.total_changes()
-            try:
-                self.db.executemany(PUT_NODE, rows[at:] if at else rows)
-                at = len(rows)
+                self.db.execute(INSERT + MORE_VALUES * (len(batch) - 1), values)
+                at, most = at + len(batch), ROWS_AT_ONCE if most > 1 else 2
             except apsw.ConstraintError:
                 at += self.db.total_changes() - before
-                left.append(at)
-                at += 1
+                left.append(fresh[at])
+                at, most = at + 1, 1  # the next path probably has a row too
+        self.count += len(fresh) - len(left)
+        self.size += _size(fresh) - _size(left)
         return left
 
     def _replace(self, entries: list[Effect]) -> None:

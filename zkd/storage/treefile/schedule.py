@@ -24,7 +24,7 @@ REPLAY_EFFECTS: Final = 300_000
 EFFECTS_A_TXN: Final = 3
 EFFECTS_A_ZNODE: Final = 3
 """The further work for each changed znode, which a replay reads from the file and writes back."""
-BYTES_AN_EFFECT: Final = 512
+BYTES_AN_EFFECT: Final = 1024
 """The bytes of the log that take as long to replay as one effect."""
 
 
