@@ -70,7 +70,7 @@ for later in (1, TRIM_INTERVAL_S):
 """
 LARGE_BLOCKS = """
 import resource, sys
-from zkd.base.system.heap import keep_no_large_blocks, return_free_memory, reusing_large_blocks
+from zkd.base.system.heap import keep_no_large_blocks, return_free_memory, reuse_large_blocks
 
 def print_faults():
     before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
@@ -79,8 +79,9 @@ def print_faults():
     print(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
 
 keep_no_large_blocks()
-with reusing_large_blocks(16 << 20):
-    print_faults()
+reuse_large_blocks(16 << 20)
+print_faults()
+keep_no_large_blocks()
 return_free_memory()
 print_faults()
 """

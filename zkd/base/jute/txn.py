@@ -125,6 +125,17 @@ def time_of(body: bytes) -> int:
     return long_at(body, 20) if len(body) >= HEADER_BYTES else 0
 
 
+def count_in_order(content: bytes, lengths: list[int]) -> int:
+    """Count concatenated transactions up to the first one that is older than its predecessor."""
+    at, latest_ms = 0, time_of(content)
+    for count, length in enumerate(lengths):
+        time_ms = long_at(content, at + 20)
+        if time_ms < latest_ms:
+            return count
+        at, latest_ms = at + length, time_ms
+    return len(lengths)
+
+
 def has_paths(body: bytes) -> bool:
     """Whether a closeSession transaction lists the ephemeral znodes that it deletes."""
     rest = len(body) - HEADER_BYTES

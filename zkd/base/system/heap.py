@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import ctypes
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8
 """Parameters of mallopt(3)."""
@@ -40,16 +38,11 @@ def keep_no_large_blocks() -> None:
     _call("mallopt", M_MMAP_THRESHOLD, UNKEPT_BYTES)
 
 
-@contextmanager
-def reusing_large_blocks(largest: int) -> Iterator[None]:
-    """Suspend `keep_no_large_blocks` for a task that allocates and frees many blocks of up to
-    `largest` bytes."""
+def reuse_large_blocks(largest: int) -> None:
+    """Suspend `keep_no_large_blocks` until its next call, for a task that allocates and frees many
+    blocks of up to `largest` bytes."""
     _call("mallopt", M_TRIM_THRESHOLD, 2 * largest)
     _call("mallopt", M_MMAP_THRESHOLD, largest)
-    try:
-        yield
-    finally:
-        keep_no_large_blocks()
 
 
 def share_one_heap() -> None:

@@ -4,7 +4,7 @@
     the length of each transaction: 4 bytes, little-endian
     the transactions, as they are in the log
 
-A server makes segments of all that it logs, so nothing here runs Python code for each transaction.
+A server makes segments of all that it logs, so only compiled code runs for each transaction.
 """
 
 from __future__ import annotations
@@ -16,12 +16,11 @@ import time
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
-from itertools import accumulate, compress, repeat
-from operator import gt
+from itertools import accumulate, repeat
 from typing import Final
 
 from zkd.base.errors import BAD_JSON
-from zkd.base.jute.txn import HEADER_BYTES
+from zkd.base.jute.txn import HEADER_BYTES, count_in_order
 from zkd.base.omitted import MARK
 from zkd.ops.archive.callers import Caller
 from zkd.ops.archive.manifest import FORMAT, require_format
@@ -35,7 +34,6 @@ WITH_OMITTED_VALUES: Final = 2
 placeholders for data."""
 
 _ZXID_AND_TIME: Final = struct.Struct(">12xqq")
-_TIME: Final = struct.Struct(">20xq")
 _SESSION: Final = struct.Struct(">q")
 
 
@@ -126,9 +124,8 @@ class Segment(Sequence[bytes]):
     def in_order_of_time(self) -> Segment:
         """The transactions before the first one whose time goes back. If each file ends there, the
         names of the files show where a clock was set back."""
-        times = list(map(_TIME.unpack_from, repeat(self.content), self._offsets[:-1]))
-        count = next(compress(range(1, len(times)), map(gt, times, times[1:])), None)
-        if count is None:
+        count = count_in_order(self.content, list(self.lengths))
+        if count == len(self):
             return self
         content = self.content[: self._offsets[count]]
         lengths = self.lengths[:count]

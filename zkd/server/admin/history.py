@@ -17,7 +17,7 @@ from typing import Any, Final
 import apsw
 
 from zkd.base.errors import OperatorError
-from zkd.base.system.heap import reusing_large_blocks
+from zkd.base.system.heap import keep_no_large_blocks, reuse_large_blocks
 from zkd.config import Config
 from zkd.config.derived import rank_among_members
 from zkd.ops.archive import filed_callers, recording
@@ -47,6 +47,8 @@ SEGMENT_S: Final = 120.0
 REST_S: Final = 2.0
 SEGMENTS_AT_ONCE: Final = 8
 """After a recording, the next waits REST_S or for this many segments, which reuse one buffer."""
+BUSY_S: Final = 5.0
+"""While recordings follow each other within this time, the process keeps their freed memory."""
 UPKEEP_S: Final = 60.0
 UPKEEP_SHARE: Final = 32
 """The files are compared with their limits after this time, or when this part of the room has been
@@ -102,7 +104,7 @@ class Recorder:
         """Id, generation and losses of the log when the last work was done."""
         self._launches_seen: Iterable[int] | None = None
         self._recorded = 0
-        self._recorded_at = -math.inf
+        self._recorded_at = self._busy_until = -math.inf
         self._allowance = sys.maxsize
         """The bytes that may be written before the next upkeep."""
         self._segment_at = self._upkeep_at = self._snapshot_at = 0.0
@@ -153,6 +155,8 @@ class Recorder:
                 self._errors.add()
                 if reported != (reported := getattr(error, "what", repr(error))):
                     self._log.error("history.failed", **failure_fields(error))
+            if time.monotonic() >= self._busy_until:
+                keep_no_large_blocks()
 
     def _is_due(self, settled: int) -> bool:
         """Whether there is work, by a look that takes a fraction of the time of `_work`."""
@@ -203,7 +207,7 @@ class Recorder:
                 if time.monotonic() >= self._segment_at or self._is_much(timeline.log, settled):
                     if self._segment_at:  # the first segment waits for no member
                         self.collect(settled)
-                    with self._files, reusing_large_blocks(2 * SEGMENT_BYTES):
+                    with self._files:
                         self._record(timeline, settled)
             finally:  # on a full disk the upkeep makes room
                 if time.monotonic() >= self._upkeep_at or self._allowance <= 0:
@@ -213,7 +217,11 @@ class Recorder:
         return self._config.history_retain.time_ms / 1000 / PERIODS
 
     def _record(self, timeline: ServerTimeline, settled: int) -> None:
-        self._segment_at, self._recorded_at = math.inf, time.monotonic()
+        now = time.monotonic()
+        if now < self._recorded_at + BUSY_S:
+            self._busy_until = now + BUSY_S
+        reuse_large_blocks(2 * SEGMENT_BYTES)
+        self._segment_at, self._recorded_at = math.inf, now
         timeline.callers = self.callers.known()
         for file in recording.record(timeline, origin_of(self._config), settled):
             if 0 < self._recorded < file.after:
