@@ -191,13 +191,11 @@ class RecallMessage(NamedTuple):
 
 
 class TxnsMessage(NamedTuple):
-    """A batch of transactions. For front-ends, large ones are cut to TxnHeader and effects."""
+    """A batch of transactions. For front-ends, each body may be cut to its TxnHeader."""
 
     incarnation: int
     seq: int
     txns: list[Txn]
-    data_in_bodies: bool = False
-    """Whether the effects hold offsets into the bodies instead of data; only sent to storage."""
 
 
 class CommittedMessage(NamedTuple):
@@ -314,7 +312,7 @@ class RowsMessage(NamedTuple):
     rows: list[Txn]
     """The zxid and the encoded transaction of each."""
     txns: bytes
-    """The same batch as an encoded TXNS message, for the tree."""
+    """The same batch for the tree, as an encoded TXNS whose bodies are cut to the TxnHeader."""
 
 
 class OpenMessage(NamedTuple):
@@ -569,8 +567,8 @@ def requests_frame(launch: int, sent_ms: int, items: list[RequestItem]) -> bytes
     return _dumps((KINDS[RequestsMessage], launch, sent_ms, items), _VERSION)
 
 
-def txns_frame(incarnation: int, seq: int, txns: list[Txn], data_in_bodies: bool = False) -> bytes:
-    return _dumps((KINDS[TxnsMessage], incarnation, seq, txns, data_in_bodies), _VERSION)
+def txns_frame(incarnation: int, seq: int, txns: list[Txn]) -> bytes:
+    return _dumps((KINDS[TxnsMessage], incarnation, seq, txns), _VERSION)
 
 
 def rows_frame(incarnation: int, rows: list[Txn], txns: bytes) -> bytes:

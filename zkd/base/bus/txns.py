@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from zkd.base.bus.messages import Txn, TxnsMessage, rows_frame, txns_frame
+from zkd.base.bus.messages import RowsMessage, Txn, TxnsMessage, decode, rows_frame, txns_frame
 
 ZXID: Final = 0
 LAUNCH: Final = 1
@@ -24,37 +24,16 @@ RESULTS: Final = 7
 its error code (never positive) if the multi failed. None for any other transaction."""
 
 LARGE_BYTES: Final = 4096
-"""From this average transaction size on, a batch carries znode data only once: in BODY for storage,
-in EFFECTS for front-ends. Sending large data twice costs more than removing one copy."""
+"""From this average transaction size on, storage gets znode data only once, in BODY. Sending large
+data twice costs more than encoding the effects again without it."""
 APART_BYTES: Final = 512
 """From this size on, an effect's znode data may be sent as offsets into the transaction's bytes."""
 FEW_TXNS: Final = 4
-"""The most transactions in a batch for which encoding ROWS costs more than it saves."""
+"""The most small transactions for which one TXNS is cheaper than ROWS."""
 RECORD: Final = 32
 """The byte offset of the record in an encoded transaction, which is the size of the TxnHeader."""
 DATA: Final = 3
 """The index of the znode's data in the effects CREATED, CHANGED and QUOTA (tree/effects.py)."""
-
-
-def body_bytes(batch: list[Txn]) -> int:
-    """Return the total bytes of the encoded transactions in a batch."""
-    size = 0
-    for txn in batch:
-        body: bytes = txn[BODY]
-        size += len(body)
-    return size
-
-
-def are_large(batch: list[Txn]) -> bool:
-    """Return whether the batch's encoded transactions average LARGE_BYTES bytes or more."""
-    return body_bytes(batch) >= LARGE_BYTES * len(batch)
-
-
-def for_storage(incarnation: int, seq: int, batch: list[Txn]) -> bytes:
-    """Encode a TXNS message for storage. Large transactions omit the znode data from EFFECTS."""
-    if are_large(batch):
-        return txns_frame(incarnation, seq, without_data(batch), data_in_bodies=True)
-    return txns_frame(incarnation, seq, batch)
 
 
 def rows_of(batch: list[Txn]) -> list[Txn]:
@@ -62,59 +41,77 @@ def rows_of(batch: list[Txn]) -> list[Txn]:
     return [(txn[ZXID], txn[BODY]) for txn in batch]
 
 
-def with_rows(incarnation: int, batch: list[Txn], frame: bytes) -> bytes:
-    """Wrap `frame`, the result of `for_storage`, in ROWS if the batch has many small writes."""
-    if len(batch) <= FEW_TXNS or len(frame) >= LARGE_BYTES * len(batch):
-        return frame
-    return rows_frame(incarnation, rows_of(batch), frame)
+def are_large(batch: list[Txn]) -> bool:
+    """Return whether the batch's encoded transactions average LARGE_BYTES bytes or more."""
+    size = 0
+    for txn in batch:
+        body: bytes = txn[BODY]
+        size += len(body)
+    return size >= LARGE_BYTES * len(batch)
 
 
-def of_message(message: TxnsMessage) -> list[Txn]:
-    """Return a TXNS message's transactions, with the znode data that `for_storage` omitted."""
-    return with_data(message.txns) if message.data_in_bodies else message.txns
+def frames_of(incarnation: int, seq: int, batch: list[Txn]) -> tuple[bytes, bytes]:
+    """Encode a batch as TXNS for the front-ends, and as TXNS or ROWS for storage."""
+    is_large = are_large(batch)
+    if len(batch) <= FEW_TXNS and not is_large:
+        frame = txns_frame(incarnation, seq, batch)
+        return frame, frame
+    frame = effects = txns_frame(incarnation, seq, without_bodies(batch))
+    if is_large:
+        effects = txns_frame(incarnation, seq, [_cut(txn, _with_offsets(txn)) for txn in batch])
+    return frame, rows_frame(incarnation, rows_of(batch), effects)
 
 
 def without_bodies(batch: list[Txn]) -> list[Txn]:
     """Return the transactions with each body cut to its TxnHeader, all that a front-end reads."""
-    return [txn[:BODY] + (txn[BODY][:RECORD], txn[EFFECTS], txn[RESULTS]) for txn in batch]
+    return [_cut(txn, txn[EFFECTS]) for txn in batch]
 
 
-def without_data(batch: list[Txn]) -> list[Txn]:
-    """Avoid sending large znode data twice: each first effect gets offsets into BODY instead."""
-    return [_with_offsets(txn) for txn in batch]
+def _cut(txn: Txn, effects: Any) -> Txn:
+    body: bytes = txn[BODY]
+    return (
+        txn[ZXID], txn[LAUNCH], txn[CONN], txn[XID], txn[ERR], body[:RECORD], effects, txn[RESULTS]
+    )  # fmt: skip
 
 
-def _with_offsets(txn: Txn) -> Txn:
-    data = _first_data(txn)
+def of_message(message: TxnsMessage | RowsMessage) -> list[Txn]:
+    """Return the whole transactions of a message for storage."""
+    if isinstance(message, TxnsMessage):
+        return message.txns
+    whole: list[Txn] = []
+    rows = message.rows
+    txns: list[Txn] = decode(message.txns).txns
+    for at, txn in enumerate(txns):
+        row = rows[at]
+        body: bytes = row[1]
+        effects: list[tuple[Any, ...]] = txn[EFFECTS]
+        offsets = _first_data(effects)
+        if isinstance(offsets, tuple):
+            _set_first_data(effects, body[offsets[0] : offsets[1]])
+        whole.append(
+            (txn[ZXID], txn[LAUNCH], txn[CONN], txn[XID], txn[ERR], body, effects, txn[RESULTS])
+        )
+    return whole
+
+
+def _with_offsets(txn: Txn) -> list[tuple[Any, ...]]:
+    """Return a transaction's effects, the first with offsets into BODY in place of large data."""
+    effects: list[tuple[Any, ...]] = txn[EFFECTS]
+    data = _first_data(effects)
     if not isinstance(data, bytes) or len(data) < APART_BYTES:
-        return txn
+        return effects
     body: bytes = txn[BODY]
     path_bytes = int.from_bytes(body[RECORD : RECORD + 4], "big")
     begin = RECORD + 4 + path_bytes + 4
-    end = begin + len(data)
-    return _with_first_data(txn, (begin, end)) if body.startswith(data, begin) else txn
+    if body.startswith(data, begin):
+        effects = effects.copy()
+        _set_first_data(effects, (begin, begin + len(data)))
+    return effects
 
 
-def with_data(batch: list[Txn]) -> list[Txn]:
-    """Replace the offsets into BODY in each transaction's first effect with the znode data."""
-    return [_with_bytes(txn) for txn in batch]
-
-
-def _with_bytes(txn: Txn) -> Txn:
-    offsets = _first_data(txn)
-    if not isinstance(offsets, tuple):
-        return txn
-    begin, end = offsets
-    return _with_first_data(txn, txn[BODY][begin:end])
-
-
-def _first_data(txn: Txn) -> Any:
-    effects: list[tuple[Any, ...]] = txn[EFFECTS]
+def _first_data(effects: list[tuple[Any, ...]]) -> Any:
     return effects[0][DATA] if effects and len(effects[0]) > DATA else None
 
 
-def _with_first_data(txn: Txn, data: Any) -> Txn:
-    """Return a copy of the transaction with `data` as the znode data of its first effect."""
-    effects: list[tuple[Any, ...]] = txn[EFFECTS].copy()
+def _set_first_data(effects: list[tuple[Any, ...]], data: Any) -> None:
     effects[0] = effects[0][:DATA] + (data,) + effects[0][DATA + 1 :]
-    return txn[:EFFECTS] + (effects, txn[RESULTS])

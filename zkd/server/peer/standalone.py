@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus import messages
-from zkd.base.bus.txns import are_large, for_storage, with_rows, without_bodies
+from zkd.base.bus.txns import are_large, frames_of
 from zkd.server.peer.primary import Primary
 from zkd.server.peer.sessions import Conn, FrontEndLink
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S, HeldTxns
@@ -112,16 +112,15 @@ class Standalone(Primary):
             batch = validator.take_batch()
             storage = self._storage
             large = are_large(batch)
-            frame = for_storage(storage.incarnation, storage.seq, batch)
-            self.held.add(batch, frame)
+            frame, logged = frames_of(storage.incarnation, storage.seq, batch)
+            self.held.add(batch, logged)
             assert storage.outbox is not None
             failpoints.hit("peer.before-storage")
             if not large:
                 self._to_frontends(frame, wake=False)
-            storage.outbox.send_frame(with_rows(storage.incarnation, batch, frame))
+            storage.outbox.send_frame(logged)
             failpoints.hit("peer.after-storage")
             if large:
-                frame = messages.txns_frame(storage.incarnation, storage.seq, without_bodies(batch))
                 self._to_frontends(frame, wake=True)
             storage.seq += 1
             preparer = validator.preparer
@@ -220,10 +219,8 @@ class Standalone(Primary):
         self.state = SERVING
         self._refusing = False
         if self.held:
-            frame = for_storage(incarnation, storage.seq, self.held.txns())
+            storage.send(messages.TxnsMessage(incarnation, storage.seq, self.held.txns()))
             storage.seq += 1
-            assert storage.outbox is not None
-            storage.outbox.send_frame(frame)
         failpoints.hit("peer.before-incarnation")
         for link in frontends.links.values():
             self._begin(link, pending, forget=False)

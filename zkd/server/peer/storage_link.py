@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from zkd.base.bus import messages
-from zkd.base.bus.txns import ZXID, for_storage, of_message
+from zkd.base.bus.txns import ZXID, of_message
 from zkd.zab.zxid import epoch_of
 
 if TYPE_CHECKING:
@@ -104,7 +104,7 @@ class HeldTxns:
     def replace(self, txns: list[messages.Txn]) -> None:
         self._batches.clear()
         if txns:
-            self.add(txns, for_storage(0, 0, txns))
+            self.add(txns, messages.txns_frame(0, 0, txns))
 
     def drop(self, upto: int) -> None:
         """Forget the transactions up to this zxid."""

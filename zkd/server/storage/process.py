@@ -110,8 +110,8 @@ class StorageProcess:
         """Whether transactions of the current incarnation are appended to the log."""
         self.committed = 0
         """The zxid in the peer's last COMMITTED message; 0 once the engine has been given it."""
-        self._packed: list[bytes | list[messages.Txn]] = []
-        """The logged batches whose effects the engine lacks, most of them as encoded TXNS."""
+        self._packed: list[messages.RowsMessage | messages.TxnsMessage] = []
+        """The logged batches whose effects the engine lacks."""
         self._packed_bytes = self._bytes_since_work = 0
         self.slow_commits = 0
         self.delay_s = self.poll_s = 0.0
@@ -229,8 +229,8 @@ class StorageProcess:
     def _unpack(self) -> None:
         """Give the engine and the metrics the effects of the batches that have been logged."""
         packed, self._packed, self._packed_bytes = self._packed, [], 0
-        for batch in packed:
-            txns = of_message(messages.decode(batch)) if isinstance(batch, bytes) else batch
+        for message in packed:
+            txns = of_message(message)
             self.metrics.count_writes(txns)
             self.engine.add_effects(txns)
             self.engine.fold_recent()
@@ -310,17 +310,14 @@ class StorageProcess:
             self._commit()
         return full
 
-    def _take_rows(self, message: messages.Message, size: int) -> list[messages.Txn]:
-        """Return the rows in a ROWS or TXNS of `size` bytes, and keep the effects for `_unpack`."""
+    def _take_rows(
+        self, message: messages.RowsMessage | messages.TxnsMessage, size: int
+    ) -> list[messages.Txn]:
+        """Return the rows in a message of `size` bytes, and keep the message for `_unpack`."""
         self._packed_bytes += size
         self._bytes_since_work += size
-        if isinstance(message, messages.RowsMessage):
-            self._packed.append(message.txns)
-            return message.rows
-        assert isinstance(message, messages.TxnsMessage)
-        txns = of_message(message)
-        self._packed.append(txns)
-        return rows_of(txns)
+        self._packed.append(message)
+        return message.rows if isinstance(message, messages.RowsMessage) else rows_of(message.txns)
 
     def _append(self, batch: list[messages.Txn]) -> None:
         """Log (zxid, body) rows with one commit (one fsync), and announce that they are durable."""

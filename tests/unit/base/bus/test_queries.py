@@ -10,7 +10,7 @@ import pytest
 from zkd.base.bus import messages
 from zkd.base.bus import queries as q
 from zkd.base.bus.messages import KINDS, QueryMessage, ReplyMessage, decode, encode
-from zkd.base.bus.txns import BODY, are_large, with_data, without_bodies, without_data
+from zkd.base.bus.txns import BODY, FEW_TXNS, are_large, frames_of, of_message
 from zkd.tree.effects import ACL, CHANGED, CREATED, DELETED, SESSION, STAT
 
 RELEASED = [
@@ -84,9 +84,9 @@ def txn(body: bytes, *effects: Any) -> tuple[Any, ...]:
 def test_storage_gets_a_large_value_once() -> None:
     body = HEAD + record("/a/ü", VALUE) + bytes(16)
     batch = [txn(body, (CHANGED, "/a/ü", STATS, VALUE)), txn(body, (STAT, "/a", STATS))]
-    sent = without_data(batch)
-    assert len(marshal.dumps(sent, 2)) < len(marshal.dumps(batch, 2)) - 0.9 * len(VALUE)
-    assert with_data(sent) == batch
+    _, sent = frames_of(1, 2, batch)
+    assert len(sent) < len(marshal.dumps(batch, 2)) - 0.9 * len(VALUE)
+    assert of_message(decode(sent)) == batch
 
 
 def test_what_is_not_where_most_bodies_have_it_is_sent_as_it_is() -> None:
@@ -100,13 +100,15 @@ def test_what_is_not_where_most_bodies_have_it_is_sent_as_it_is() -> None:
         (SESSION, 7, 4000),
     ]
     batch = [txn(multi, *effects), txn(b"", *effects), txn(HEAD + record("/b", b""), *effects)]
-    assert with_data(without_data(batch)) == batch
+    assert of_message(decode(frames_of(1, 2, batch)[1])) == batch
 
 
-def test_front_ends_get_only_the_header_of_a_body() -> None:
-    batch = [txn(HEAD + record("/a", VALUE), (CHANGED, "/a", STATS, VALUE))]
-    (sent,) = without_bodies(batch)
-    assert sent == (*batch[0][:BODY], HEAD, *batch[0][BODY + 1 :])
+@pytest.mark.parametrize(("value", "count"), [(VALUE, 1), (b"small", FEW_TXNS + 1)])
+def test_front_ends_get_only_the_header_of_a_body(value: bytes, count: int) -> None:
+    whole = txn(HEAD + record("/a", value), (CHANGED, "/a", STATS, value))
+    for_frontends, for_storage = map(decode, frames_of(1, 2, [whole] * count))
+    assert for_frontends == (1, 2, [(*whole[:BODY], HEAD, *whole[BODY + 1 :])] * count)
+    assert of_message(for_storage) == [whole] * count
 
 
 def test_only_large_transactions_are_worth_it() -> None:
@@ -129,7 +131,7 @@ def test_query_and_reply_have_the_frames_of_all_releases() -> None:
 def test_the_frames_of_a_write_are_those_of_their_messages() -> None:
     for frame, message in (
         (messages.requests_frame, messages.RequestsMessage(1, 2, [(3, 4, 5, b"")])),
-        (messages.txns_frame, messages.TxnsMessage(1, 2, [(3,)], True)),
+        (messages.txns_frame, messages.TxnsMessage(1, 2, [(3,)])),
         (messages.committed_frame, messages.CommittedMessage(1, 2)),
         (messages.durable_frame, messages.DurableMessage(1, 2, 3, 4, 5)),
     ):

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
+from functools import partial
 from pathlib import Path
 from time import monotonic
 from typing import Any
@@ -67,7 +68,7 @@ class Loop:
         self._soon.append((callback, args))
 
     def call_later(self, delay: float, callback: Callable[..., Any], *args: Any) -> Timer:
-        self.later.append(callback)
+        self.later.append(partial(callback, *args) if args else callback)
         return Timer()
 
     def call_at(self, when: float, callback: Callable[..., Any], *args: Any) -> Timer:

@@ -10,7 +10,7 @@ from typing import Any
 from zkd.base.bus import messages as bus
 from zkd.base.bus.queries import unpack
 from zkd.base.bus.sockets import Inbox, Outbox, QueueOutbox
-from zkd.base.bus.txns import rows_of
+from zkd.base.bus.txns import of_message
 from zkd.config import Config, load
 from zkd.config.derived import storage_settings
 from zkd.plugins.running import RunningPlugins
@@ -43,8 +43,7 @@ class _Socket:
     def send(self, frame: bytes, flags: int = 0) -> None:
         message = bus.decode(frame)
         if isinstance(message, bus.RowsMessage):
-            rows, message = message.rows, bus.decode(message.txns)
-            assert rows == rows_of(message.txns)
+            message = bus.decode(message.txns)._replace(txns=of_message(message))
         self._sent.append(message)
 
     def set(self, option: int, value: int) -> None: ...

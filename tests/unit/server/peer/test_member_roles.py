@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -17,7 +18,7 @@ from zkd.base.bus.txns import CONN, EFFECTS, ERR, RESULTS, XID, ZXID
 from zkd.base.jute import codec, quorum
 from zkd.base.jute.protocol import Err, Op
 from zkd.base.jute.quorum import Kind
-from zkd.server.peer.member.pacing import FULL_BATCH
+from zkd.server.peer.member.pacing import FULL_BATCH, GATHER_MAX_S
 from zkd.server.peer.primary import SUBMIT_BYTES
 from zkd.server.peer.sessions import LearnerOwner
 from zkd.telemetry import logs
@@ -124,7 +125,25 @@ def test_a_leader_collects_what_comes_while_a_batch_is_on_its_way(member: Member
     for conn in (1, 2):
         acks = [(Kind.ACK, EPOCH + n, None, None) for n in range(1, last + 1)]
         member.driver.feed(i.Received(conn, acks))
+    time.sleep(GATHER_MAX_S)
+    member.service.submit_paced()
     assert proposed() == [[last + 1]], "a quorum has them, its own disk does not"
+
+
+def test_a_leader_proposes_a_gathering_batch_if_no_client_comes_back(member: Member) -> None:
+    member.lead()
+    member.asks((5, 0, bus.NEW_SESSION, (10000, [])), (6, 0, bus.NEW_SESSION, (10000, [])))
+    member.carriers.take(o.SendProposals)
+    link = member.parts.frontends.links[FRONT_END]
+    member.service.role.handle(link, [(5, 1, Op.CREATE, NODE)])
+    time.sleep(GATHER_MAX_S)  # a slow commit makes the wait for clients long
+    member.packets((Kind.ACK, EPOCH + 1, None, None), (Kind.ACK, EPOCH + 2, None, None))
+    member.stores()
+    assert not member.carriers.take(o.SendProposals)
+    time.sleep(GATHER_MAX_S)
+    (timer,) = member.loop.later
+    timer()
+    assert [len(output.txns) for output in member.carriers.take(o.SendProposals)] == [1]
 
 
 def test_a_leader_that_hands_over_has_proposed_all_that_it_has_prepared(member: Member) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from zkd.base.bus.messages import ACCEPT, HOLD, HOLD_MULTIS
-from zkd.base.bus.txns import for_storage
+from zkd.base.bus.txns import frames_of
 from zkd.server.peer.storage_link import HeldTxns
 from zkd.server.peer.validator import HOLD_SHARE, RELEASE_MAX_S, RELEASE_S, release_s, writes_at
 from zkd.tree.effects import CHANGED
@@ -45,7 +45,7 @@ def test_what_is_above_the_dropped_zxid_comes_back_whole(size, cut):
     txns = [(zxid, 1, 2, 3, 0, body, [(CHANGED, "/a", bytes(68), data)], None) for zxid in ZXIDS]
     held = HeldTxns()
     for batch in (txns[:cut], txns[cut:]):
-        held.add(batch, for_storage(1, 1, batch))
+        held.add(batch, frames_of(1, 1, batch)[1])
     for dropped, zxid in enumerate([0, *ZXIDS]):
         held.drop(zxid)
         assert held.txns() == txns[dropped:]

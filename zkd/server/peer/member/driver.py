@@ -115,6 +115,13 @@ class Driver:
 
     # -- time ----------------------------------------------------------------------------------
 
+    def call_at(self, due: float, callback: Callable[[], None]) -> None:
+        """Call `callback` once the monotonic time `due` has passed."""
+        if monotonic() >= due:
+            callback()
+        else:  # the event loop rounds to milliseconds
+            self._loop.call_later(max(due - monotonic(), 0.001), self.call_at, due, callback)
+
     def _arm(self) -> None:
         """Schedule the Zab core's next tick: after `period_ms`, or at its earlier deadline."""
         if self.core is None:

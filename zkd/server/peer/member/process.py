@@ -303,7 +303,7 @@ class MemberProcess:
         self._expire_sessions(now)
         if self.config.leader_preferred and service.leads:
             self.leader_move.prefer(self.config, self.learners.in_step(), now)
-        service.submit()
+        service.submit_paced()
         service.announce_to_storage()
 
     def _expire_sessions(self, now: float) -> None:
@@ -355,7 +355,7 @@ class Upkeep:
         leader = self._expiring()
         if leader is not None:
             leader.expire_more()
-        self._service.submit()
+        self._service.submit_paced()
         self._service.grant_if_changed()
         self.schedule()
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus import messages
-from zkd.base.bus.txns import BODY, ZXID, are_large, for_storage, with_rows, without_bodies
+from zkd.base.bus.txns import BODY, ZXID, frames_of, without_bodies
 from zkd.config.derived import election_wait_s, staleness_s
 from zkd.config.servers import OBSERVER
 from zkd.server.peer.member.pacing import Pacing
@@ -85,6 +85,8 @@ class ClientService:
         self.prepared: list[messages.Txn] = []
         """This leader's transactions, with effects, that are proposed but not sent to storage."""
         self._pacing = Pacing()
+        self._timer_at = 0.0
+        """The monotonic time of the last timer that was set to propose a waiting batch."""
         self._queue: list[_Queued] = []
         self._queued_after = 0
         """The zxid of the last transaction sent to the front-ends; later ones are in `_queue`."""
@@ -270,20 +272,26 @@ class ClientService:
         return self.role.answered_by(applied)
 
     def submit_paced(self) -> None:
-        """Propose the prepared batch, unless it is small and should wait for the previous batch."""
+        """Propose the prepared batch, unless it should wait for further requests (pacing.py)."""
         if self._waits():
             self._send_answers()
         else:
             self.submit()
 
     def _waits(self) -> bool:
-        """Return whether this leader's prepared batch has to wait for the previous batch."""
-        size, leader = len(self._validator.batch), self._driver.leader()
-        if not size or leader is None:
+        """Return whether this leader has a prepared batch that must not be proposed yet."""
+        leader = self._driver.leader()
+        if leader is None:
             return False
-        if leader.is_handing_over():  # a batch that is never proposed costs a reload of the tree
+        pacing, batch, now = self._pacing, self._validator.batch, monotonic()
+        pacing.progress(self._storage.durable, leader.committed, len(batch), now)
+        # In a handover, a batch that is never proposed would cost a reload of the tree.
+        if not batch or leader.is_handing_over() or not pacing.waits(batch, now):
             return False
-        return self._pacing.waits(size, self._storage.durable, leader.committed)
+        if pacing.gathers_until > self._timer_at:
+            self._timer_at = pacing.gathers_until
+            self._driver.call_at(self._timer_at, self.submit_paced)
+        return True
 
     def submit(self) -> None:
         """Send the waiting answers, and have the Zab core log and propose the prepared batch."""
@@ -291,7 +299,7 @@ class ClientService:
         validator = self._validator
         if validator.batch:
             batch = validator.take_batch()
-            self._pacing.proposed(batch[-1][ZXID])
+            self._pacing.proposed(batch, monotonic())
             self.prepared.extend(batch)
             self._metrics.proposed(batch)
             self._driver.feed(Propose([(txn[ZXID], txn[BODY]) for txn in batch]))
@@ -305,11 +313,10 @@ class ClientService:
         """Send a batch to storage, and queue it for the front-ends until it is committed."""
         storage = self._storage
         incarnation, seq = storage.incarnation, storage.seq + len(self._queue)
-        frame = for_storage(incarnation, seq, batch)
-        self.held.add(batch, frame)
+        frame, logged = frames_of(incarnation, seq, batch)
+        self.held.add(batch, logged)
         assert storage.outbox is not None
         failpoints.hit("peer.before-storage")
-        logged = with_rows(incarnation, batch, frame)
         if self.announced <= self._storage_knows:
             storage.outbox.send_frame(logged)
         else:  # storage is woken once for both
@@ -319,17 +326,12 @@ class ClientService:
             )
         failpoints.hit("peer.after-storage")
         if self.begun:
-            if are_large(batch):
-                frame = messages.txns_frame(incarnation, seq, without_bodies(batch))
             self._queue.append(_Queued(batch[0][ZXID], batch[-1][ZXID], frame))
 
     def flush(self) -> None:
         """Send new commits to the front-ends, and propose a batch that has waited for them."""
         self.announce()
-        leader = self._driver.leader()
-        if leader is not None:
-            self._pacing.progress(self._storage.durable, leader.committed, monotonic())
-        if self._validator.batch and not self._waits():
+        if not self._waits() and self._validator.batch:
             self.submit()
 
     def announce(self) -> None:
