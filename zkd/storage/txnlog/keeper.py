@@ -28,7 +28,7 @@ from zkd.storage.settings import StorageSettings
 from zkd.storage.stagger import wait_for_slot
 from zkd.storage.txnlog.log import ALL_ZXIDS, PURGE_BYTES, LogWriter
 
-PURGE_ROWS = 256
+PURGE_ROWS = 1024
 """The usual number of log rows that one purge removes. More would slow the next append's fsync."""
 PURGE_SLACK = 64
 """An idle server starts purging when the log has (1 + 1/PURGE_SLACK) times the rows to retain. A
