@@ -1,15 +1,15 @@
 """All processes of a server are killed under the benchmark's heaviest load of small or large
 writes. The time until the server accepts a write is printed.
 
-The other members stay under full load. They and the load generator must then leave one core to the
-restarting member, which would have a machine of its own.
+The other members stay under full load. They must then leave one core to the restarting member,
+which would have a machine of its own.
 """
 
 from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import islice
@@ -58,10 +58,10 @@ def lost(server: Server, acknowledged: Sequence[str]) -> Iterator[str]:
                     yield f"{path} {mzxid} {version}"
 
 
-def free_one_core() -> None:
-    """Keep all present child processes and their threads off the first core."""
+def free_one_core(pids: Iterable[int]) -> None:
+    """Keep these processes, their children and their threads off the first core."""
     cores = sorted(os.sched_getaffinity(0))
-    for pid in descendants(os.getpid()):
+    for pid in [one for root in pids for one in (root, *descendants(root))]:
         for thread in Path(f"/proc/{pid}/task").glob("*"):
             with suppress(ProcessLookupError):
                 os.sched_setaffinity(int(thread.name), cores[1:] or cores)
@@ -77,7 +77,7 @@ def restart(victim: Server, servers: Sequence[Server], case: Case, file: Path) -
         load = pool.submit(generator.run, hosts, case, timing, options=options)
         time.sleep(LOAD_S)
         victim.kill()
-        free_one_core()
+        free_one_core(server.pid for server in servers if server is not victim)
         began = time.monotonic()
         victim.spawn()
         until(lambda: accepts_a_write(victim), READY_WITHIN_S, victim.tail)

@@ -157,7 +157,10 @@ def test_a_flush_deletes_only_the_named_siblings(spared, without_row) -> None:
     db.execute(formats.TREES[formats.TREE].tables)
     rows, numbers = NodeRows(db, TopCounters("[1000, []]")), range(3 * RANGE_NAMES)
     rows.write([created(number, 1, b"data") for number in numbers if number not in without_row], 0)
+    statements = []
+    db.exec_trace = lambda cursor, sql, values: statements.append(sql) or True
     rows.write([(DELETED, f"/a/{number:03d}", 0) for number in numbers if number not in spared], 1)
+    assert ("BETWEEN" in statements[-1]) == (7 not in spared and not without_row)
     left = [f"{number:03d}" for number in spared if number not in without_row]
     assert [name for (name,) in db.execute("SELECT name FROM node ORDER BY name")] == left
     assert (rows.count, rows.size) == (len(left), len(left) * len("/a/000data"))

@@ -59,7 +59,7 @@ wake it. The sender then wakes the receiver, when necessary, through a second so
 SHARED: Final = -2
 """A length prefix that is followed by the offset and the length of a message in shared memory."""
 COPIED_BYTES: Final = 1 << 13
-"""The size below which copying a received message is cheaper than a view of it."""
+"""The size below which copying a message is cheaper than a view of it."""
 _read: Final = os.read
 
 
@@ -76,7 +76,7 @@ class _Stream:
         self.sock = sock
         self.fd = sock.fileno()
         self.rest = b""
-        """The received bytes of an incomplete length prefix."""
+        """The received bytes of an incomplete length prefix, or of a place in shared memory."""
         self.is_new = True
         """Whether nothing has been read yet. The first bytes may bring shared memory along."""
         self.shared: SharedBuffer | None = None
@@ -391,7 +391,7 @@ class StreamOutbox(Outbox):
             os.close(descriptor)
 
     def send_frame(self, frame: bytes) -> None:
-        self._write(self._framed(frame))
+        self._send([frame])
         if self._bell is not None:
             self._ring()
 
@@ -399,7 +399,7 @@ class StreamOutbox(Outbox):
         if self._may_have_bell:
             self._may_have_bell = False
             self._get_bell()
-        self._write(self._framed(frame))
+        self._send([frame])
         if self._waiting and self._bell is not None:
             self._ring()
 
@@ -421,21 +421,28 @@ class StreamOutbox(Outbox):
         with contextlib.suppress(OSError):
             self._bell.send(RING)
 
-    def _framed(self, frame: bytes) -> bytes:
-        """Return what the socket must carry for a message: its place, or its length and bytes."""
-        shared = self._shared
-        start = shared.put(frame) if shared is not None and len(frame) >= SHARED_BYTES else 0
-        if not start:
-            return _pack_length(len(frame)) + frame
-        reference = BytesWriter()
-        write_i32_le(reference, SHARED)
-        write_i32_le(reference, start)
-        write_i32_le(reference, len(frame))
-        return reference.getvalue()
+    def _send(self, frames: list[bytes]) -> None:
+        """Write each message to the socket, or only its place in shared memory."""
+        shared, out = self._shared, BytesWriter()
+        for frame in frames:
+            size = len(frame)
+            start = shared.put(frame) if shared is not None and size >= SHARED_BYTES else 0
+            if start:
+                write_i32_le(out, SHARED)
+                write_i32_le(out, start)
+            write_i32_le(out, size)
+            if not start and size < COPIED_BYTES:
+                out.write(frame)
+            elif not start:  # if it has to wait, the outboxes share one copy
+                self._write(out.getvalue())
+                self._write(frame)
+                out = BytesWriter()
+        if len(out):
+            self._write(out.getvalue())
 
     def send_frames(self, frames: list[bytes]) -> None:
         """Queue several encoded messages, waking the receiver once."""
-        self._write(b"".join([self._framed(frame) for frame in frames]))
+        self._send(frames)
         if self._bell is not None:
             self._ring()
 

@@ -48,7 +48,7 @@ REST_S: Final = 2.0
 SEGMENTS_AT_ONCE: Final = 8
 """After a recording, the next waits REST_S or for this many segments, which reuse one buffer."""
 BUSY_S: Final = 5.0
-"""While recordings follow each other within this time, the process keeps their freed memory."""
+"""While recordings follow each other within this time, they reuse blocks of the heap."""
 UPKEEP_S: Final = 60.0
 UPKEEP_SHARE: Final = 32
 """The files are compared with their limits after this time, or when this part of the room has been
@@ -136,7 +136,7 @@ class Recorder:
     def run(self) -> None:
         """Record until `stop`."""
         settled, pause_s, reported = -1, LOOK_EVERY_S, ""
-        while not self._ending.wait(pause_s):
+        while self._rest(pause_s):
             before, settled, pause_s = settled, self.committed, LOOK_EVERY_S
             if before == settled:
                 self.shared_log.close()
@@ -155,8 +155,12 @@ class Recorder:
                 self._errors.add()
                 if reported != (reported := getattr(error, "what", repr(error))):
                     self._log.error("history.failed", **failure_fields(error))
-            if time.monotonic() >= self._busy_until:
-                keep_no_large_blocks()
+
+    def _rest(self, pause_s: float) -> bool:
+        """Wait for the next look at the log. Return False if the thread has to end."""
+        if time.monotonic() >= self._busy_until:
+            keep_no_large_blocks()
+        return not self._ending.wait(pause_s)
 
     def _is_due(self, settled: int) -> bool:
         """Whether there is work, by a look that takes a fraction of the time of `_work`."""

@@ -107,7 +107,23 @@ def test_no_message_is_overwritten_before_it_is_decoded(bus: Bus, seed: int) -> 
         if frame:
             assert hash(marshal.loads(frame)) == hash(sent.pop(0))
         sender.recv()
-    assert len(sent) < 100
+    deadline = time.monotonic() + WAIT_S
+    while sent:
+        if frame := receiver.recv():
+            assert hash(marshal.loads(frame)) == hash(sent.pop(0))
+        sender.recv()
+        assert time.monotonic() < deadline
+    out.close()
+
+
+def test_an_unheard_message_in_shared_memory_comes_with_the_next_wakeup(bus: Bus) -> None:
+    receiver, _, out = connected(bus)
+    out.send_unheard(marshal.dumps("begins the unheard stream"))
+    take(receiver, 1)
+    out.send_unheard(marshal.dumps(b"long" * 10_000))
+    assert not receiver.recv(0.01)
+    out.send_frame(marshal.dumps("heard"))
+    assert take(receiver, 2) == [b"long" * 10_000, "heard"]
     out.close()
 
 

@@ -1,5 +1,9 @@
 """When a leader proposes its next batch: with near and far followers, and returning clients."""
 
+import random
+from heapq import heappop, heappush
+from itertools import accumulate
+
 import pytest
 
 from zkd.server.peer.member.pacing import (
@@ -102,17 +106,62 @@ def test_a_leader_with_remote_followers_waits_for_no_client(leader):
     assert not leader.waits([1])
 
 
-def count_waits(leader, batches):
-    """Return how many batches have waited with only their first transaction there."""
-    waits = 0
-    for sessions in batches:
-        waits += leader.waits(sessions[:1])
-        leader.commits(sessions, late_s=0.001)
-    return waits
+def simulated(arrivals, closed=0, seconds=30.0):
+    """Return the share of batches that waited after a commit, and their mean size. Writes come at
+    the times `arrivals`, and from `closed` clients that write again soon after each reply."""
+    leader, batch, waited, sizes = Leader(), [], 0, []
+    due = [(leader.now + at_s, 0) for at_s in arrivals if at_s < seconds]
+    due = sorted(due + [(leader.now + SYNC_S * client / 2, 1) for client in range(closed)])
+    end = leader.now + seconds
+    while leader.now < end:
+        committed_at, has_waited = leader.now, False
+        while not batch or leader.waits(batch):
+            has_waited |= bool(batch)
+            limit = leader.pacing.gathers_until if batch else end
+            leader.now = min(due[0][0], limit) if due else limit
+            if leader.now >= end:
+                return waited / len(sizes), sum(sizes) / len(sizes)
+            if due and due[0][0] <= leader.now:
+                batch.append(heappop(due)[1])
+        assert not has_waited or leader.now <= committed_at + GATHER_MAX_S
+        waited, later = waited + has_waited, []
+        sizes.append(len(batch))
+        while due and due[0][0] <= leader.now + SYNC_S:
+            later.append(heappop(due)[1])
+        leader.commits(batch, waiting=len(later))
+        for number in range(sum(batch)):
+            heappush(due, (leader.now + SYNC_S * (0.2 + number / 100), 1))
+        batch = later
+    return waited / len(sizes), sum(sizes) / len(sizes)
 
 
-def test_clients_that_do_not_come_back_are_rarely_waited_for(leader):
-    others = [[2 * number, 2 * number + 1] for number in range(10 * PAUSE_MAX)]
-    assert count_waits(leader, others) < 20
-    assert not leader.waits_for_the_commit(), "the followers are too far for that"
-    assert count_waits(leader, [[1, 2]] * (PAUSE_MAX + 100)) >= 99
+def at_random(per_second, count=100_000):
+    dice = random.Random(1)
+    return accumulate(dice.expovariate(per_second) for _ in range(count))
+
+
+def test_clients_that_write_after_each_reply_end_up_in_one_batch():
+    _, size = simulated([], closed=8, seconds=1.0)
+    assert size > 7.9
+
+
+@pytest.mark.parametrize("per_second", [300, 1000, 3000])
+def test_writes_that_do_not_depend_on_replies_are_rarely_delayed(per_second):
+    waited, _ = simulated(at_random(per_second))
+    assert waited < 0.03
+
+
+def test_a_busy_client_rarely_waits_for_an_occasional_one():
+    waited, _ = simulated(at_random(100), closed=1)
+    assert waited < 0.03
+
+
+def test_gathering_resumes_after_a_pause(leader):
+    for _ in range(10):
+        leader.commits([1, 2], late_s=0.001)
+        if leader.waits([1]):
+            leader.now = leader.pacing.gathers_until
+        leader.commits([1], late_s=0.001)
+    for _ in range(PAUSE_MAX):
+        leader.commits([1, 2], late_s=0.001)
+    assert leader.waits([1])

@@ -4,17 +4,15 @@ Each batch costs every server an fsync and several wake-ups, however small it is
 therefore waits until the last one is committed. If the followers are far away, that would add a
 round trip to each write, so the next batch then waits only for the leader's own disk.
 
-Clients that write again as soon as they have a reply would thus form groups that take turns, and
-each write would wait for the commits of the other groups. So after a commit the leader *gathers*:
-it waits until the answered clients are back, for at most twice as long as the commit took. If fewer
-than half come back, gathering pauses for a number of batches, which doubles with each failure.
+Under either rule, clients that write again after each reply form groups that take turns, and each
+write waits for the commits of the other groups. The leader therefore *gathers*: the next batch
+waits for the commit, and then for as many new writes as the commit has answered. Waits that run out
+show that the clients do not work that way, and gathering then pauses.
 """
 
 from __future__ import annotations
 
 from typing import Final
-
-from librt.strings import read_i64_be
 
 from zkd.base.bus.messages import Txn
 from zkd.base.bus.txns import BODY, ZXID
@@ -22,7 +20,7 @@ from zkd.base.bus.txns import BODY, ZXID
 FULL_BATCH: Final = 128
 """The number of transactions at which a batch is proposed without waiting for the previous one."""
 FULL_BYTES: Final = 32 << 10
-"""The same limit in bytes. The servers gain more by working on several such batches at once."""
+"""The same limit in bytes. A batch's size is estimated from its last transaction."""
 NEAR_S: Final = 0.0002
 """Followers count as near if a commit follows the leader's own fsync within this time."""
 FAR: Final = 16
@@ -31,13 +29,20 @@ rises by 1 with each commit that comes more than NEAR_S after the leader's own f
 NEAR_WEIGHT: Final = 4
 """How much a fast commit lowers the score of slow commits by which followers count as far."""
 REMOTE_S: Final = 0.003
-"""A leader does not gather if commits follow its own fsync by more than this time on average."""
+"""A leader does not gather if commits follow its own fsync by this time on average, as they do
+between regions. Even an occasional wait for such a commit would be noticed."""
 GATHER_MAX_S: Final = 0.005
-"""The longest wait for clients."""
+"""A wait for clients ends after this time, or after twice the duration of the commit."""
 GATHERED_PERCENT: Final = 90
-"""The share of the expected transactions at which gathering ends. The others come next."""
-PAUSE_MAX: Final = 255
-"""The most batches between two attempts to gather."""
+"""The share of the expected transactions at which a wait for clients has succeeded."""
+FAILED_PERCENT: Final = 75
+"""A wait has failed if it runs out before this share of the answered writes has been replaced."""
+CREDIT_MAX: Final = 16
+"""The highest credit for gathering. A success adds 1, and gathering pauses below 0."""
+FAILURE_COST: Final = 2
+PAUSE_MIN: Final = 16
+PAUSE_MAX: Final = 1024
+"""The most batches in a pause of gathering. Pauses double until the credit is full again."""
 
 
 class Pacing:
@@ -45,6 +50,8 @@ class Pacing:
 
     def __init__(self) -> None:
         self._proposed = self._committed = self._durable = 0
+        self._size = 0
+        """The number of transactions in the last proposed batch."""
         self._timed = 0
         """The last zxid of the batch whose commit is being timed; 0 if no batch is timed."""
         self._timed_at = 0.0
@@ -55,32 +62,36 @@ class Pacing:
         self._late_s = REMOTE_S
         """The mean delay of a commit after the leader's own fsync."""
         self.gathers_until = 0.0
-        """The time at which the present batch stops waiting for clients; 0 if it need not wait."""
-        self._writers: list[int] = []
-        """The session of each transaction in the last batch."""
+        """The time at which the next batch stops waiting for clients; 0 if it need not wait."""
         self._early = 0
-        """The number of transactions that were waiting when gathering began."""
+        """The number of transactions that the next batch had when the last one was committed."""
         self._has_gathered = False
-        """Whether the present batch has waited for clients."""
-        self._pause = self._last_pause = 0
-        """The number of batches until the next attempt to gather, and the length of that pause."""
+        """Whether the next batch has waited for clients."""
+        self._credit = FAILURE_COST
+        self._pause, self._next_pause = 0, PAUSE_MIN
+        """The number of batches until gathering resumes, and the length of the next pause."""
 
     def proposed(self, batch: list[Txn], now_s: float) -> None:
-        """Note a proposed batch, and judge whether it was worth waiting for clients."""
-        writers: list[int] = [read_i64_be(txn[BODY], 0) for txn in batch]
         if self._has_gathered:
-            answered = set(self._writers)
-            returned = len([session for session in writers[self._early :] if session in answered])
-            if 2 * returned >= len(self._writers):
-                self._last_pause //= 2
-            else:
-                self._pause = self._last_pause = min(2 * self._last_pause + 1, PAUSE_MAX)
+            self._judge(len(batch) - self._early, now_s)
         elif self._pause:
             self._pause -= 1
-        self._writers, self._has_gathered, self.gathers_until = writers, False, 0.0
-        self._proposed = batch[-1][ZXID]
+        self._proposed, self._size = batch[-1][ZXID], len(batch)
+        self._has_gathered, self.gathers_until = False, 0.0
         if not self._timed:
             self._timed, self._timed_at, self._durable_at = self._proposed, now_s, None
+
+    def _judge(self, gathered: int, now_s: float) -> None:
+        """Update the credit after a wait for clients, which has added `gathered` transactions."""
+        if now_s < self.gathers_until:
+            self._credit = min(self._credit + 1, CREDIT_MAX)
+        elif 100 * gathered < FAILED_PERCENT * self._size:
+            self._credit -= FAILURE_COST
+        if self._credit == CREDIT_MAX:
+            self._next_pause = PAUSE_MIN
+        elif self._credit < 0:
+            self._pause, self._credit = self._next_pause, FAILURE_COST
+            self._next_pause = min(2 * self._pause, PAUSE_MAX)
 
     def progress(self, durable: int, committed: int, waiting: int, now_s: float) -> None:
         """Note the leader's last durable and committed zxids. The next batch has `waiting`
@@ -107,15 +118,15 @@ class Pacing:
         return not self._pause and self._late_s < REMOTE_S
 
     def waits(self, batch: list[Txn], now_s: float) -> bool:
-        """Return whether a nonempty batch has to wait, at the latest until the next `progress` or
-        until `gathers_until`."""
+        """Return whether a nonempty batch has to wait: until `gathers_until` if that is set, and
+        otherwise for further `progress`."""
         size = len(batch)
         body: bytes = batch[-1][BODY]
         if size >= FULL_BATCH or size * len(body) >= FULL_BYTES:
             return False
         if self._committed < self._proposed:
             return self._durable < self._proposed or self._score < FAR or self._gathers()
-        expected = self._early + len(self._writers)
+        expected = self._early + self._size
         if now_s >= self.gathers_until or 100 * size >= GATHERED_PERCENT * expected:
             return False
         self._has_gathered = True

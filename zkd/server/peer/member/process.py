@@ -303,7 +303,10 @@ class MemberProcess:
         self._expire_sessions(now)
         if self.config.leader_preferred and service.leads:
             self.leader_move.prefer(self.config, self.learners.in_step(), now)
-        service.submit_paced()
+        if now - self.validator.submitted_at < TICK_S:
+            service.submit_paced()
+        else:  # the role may be about to end, and an unproposed batch costs a reload of the tree
+            service.submit()
         service.announce_to_storage()
 
     def _expire_sessions(self, now: float) -> None:

@@ -288,7 +288,7 @@ class ClientService:
         # In a handover, a batch that is never proposed would cost a reload of the tree.
         if not batch or leader.is_handing_over() or not pacing.waits(batch, now):
             return False
-        if pacing.gathers_until > self._timer_at:
+        if pacing.gathers_until not in (0.0, self._timer_at):
             self._timer_at = pacing.gathers_until
             self._driver.call_at(self._timer_at, self.submit_paced)
         return True
