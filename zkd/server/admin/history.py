@@ -44,9 +44,6 @@ LOOK_EVERY_S: Final = 0.5
 """A transaction is recorded one look after it was committed: by then its caller has arrived."""
 SEGMENT_S: Final = 120.0
 """A transaction is put into a segment at the latest after this time."""
-REST_S: Final = 2.0
-SEGMENTS_AT_ONCE: Final = 8
-"""After a recording, the next waits REST_S or for this many segments, which reuse one buffer."""
 BUSY_S: Final = 5.0
 """While recordings follow each other within this time, they reuse blocks of the heap."""
 UPKEEP_S: Final = 60.0
@@ -156,9 +153,13 @@ class Recorder:
                 if reported != (reported := getattr(error, "what", repr(error))):
                     self._log.error("history.failed", **failure_fields(error))
 
+    def is_busy(self) -> bool:
+        """Whether the next recording will soon need the free memory of the heap. For any thread."""
+        return time.monotonic() < self._busy_until
+
     def _rest(self, pause_s: float) -> bool:
         """Wait for the next look at the log. Return False if the thread has to end."""
-        if time.monotonic() >= self._busy_until:
+        if not self.is_busy():
             keep_no_large_blocks()
         return not self._ending.wait(pause_s)
 
@@ -184,9 +185,7 @@ class Recorder:
         rows = count_between(self._recorded, settled)
         if rows > self._config.log_retain // 2:
             return True
-        is_rested = time.monotonic() >= self._recorded_at + REST_S
-        least = SEGMENT_BYTES // 2 if is_rested else SEGMENTS_AT_ONCE * SEGMENT_BYTES
-        return rows * log.row_bytes(self._recorded, settled) >= least
+        return rows * log.row_bytes(self._recorded, settled) >= SEGMENT_BYTES // 2
 
     def _work(self, settled: int) -> None:
         """Record what is due. At intervals take a snapshot if needed, and remove old files."""

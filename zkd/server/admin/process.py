@@ -39,7 +39,7 @@ from zkd.server.admin.own_views import OwnViews
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
 from zkd.server.admin.traces import TraceRunner
-from zkd.server.child import Child
+from zkd.server.child import ALIVE_INTERVAL_S, TRIM_INTERVAL_S, Child
 from zkd.telemetry import logs
 from zkd.telemetry.logs.event_file import EventFileWriter
 from zkd.telemetry.status.health import lag
@@ -146,6 +146,8 @@ class Admin:
             if began - collected >= COLLECT_EVERY_S:
                 collected = began
                 gc.collect()
+            # Except for a busy history, the tasks of this process are large, short and rare.
+            child.trim_interval_s = TRIM_INTERVAL_S if self.recorder.is_busy() else ALIVE_INTERVAL_S
             child.alive()
             self.certificates.look(time.monotonic())
             self.metrics.memory.look(time.monotonic())

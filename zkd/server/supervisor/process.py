@@ -40,7 +40,7 @@ from zkd.config.derived import fixed_at_start, own_line
 from zkd.ops.local import data_folders
 from zkd.plugins import loader
 from zkd.server import stacks
-from zkd.server.child import ALIVE_INTERVAL_S, NOT_SERVING, Board, Child, quiet_collector
+from zkd.server.child import NOT_SERVING, Board, Child, quiet_collector
 from zkd.server.supervisor import client_ports
 from zkd.server.supervisor.folders import SocketFolder, temporary_folder
 from zkd.server.supervisor.reloading import Reloader, log_findings
@@ -255,7 +255,6 @@ class Supervisor:
             share_one_heap()
             keep_no_large_blocks()
             keep_objects_in_heap()
-            child.trim_interval_s = ALIVE_INTERVAL_S  # its tasks are large, short and rare
         else:
             quiet_collector()
             keep_freed_memory()
