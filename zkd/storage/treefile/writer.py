@@ -364,12 +364,15 @@ class TreeWriter:
         failpoints.hit("tree.before-commit")
 
     def _write_owners(self, chunk: list[tuple[tuple[int, str], bool]]) -> None:
-        execute = self.db.execute
+        by_sql: dict[str, list[tuple[int, str]]] = {}
         for key, exists in chunk:
             if ephemeral.kind(key[0], self.settings.tree) == ephemeral.NORMAL:
-                execute(PUT_OWNER if exists else DELETE_OWNER, key)
+                sql = PUT_OWNER if exists else DELETE_OWNER
             else:
-                execute(PUT_SPECIAL if exists else DELETE_SPECIAL, key)
+                sql = PUT_SPECIAL if exists else DELETE_SPECIAL
+            by_sql.setdefault(sql, []).append(key)
+        for sql, keys in by_sql.items():
+            self.db.executemany(sql, keys)
 
     def _write_meta(self, changes: Changes) -> None:
         count, size, digest = self._rows.count, self._rows.size, self.digest
