@@ -127,6 +127,19 @@ def test_an_unheard_message_in_shared_memory_comes_with_the_next_wakeup(bus: Bus
     out.close()
 
 
+def test_a_place_in_shared_memory_may_arrive_byte_by_byte(bus: Bus) -> None:
+    receiver, _, out = connected(bus)
+    held = bytearray()
+    out._send_some = lambda data: held.extend(data) or len(data)
+    out.send_frame(marshal.dumps(b"long" * 10_000))
+    for byte in held[:-1]:
+        out.sock.send(bytes([byte]))
+        assert not receiver.recv()
+    out.sock.send(held[-1:])
+    assert take(receiver, 1) == [b"long" * 10_000]
+    out.close()
+
+
 def test_a_message_in_shared_memory_outlasts_its_sender(bus: Bus) -> None:
     receiver, _, out = connected(bus)
     out.send_frame(marshal.dumps(b"last" * 10_000))
