@@ -24,7 +24,7 @@ import apsw
 import pytest
 from kazoo.exceptions import DataInconsistency, RolledBackError
 
-from tests.harness import process_tree
+from tests.harness import process_tree, wire
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
 from zkd import cli, testing
@@ -359,6 +359,17 @@ def test_a_damaged_row_is_refused_to_whoever_asks_and_nobody_else_is_disturbed(
         told = [line for line in server.log.read_text().splitlines() if "tree.damaged" in line]
         assert any(f"the data of {path} does not match" in line for line in told)
         assert any("tree-1.db" in line and "`zkd check`" in line for line in told)
+
+
+def test_a_read_of_a_damaged_row_behind_a_write_keeps_its_connection(image: Image) -> None:
+    sql = "UPDATE node SET stat = zeroblob(68) WHERE name = 'n007'"
+    with damaged_server(image, sql) as server, wire.Client(server.port) as client:
+        for op in (wire.GET_CHILDREN, wire.GET_CHILDREN2, wire.GET_DATA, wire.EXISTS):
+            client.send(
+                wire.request(1, wire.SET_DATA, wire.set_data("/n008", b"", -1)),
+                wire.request(2, op, wire.watched("/n007")),
+            )
+            assert [client.next().err, client.next().err] == [0, DataInconsistency.code]
 
 
 def test_a_session_is_closed_though_one_of_its_ephemerals_is_damaged(image: Image) -> None:

@@ -274,10 +274,9 @@ class Reads:
         if op not in (Op.GET_CHILDREN, Op.GET_CHILDREN2):
             return op == Op.GET_ALL_CHILDREN_NUMBER
         try:
-            path, _ = _path(frame)
-        except Malformed:
+            node = self._replica.view.get(_path(frame)[0] or "/")
+        except (Malformed, ClientRefusal):  # `run` will answer with the error
             return False
-        node = self._replica.view.get(path or "/")
         return node is not None and num_children(node.stat) > SLICE_NAMES
 
     def _children_page(self, client: ClientConnection, xid: int, frame: bytes) -> None:
