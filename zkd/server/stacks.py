@@ -19,7 +19,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Final
 
-from zkd.base.system import syscalls
+from zkd.base import syscalls
 
 SILENT: Final = signal.SIGRTMIN
 """The signal that makes an unresponsive child write its main thread's stack (faulthandler)."""

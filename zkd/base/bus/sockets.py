@@ -37,7 +37,7 @@ from librt.strings import BytesWriter, read_i32_le, write_i32_le
 from zkd.base.bus.messages import Message, encode
 from zkd.base.bus.places import direct_place, is_there, listen, place
 from zkd.base.bus.shared import BUFFER_BYTES, SharedBuffer
-from zkd.base.system.syscalls import memory_file
+from zkd.base.syscalls import memory_file
 
 RECONNECT_MS: Final = 5
 """The milliseconds between attempts to connect to a ZeroMQ inbox that is not bound yet."""

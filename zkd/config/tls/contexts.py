@@ -28,9 +28,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
+from zkd.base import syscalls
 from zkd.base.addresses import parse_ip
 from zkd.base.errors import OperatorError
-from zkd.base.system import syscalls
 from zkd.config import Config
 from zkd.config.derived import serves_tls
 from zkd.config.sections.admin import MetricsTlsSettings

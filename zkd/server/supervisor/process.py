@@ -22,9 +22,9 @@ from types import FrameType
 from typing import Final
 
 from zkd import config as configuration
-from zkd.base import failpoints, installation
+from zkd.base import failpoints, installation, syscalls
 from zkd.base.errors import OperatorError
-from zkd.base.system import rights, syscalls
+from zkd.base.system import rights
 from zkd.base.system.cgroup import ControlGroup
 from zkd.base.system.heap import (
     keep_freed_memory,

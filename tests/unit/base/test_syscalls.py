@@ -1,4 +1,4 @@
-"""zkd uses no name that a build of Python may lack, except through zkd.base.system.syscalls."""
+"""zkd uses no name that a build of Python may lack, except through zkd.base.syscalls."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.harness.preloads import OPTIONAL
-from zkd.base.system import syscalls
+from zkd.base import syscalls
 
-ROOT = Path(__file__).parents[4]
+ROOT = Path(__file__).parents[3]
 
 
 def optional_names(source: str) -> Iterator[str]:
