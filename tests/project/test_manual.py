@@ -31,6 +31,7 @@ HEADLINE_CASES = {
     "Multis, 64 clients": "multi 64x1",
     "Pipelined writes, 8 clients": "set 8x100",
     "Synthetic load with Kafka's request mix": "Kafka",
+    "Writes of 10 kB": "set 64x1, 10 kB",
     "Writes of 200 kB": "set 16x1, 200 kB, 200 znodes",
     "Writes all over a million znodes": "set 64x1, 1,000,000 znodes",
 }
