@@ -94,7 +94,7 @@ def restart(victim: Server, servers: Sequence[Server], case: Case, file: Path) -
 @pytest.mark.parametrize("load", LOADS)
 def test_a_restart_after_kill_9_under_full_load_serves_within_5_s(load, tmp_path: Path) -> None:
     with Server(SETTINGS) as server:
-        assert restart(server, [server], LOADS[load], tmp_path / "told") <= SERVES_WITHIN_S
+        assert restart(server, [server], LOADS[load], tmp_path / "acked") <= SERVES_WITHIN_S
 
 
 @pytest.mark.slow("large")
@@ -104,4 +104,4 @@ def test_a_member_loses_nothing_by_kill_9_under_full_load(role, load, tmp_path: 
     with Ensemble("ZZZ", initLimit=10, syncLimit=5, **SETTINGS) as ensemble:
         sid = next(sid for sid in ensemble.servers if ensemble.role(sid) == role)
         servers = list(ensemble.servers.values())
-        restart(ensemble.servers[sid], servers, LOADS[load], tmp_path / "told")
+        restart(ensemble.servers[sid], servers, LOADS[load], tmp_path / "acked")
