@@ -7,6 +7,7 @@ from itertools import accumulate
 import pytest
 
 from zkd.server.peer.member.pacing import (
+    CROWD,
     FAR,
     FULL_BATCH,
     FULL_BYTES,
@@ -93,9 +94,12 @@ def test_a_batch_waits_until_the_answered_clients_are_back(leader):
     assert not leader.waits([4, 5, 1, 2, 3])
 
 
-@pytest.mark.parametrize(("sync_s", "longest_s"), [(SYNC_S, 2 * SYNC_S), (0.1, GATHER_MAX_S)])
-def test_the_wait_for_clients_is_limited(leader, sync_s, longest_s):
-    leader.commits([1, 2], sync_s=sync_s)
+@pytest.mark.parametrize(
+    ("clients", "sync_s", "longest_s"),
+    [(CROWD // 8, SYNC_S, 1.125 * SYNC_S), (2 * CROWD, SYNC_S, 2 * SYNC_S), (2, 0.1, GATHER_MAX_S)],
+)
+def test_the_wait_for_clients_is_limited(leader, clients, sync_s, longest_s):
+    leader.commits(range(clients), sync_s=sync_s)
     assert leader.pacing.gathers_until == pytest.approx(leader.now + longest_s)
     assert leader.waits([1], 0.9 * longest_s)
     assert not leader.waits([1], 1.1 * longest_s)

@@ -32,7 +32,10 @@ REMOTE_S: Final = 0.003
 """A leader does not gather if commits follow its own fsync by this time on average, as they do
 between regions. Even an occasional wait for such a commit would be noticed."""
 GATHER_MAX_S: Final = 0.005
-"""A wait for clients ends after this time, or after twice the duration of the commit."""
+"""The longest wait for clients. A wait also ends after the duration of the commit: for clients
+that need longer, as when they read between their writes, a further commit would come sooner."""
+CROWD: Final = 32
+"""A wait lasts up to twice as long for a batch of this size, whose replies take time to send."""
 GATHERED_PERCENT: Final = 90
 """The share of the expected transactions at which a wait for clients has succeeded."""
 FAILED_PERCENT: Final = 75
@@ -100,7 +103,8 @@ class Pacing:
             self._time(durable, committed, now_s)
         if self._committed < self._proposed <= committed and self._gathers():
             self._early = waiting
-            self.gathers_until = now_s + min(2 * self._commit_s, GATHER_MAX_S)
+            wait_s = self._commit_s * (1 + min(self._size / CROWD, 1.0))
+            self.gathers_until = now_s + min(wait_s, GATHER_MAX_S)
         self._durable, self._committed = durable, committed
 
     def _time(self, durable: int, committed: int, now_s: float) -> None:
