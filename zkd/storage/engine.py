@@ -40,7 +40,7 @@ from zkd.storage.treefile import stored_settings
 from zkd.storage.treefile.generation import remove_tree
 from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.keeper import LogKeeper
-from zkd.storage.txnlog.log import MAX_ZXID
+from zkd.storage.txnlog.log import MAX_ZXID, count_between
 from zkd.storage.txnlog.mark import MarkClaims
 from zkd.storage.txnlog.replay import EffectsOf, FoldQueue
 
@@ -48,6 +48,10 @@ ROOM_BYTES = 1 << 20
 """The minimum free bytes, besides the file that reserves space, for writing after a full disk."""
 MARK_SYNC_S = 2.0
 """How long a member's committed zxid may be durable neither in the tree file nor in the mark."""
+LONG_REPLAY_TXNS = 10_000
+REPLAY_DELAY_S = 4.0
+"""How long a member postpones a long replay for the tree file, unless a flush is requested. The
+peer and the front-ends replay the same transactions meanwhile, and clients wait only for them."""
 
 
 class Engine:
@@ -172,6 +176,10 @@ class Engine:
             raise
         self._recovered = self.committed
         """The committed zxid at startup. The age of the changes up to that zxid is unknown."""
+        self._replay_at = 0.0
+        """The monotonic time before which `work` passes nothing to the tree file's writer."""
+        if pending_upto and count_between(self.tree.taken, pending_upto) >= LONG_REPLAY_TXNS:
+            self._replay_at = time.monotonic() + min(REPLAY_DELAY_S, settings.flush_interval_s)
 
     def _recover(self, opened: Opened, progress: Progress | None) -> None:
         renew_digest(opened.tree, self.settings)
@@ -469,7 +477,7 @@ class Engine:
         try:
             self.keeper.weigh(self.needed_above)
             self.keeper.purge(self._purgeable(), quiet=False)
-            more = self._fold(deadline)
+            more = deadline >= self._replay_at and self._fold(deadline)
             synced, refusals = self.tree.synced, self.tree.refusals
             more |= self.tree.work(deadline)
             if self.tree.synced != synced:
@@ -496,6 +504,7 @@ class Engine:
     def request_flush(self, age_s: float) -> int:
         """Make a flush due if the tree file lacks a change older than `age_s`, or one from before
         the start. Returns the zxid at which the file has all such changes."""
+        self._replay_at = 0.0
         return self.tree.request_flush(age_s, self._recovered)
 
     def _purgeable(self) -> int:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from storage_model import SMALL, Model, dump, expected, feed, open_engine, random_txns, work_until
 
+from zkd.storage.engine import LONG_REPLAY_TXNS
 from zkd.storage.files import END_SESSIONS_NAME
 from zkd.storage.txnlog.log import LogReader
 from zkd.storage.txnlog.mark import SLOT, read_mark
@@ -172,3 +173,22 @@ def test_a_new_epoch_may_leave_a_gap_and_nothing_else(tmp_path: Path) -> None:
     log = LogReader(tmp_path / "log" / "transactions.db")
     assert [zxid for zxid, _ in log.read(0)] == [1, (3 << 32) + 1]
     log.close()
+
+
+def test_a_long_replay_waits_until_a_flush_is_requested(tmp_path: Path) -> None:
+    """The processes that clients wait for have the CPU first."""
+    engine, model = open_engine(tmp_path, MEMBER), Model()
+    engine.open_incarnation()
+    feed(
+        engine, [model.create("/a"), *(model.set("/a", b"") for _ in range(LONG_REPLAY_TXNS))], 500
+    )
+    engine.close()
+    engine = open_engine(tmp_path, replace(MEMBER, flush_interval_s=30.0))
+    engine.commit(engine.durable)
+    assert not engine.work(0.01)
+    assert engine.tree.taken == 0
+    engine.request_flush(0.0)
+    assert engine.work(0.0)
+    assert engine.tree.taken > 0
+    engine.close()
+    assert dump(tmp_path) == expected(model)
