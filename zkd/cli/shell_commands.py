@@ -45,6 +45,8 @@ from zkd.ops.client.text import (
 
 CONFIG_NODE = "/zookeeper/config"
 DELETE_BATCH = 1000
+REMOVAL_MAX = 10_000
+"""The most znodes that deleteall deletes by one recursive removal, which delays other writes."""
 WHY_WORDS_MAX = 1000
 ASK_ABOVE = 1000
 """A person is asked before more znodes than that are deleted."""
@@ -471,14 +473,21 @@ def delete_all(shell: Surroundings, a: Arguments) -> None:
     from zkd.cli.progress import bar  # the other commands start without rich
 
     batch = a.number("b", DELETE_BATCH, "-b argument must be an int value")
-    paths = list(walk(shell.client, check_path(a.words[0])))
-    if len(paths) > ASK_ABOVE and shell.person is not None:
-        below = f"{printable(a.words[0])} has {len(paths) - 1:,} znodes below it"
+    top, client = check_path(a.words[0]), shell.client
+    has_removal = client.deletes_subtrees()
+    paths = [] if has_removal else list(walk(client, top))
+    count = client.descendants_count(top) + 1 if has_removal else len(paths)
+    if count > ASK_ABOVE and shell.person is not None:
+        below = f"{printable(a.words[0])} has {count - 1:,} znodes below it"
         if not shell.person.agrees(f"{below}. Delete them all?"):
             raise ShellError("nothing was deleted")
+    limit = batch if "b" in a.options else REMOVAL_MAX
+    if has_removal and count <= limit and client.delete_subtree(top, limit):
+        return
+    paths = paths or list(walk(client, top))
     paths.reverse()
     with bar(quiet=shell.announce) as progress:
-        is_deleted = shell.client.delete_many(
+        is_deleted = client.delete_many(
             paths, max(batch, 1), lambda done: progress("deleted znodes", done, len(paths))
         )
     if not is_deleted:

@@ -29,6 +29,7 @@ def tree_settings(config: Config) -> TreeSettings:
         skip_acl=config.skip_acl,
         close_session_txn=config.close_session_txn_enabled,
         reconfig_enabled=config.reconfig_enabled,
+        clickhouse_extensions=config.clickhouse_extensions,
         txn_max_bytes=config.jute_maxbuffer + config.jute_maxbuffer_extrasize,
     )
 

@@ -33,6 +33,9 @@ class Base(Protocol):
         """Return the data, stored stat and ACL of a node, or None if it does not exist. If its row
         is damaged, report that and raise ClientRefusal."""
 
+    def children(self, path: str, after: str = "", limit: int = 1000) -> tuple[list[str], bool]:
+        """Return up to `limit` names of children above `after`, and whether there are more."""
+
     def last_child(self, path: str) -> str:
         """Return the name of the child that sorts last by code points; "" without children."""
 

@@ -79,9 +79,9 @@ def _places(op: int, reader: Reader) -> Iterator[_Place]:
         op, is_end, _ = reader.int_(), reader.boolean(), reader.int_()
         if is_end:
             return
-        if op in CREATES:
+        if op in CREATES or op == Op.CREATE_IF_NOT_EXISTS:
             yield _place(op, reader)
-        elif op in (Op.SET_DATA, Op.DELETE, Op.CHECK):
+        elif op in (Op.SET_DATA, Op.DELETE, Op.CHECK, Op.CHECK_NOT_EXISTS, Op.REMOVE_RECURSIVE):
             reader.skip()
             if op == Op.SET_DATA:
                 reader.skip()

@@ -8,13 +8,25 @@ from __future__ import annotations
 
 from typing import Final
 
-from zkd.base.jute.codec import NULL, Malformed, Reader
-from zkd.base.jute.protocol import Op
+from zkd.base.jute.codec import NULL, Malformed, Reader, int_
+from zkd.base.jute.protocol import CLICKHOUSE_WRITES, Op
 from zkd.tree import acl as acls
 
 SEQUENTIAL_FLAGS: Final = frozenset({2, 3, 6})
 """The create flags of sequential znodes."""
 _TTL_FLAGS: Final = (5, 6)
+EXTENDED: Final = b"zk"
+"""The mark of a multi that may hold ClickHouse Keeper's writes (clickhouse/requests.py)."""
+_REMOVAL: Final = int_(Op.REMOVE_RECURSIVE)
+
+
+def is_extended(body: bytes) -> bool:
+    return body[-4:-2] == EXTENDED
+
+
+def may_remove_subtrees(body: bytes) -> bool:
+    """Return whether a multi may cause much more work than its size suggests."""
+    return is_extended(body) and _REMOVAL in body
 
 
 def read_path_and_acl(op: int, reader: Reader) -> tuple[str | None, int, int]:
@@ -27,9 +39,10 @@ def read_path_and_acl(op: int, reader: Reader) -> tuple[str | None, int, int]:
     return path, start, reader.pos
 
 
-def split(body: bytes) -> list[tuple[int, bytes]]:
+def split(body: bytes, extended: bool = False) -> list[tuple[int, bytes]]:
     """Split a multi into (opcode, request) pairs; raise Malformed as Apache ZooKeeper would. A
-    create with the container flag becomes createContainer; createTTL without TTL flags, create."""
+    create with the container flag becomes createContainer; createTTL without TTL flags, create.
+    `extended` allows ClickHouse Keeper's writes."""
     reader = Reader(body)
     ops: list[tuple[int, bytes]] = []
     while True:
@@ -46,7 +59,9 @@ def split(body: bytes) -> list[tuple[int, bytes]]:
             reader.skip()
             reader.int_()
             request = body[start : reader.pos]
-        elif op in (Op.DELETE, Op.CHECK):
+        elif extended and op == Op.CREATE_IF_NOT_EXISTS:
+            request = _create(op, reader)[1]
+        elif op in (Op.DELETE, Op.CHECK) or (extended and op in CLICKHOUSE_WRITES):
             _path(reader)
             reader.int_()
             request = body[start : reader.pos]

@@ -131,6 +131,12 @@ class NodeStore:
         """By session, the paths of the ephemerals that are not in the tree file yet."""
         self._specials: dict[str, int] = {}
         """By path, the ephemeralOwner of the containers and TTL nodes not in the tree file yet."""
+        self.lists_children = settings.clickhouse_extensions
+        """Whether `children` can be used. Each create must then call `add_child`."""
+        self._created: dict[str, set[str]] = {}
+        """By parent, the paths created since the last `rebase`, even if deleted or undone again."""
+        self._created_before: deque[tuple[int, dict[str, set[str]]]] = deque()
+        """The earlier values of `_created` that the tree file lacks, each with its last zxid."""
         self._journal: list[_SavedNode] | None = None
         self._saved_entries: list[tuple[dict[str, Any], str, Any]] = []
 
@@ -161,6 +167,23 @@ class NodeStore:
             if node.stat:
                 self._keep(path, node)
         return bool(node.stat)
+
+    def add_child(self, parent_path: str, path: str) -> None:
+        self._created.setdefault(parent_path, set()).add(path)
+
+    def children(self, path: str, count: int) -> list[str]:
+        """Return the paths of all `count` children of a node below the root, in sorted order."""
+        paths = set(self._created.get(path, ()))
+        for _, created in self._created_before:
+            paths.update(created.get(path, ()))
+        after, more = "", True
+        while more:
+            names, more = self.base.children(path, after)
+            paths.update([f"{path}/{name}" for name in names])
+            after = names[-1] if more else ""
+        if len(paths) == count:
+            return sorted(paths)
+        return sorted([child for child in paths if self.get(child) is not None])
 
     def in_table(self, path: str) -> PNode:
         """Return a node that must be in memory, such as one that has just been changed."""
@@ -324,6 +347,11 @@ class NodeStore:
         memory. Only a few nodes are freed at once; later transactions and `release` free more."""
         self.base = base
         self.floor = base.zxid
+        if self._created:
+            self._created_before.append((self._zxid, self._created))
+            self._created = {}
+        while self._created_before and self._created_before[0][0] <= self.floor:
+            self._created_before.popleft()
         if self._zxid <= self.floor:
             self._end_span()
         self.release()

@@ -24,7 +24,7 @@ from zkd.tree.effects import Effect
 from zkd.tree.ephemeral import CONTAINER_OWNER, MAX_TTL_MS, NORMAL, kind, ttl_owner
 from zkd.tree.errors import BadForm, ClientRefusal, TooLong
 from zkd.tree.multi import SEQUENTIAL_FLAGS
-from zkd.tree.paths import CONFIG, QUOTA, ROOT, SPECIAL, is_valid
+from zkd.tree.paths import CONFIG, KEEPER, QUOTA, ROOT, SPECIAL, is_below, is_valid
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import (
     AVERSION,
@@ -135,12 +135,13 @@ class Operations:
         self._state = state
         self._settings = settings
         self.registry = registry
-        self._refusals = refusals
+        self.refusals = refusals
         self.acl_limits = acls.NO_LIMITS
         self.record_max = settings.txn_max_bytes - HEADER_BYTES - DIGEST_BYTES
         """The maximum length of a transaction's record, in bytes."""
         self._checks_acl = not settings.skip_acl
         self._enforces = settings.enforce_quota
+        self._reserves_keeper = settings.clickhouse_extensions
         self._fixed: dict[bytes, bytes | None] = {}
         self._in_multi = False
         self._fixed_in_multi: dict[bytes, bytes | None] = {}
@@ -217,7 +218,7 @@ class Operations:
         except UnicodeDecodeError:
             path = raw_path.decode("utf-8", "replace")
         slash = path.rfind("/")
-        if slash < 0 or "\0" in path:
+        if slash < 0 or "\0" in path or (self._reserves_keeper and is_below(path, KEEPER)):
             raise ClientRefusal(Err.BAD_ARGUMENTS)
         acl = None
         if not is_open:
@@ -228,8 +229,7 @@ class Operations:
         parent = state.get(parent_path)
         if parent is None:
             raise ClientRefusal(Err.NO_NODE)
-        if parent.acl is not None and self._checks_acl:
-            self._permit(parent.acl, Perm.CREATE, context.identities, path)
+        self.permit(parent.acl, Perm.CREATE, context, path)
         cversion: int = read_i32_be(parent.stat, CVERSION)
         parent_owner = owner(parent.stat)
         if flags in SEQUENTIAL_FLAGS:
@@ -322,8 +322,7 @@ class Operations:
         node = state.get(path)
         if node is None:
             raise ClientRefusal(Err.NO_NODE if is_valid(path) else Err.BAD_ARGUMENTS)
-        if node.acl is not None and self._checks_acl:
-            self._permit(node.acl, Perm.WRITE, context.identities, path)
+        self.permit(node.acl, Perm.WRITE, context, path)
         data = body[data_start:data_end] if data_size >= 0 else None
         if path.startswith(QUOTA):
             self._check_quota_text(path, data)
@@ -357,8 +356,7 @@ class Operations:
         parent = state.get(parent_path)
         if parent is None:
             raise ClientRefusal(Err.NO_NODE)
-        if parent.acl is not None and self._checks_acl:
-            self._permit(parent.acl, Perm.DELETE, context.identities, path)
+        self.permit(parent.acl, Perm.DELETE, context, path)
         node = state.get(path)
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
@@ -410,8 +408,7 @@ class Operations:
         node = self._state.get(path)
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
-        if node.acl is not None and self._checks_acl:
-            self._permit(node.acl, Perm.ADMIN, context.identities, path)
+        self.permit(node.acl, Perm.ADMIN, context, path)
         aversion: int = read_i32_be(node.stat, AVERSION)
         if expected != -1 and expected != aversion:
             raise ClientRefusal(Err.BAD_VERSION)
@@ -436,8 +433,7 @@ class Operations:
         node = self._state.get(path)
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
-        if node.acl is not None and self._checks_acl:
-            self._permit(node.acl, Perm.READ, context.identities, path)
+        self.permit(node.acl, Perm.READ, context, path)
         version: int = read_i32_be(node.stat, VERSION)
         if expected != -1 and expected != version:
             raise ClientRefusal(Err.BAD_VERSION)
@@ -459,8 +455,7 @@ class Operations:
         node = self._state.get(CONFIG)
         if node is None:
             raise ClientRefusal(Err.NO_NODE)
-        if node.acl is not None and self._checks_acl:
-            self._permit(node.acl, Perm.WRITE, context.identities, CONFIG)
+        self.permit(node.acl, Perm.WRITE, context, CONFIG)
         record = string(CONFIG) + int_(len(text)) + text
         if len(record) + 4 > self.record_max:
             self.refuse_as_too_large(op, CONFIG, len(record) + 4, context.session)
@@ -483,8 +478,11 @@ class Operations:
         if error and error != Err.EPHEMERAL_ON_LOCAL_SESSION:
             raise ClientRefusal(error)
 
-    def _permit(self, acl: bytes, perm: int, identities: tuple[Identity, ...], path: str) -> None:
-        if not acls.check(acl, perm, identities, self.registry, path):
+    def permit(self, acl: bytes | None, perm: int, context: RequestContext, path: str) -> None:
+        """Raise ClientRefusal unless `acl` gives the sender of the request the permission."""
+        if acl is None or not self._checks_acl:
+            return
+        if not acls.check(acl, perm, context.identities, self.registry, path):
             raise ClientRefusal(Err.NO_AUTH)
 
     def _fix_up(self, raw: bytes, path: str, context: RequestContext) -> bytes | None:
@@ -499,9 +497,7 @@ class Operations:
                 self._count_in_multi(max(int_at(raw, 0), int_at(acls.expand(acl), 0)))
                 self._fixed_in_multi[raw] = acl
         except TooLong as refusal:
-            self._refusals.acls.append(
-                AclRefusal(context.session, path, refusal.key, refusal.limit)
-            )
+            self.refusals.acls.append(AclRefusal(context.session, path, refusal.key, refusal.limit))
             raise
         if len(raw) <= 256 and _AUTH not in raw:
             if len(self._fixed) >= 1024:
@@ -526,7 +522,7 @@ class Operations:
         if exceeded is not None:
             prefix, limit = exceeded
             hard = limit == "hard"
-            self._refusals.quotas.append(QuotaExceeded(session, path, prefix, hard))
+            self.refusals.quotas.append(QuotaExceeded(session, path, prefix, hard))
             if hard:
                 raise ClientRefusal(Err.QUOTA_EXCEEDED)
 
@@ -535,7 +531,7 @@ class Operations:
     ) -> None:
         refusal = self._state.tenants.refusal(path, znodes, size, metadata, context.identities)
         if refusal is not None:
-            self._refusals.tenants.append((context.session, path, refusal))
+            self.refusals.tenants.append((context.session, path, refusal))
             raise ClientRefusal(refusal.code)
 
     def _deletable(self, raw: bytes) -> tuple[str, str]:
@@ -550,5 +546,5 @@ class Operations:
     ) -> None:
         """Raise ClientRefusal for a request whose transaction is too large; queue a log entry."""
         size = record_bytes + HEADER_BYTES + DIGEST_BYTES
-        self._refusals.too_large.append(TooLarge(session, op, path, size))
+        self.refusals.too_large.append(TooLarge(session, op, path, size))
         raise ClientRefusal(Err.MARSHALLING_ERROR)

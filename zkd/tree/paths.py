@@ -18,6 +18,9 @@ SYSTEM_PREFIX: Final = "/zookeeper/"
 """Nodes below this prefix are not in the tree's digest."""
 QUOTA: Final = "/zookeeper/quota"
 CONFIG: Final = "/zookeeper/config"
+KEEPER: Final = "/keeper"
+"""The parent of the znodes by which ClickHouse Keeper announces its operations."""
+KEEPER_FLAGS: Final = "/keeper/feature_flags"
 
 SPECIAL: Final = frozenset({ROOT, SYSTEM, QUOTA, CONFIG})
 """Paths that cannot be deleted."""

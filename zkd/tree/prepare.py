@@ -30,11 +30,13 @@ from zkd.base.jute.txn import DIGEST_VERSION, HEADER_BYTES
 from zkd.tree import acl as acls
 from zkd.tree import multi, rewrite
 from zkd.tree.acl import AclRegistry, Identity
+from zkd.tree.clickhouse.writes import ClickHouseWrites
 from zkd.tree.effects import Effect, settled
 from zkd.tree.errors import BadForm, ClientRefusal
 from zkd.tree.operations import (
     SINGLE_OPS,
     Operations,
+    Record,
     Refusals,
     RequestContext,
 )
@@ -57,6 +59,7 @@ class Preparer:
         self.settings = settings
         self.refusals = Refusals()
         self.operations = Operations(state, settings, registry, self.refusals)
+        self._clickhouse = ClickHouseWrites(state, self.operations, self._grows)
         self._digested = settings.digest_enabled
         self._context = RequestContext()
         self.on_defect: Callable[[BaseException, int, int], None] | None = None
@@ -124,6 +127,11 @@ class Preparer:
             code = Err.MARSHALLING_ERROR
         return self.error(zxid, code, session, xid, time_ms)
 
+    def _grows(self, changes: int) -> None:
+        """Announce long work if the present transaction will have this number of changes."""
+        if changes >= LONG_CHANGES and self.on_long_work is not None:
+            self.on_long_work(self._context.zxid)
+
     def _bad_form(self, session: int, op: int, reason: str) -> None:
         if self.on_bad_form is not None:
             self.on_bad_form(session, op, reason)
@@ -158,8 +166,7 @@ class Preparer:
         state = self.state
         effects: list[Effect] = []
         owned = state.ephemerals(session)
-        if len(owned) >= LONG_CHANGES and self.on_long_work is not None:
-            self.on_long_work(zxid)
+        self._grows(len(owned))
         paths = sorted(owned)
         record = int_(len(paths)) + b"".join(map(string, paths))
         state.close_session(session, paths, zxid, effects)
@@ -196,13 +203,13 @@ class Preparer:
     def _multi(self, body: bytes, xid: int, context: RequestContext) -> Prepared:
         """Prepare a multi: all operations or none. The transaction of a failed multi has an error
         code for the failed operation and for each later one."""
-        ops = multi.split(body)
-        if len(ops) >= LONG_CHANGES and self.on_long_work is not None:
-            self.on_long_work(context.zxid)
+        ops = multi.split(body, self.settings.clickhouse_extensions and multi.is_extended(body))
+        self._grows(len(ops))
         state = self.state
         effects: list[Effect] = []
         results: list[int] = []
         failed = 0
+        full = HEADER_BYTES + self.operations.record_max
         txn = _header(context.session, xid, context.zxid, context.time_ms, Op.MULTI)
         write_i32_be(txn, len(ops))
         state.begin()
@@ -211,13 +218,14 @@ class Preparer:
             for op, request in ops:
                 if not failed:
                     try:
-                        head, tail = self.operations.perform(op, request, context, effects)
-                        write_i32_be(txn, op)
-                        write_i32_be(txn, len(head) + len(tail))
-                        txn.write(head)
-                        txn.write(tail)
-                        results.append(multi.result(op))
-                        if len(txn) - HEADER_BYTES > self.operations.record_max:
+                        if op < Op.CHECK_NOT_EXISTS:
+                            record = self.operations.perform(op, request, context, effects)
+                            results.append(_write_part(txn, op, record))
+                        else:
+                            room = full - len(txn)
+                            parts = self._clickhouse.perform(op, request, context, effects, room)
+                            results += [_write_part(txn, kind, part) for kind, part in parts]
+                        if len(txn) > full:
                             break  # refused below; `auth` can make it grow a thousandfold
                         continue
                     except ClientRefusal as refusal:
@@ -251,7 +259,20 @@ class Preparer:
         state.commit()
         self._write_digest(txn)
         state.reached(context.zxid)
-        return 0, txn.getvalue(), settled(effects), results
+        encoded = txn.getvalue()
+        if len(results) != len(ops):  # a recursive removal has several parts
+            encoded = encoded[:HEADER_BYTES] + int_(len(results)) + encoded[HEADER_BYTES + 4 :]
+        return 0, encoded, settled(effects), results
+
+
+def _write_part(txn: BytesWriter, op: int, record: Record) -> int:
+    """Append a successful operation to a multi's transaction, and return its result type."""
+    head, tail = record
+    write_i32_be(txn, op)
+    write_i32_be(txn, len(head) + len(tail))
+    txn.write(head)
+    txn.write(tail)
+    return multi.result(op)
 
 
 def _header(session: int, xid: int, zxid: int, time_ms: int, op: int) -> BytesWriter:

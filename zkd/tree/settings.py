@@ -29,6 +29,9 @@ class TreeSettings:
 
     reconfig_enabled: bool = False
 
+    clickhouse_extensions: bool = False
+    """zkd's `clickhouse.extensions`: whether ClickHouse Keeper's writes are accepted."""
+
     txn_max_bytes: int = 2 * 0xFFFFF
     """The maximum bytes of a transaction: `jute.maxbuffer` +
     `zookeeper.jute.maxbuffer.extrasize`."""

@@ -240,6 +240,8 @@ class TreeState:
             if name > parent.top:
                 parent.top = name
         self.nodes.touch(path, node, zxid)
+        if self.nodes.lists_children:
+            self.nodes.add_child(parent_path, path)
 
         self.node_count += 1
         self.data_bytes += len(path) + size

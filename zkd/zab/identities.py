@@ -27,6 +27,7 @@ ID from a learner."""
 
 _MARK: Final = "#ensemble "
 _ROLL_CALL: Final = "roll_call"
+_CLICKHOUSE: Final = "clickhouse"
 _NONE: Final = EnsembleIdentity()
 
 
@@ -172,20 +173,37 @@ def read_identity(data: bytes | None) -> EnsembleIdentity:
         raise PeerFault(f"invalid ensemble identity: {fault}") from fault
 
 
-def before(config: str, identity: EnsembleIdentity | None, *, roll_call: bool = False) -> str:
+def before(
+    config: str,
+    identity: EnsembleIdentity | None,
+    *,
+    roll_call: bool = False,
+    clickhouse: bool = False,
+) -> str:
     """Prefix a notification's configuration text with a comment that states the ensemble ID.
-    `roll_call` adds that the sender answers liveness queries (CALL). Other software skips both."""
+    `roll_call` adds that the sender answers liveness queries (CALL), and `clickhouse` that it
+    serves ClickHouse Keeper's writes as a leader. Other software skips the comment."""
     if identity is None:
         return config
-    fields = identity.fields() | ({_ROLL_CALL: True} if roll_call else {})
+    abilities = {_ROLL_CALL: roll_call, _CLICKHOUSE: clickhouse}
+    fields = identity.fields() | {name: True for name, has in abilities.items() if has}
     return f"{_MARK}{json.dumps(fields, separators=(',', ':'))}\n{config}"
 
 
 def announces_roll_call(text: str) -> bool:
     """Whether the sender of a notification with the valid configuration `text` answers CALL, the
     query by which a leader and a learner check that the other is alive ("roll call")."""
+    return _announces(text, _ROLL_CALL)
+
+
+def announces_clickhouse(text: str) -> bool:
+    """Whether the sender of a notification with this text has `clickhouse.extensions`."""
+    return _announces(text, _CLICKHOUSE)
+
+
+def _announces(text: str, ability: str) -> bool:
     line = text.partition("\n")[0]
-    return is_stated(line) and json.loads(line.removeprefix(_MARK)).get(_ROLL_CALL) is True
+    return is_stated(line) and json.loads(line.removeprefix(_MARK)).get(ability) is True
 
 
 def is_stated(text: str) -> bool:

@@ -132,10 +132,14 @@ class MemoryBase:
         self.looked_up.append(path)
         return self.nodes.get(path)
 
-    def last_child(self, path: str) -> str:
+    def children(self, path: str, after: str = "", limit: int = 2) -> tuple[list[str], bool]:
         below = "/" if path == "/" else path + "/"
         names = (one[len(below) :] for one in self.nodes if one.startswith(below))
-        return max((name for name in names if "/" not in name), default="")
+        listed = sorted(name for name in names if "/" not in name and name > after)
+        return listed[:limit], len(listed) > limit
+
+    def last_child(self, path: str) -> str:
+        return max(self.children(path, limit=len(self.nodes))[0], default="")
 
     def ephemerals(self, owner: int) -> list[str]:
         return [path for path, node in self.nodes.items() if stat_of(node[1])["owner"] == owner]

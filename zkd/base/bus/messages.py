@@ -293,6 +293,12 @@ class FreshMessage(NamedTuple):
     """The last monotonic time at which this server had all of the leader's commits."""
 
 
+class OfferMessage(NamedTuple):
+    """Tells a member's front-end whether every voter serves ClickHouse Keeper's operations."""
+
+    stands: bool
+
+
 class RecalledMessage(NamedTuple):
     """A leaderless observer's answer to whether the client on `conn` may resume its session."""
 
@@ -540,6 +546,7 @@ KINDS: Final[dict[type, int]] = {
     RecalledMessage: 58,
     FlushMessage: 59,
     RowsMessage: 60,
+    OfferMessage: 61,
 }
 """The number that stands for each type of message on the bus."""
 _TYPES: Final = {kind: message_type for message_type, kind in KINDS.items()}

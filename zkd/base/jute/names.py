@@ -34,6 +34,7 @@ _TABLE: Final = (
     (Op.GET_CHILDREN, "getChildren", "GETC"),
     (Op.GET_CHILDREN2, "getChildren", "GETC"),
     (Op.GET_CHILDREN_PAGE, "getChildren", None),
+    (Op.FILTERED_LIST, "getChildren", None),
     (Op.GET_ALL_CHILDREN_NUMBER, "getAllChildrenNumber", "GETACN"),
     (Op.GET_EPHEMERALS, "getEphemerals", "GETE"),
     (Op.MULTI_READ, "multiRead", "MLTR"),

@@ -43,6 +43,11 @@ class Op:
     SET_WATCHES2: Final = 105
     ADD_WATCH: Final = 106
     WHO_AM_I: Final = 107
+    FILTERED_LIST: Final = 500
+    """This opcode and the next three are ClickHouse Keeper's (`clickhouse.extensions`)."""
+    CHECK_NOT_EXISTS: Final = 501
+    CREATE_IF_NOT_EXISTS: Final = 502
+    REMOVE_RECURSIVE: Final = 503
     ERROR: Final = -1
     GET_CHILDREN_PAGE: Final = 0x7A6B0001
     """An extension of zkd that lists children in pages (docs/clients.md)."""
@@ -139,3 +144,4 @@ MULTI_OPS: Final = frozenset(
     }
 )
 """The operations that a multi may hold."""
+CLICKHOUSE_WRITES: Final = (Op.CHECK_NOT_EXISTS, Op.CREATE_IF_NOT_EXISTS, Op.REMOVE_RECURSIVE)

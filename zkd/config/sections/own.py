@@ -58,6 +58,12 @@ class OwnSettings:
         True,
         "Empty the caches and refuse new sessions when memory use approaches the cgroup limit.",
     )
+    clickhouse_extensions: bool = own(
+        "clickhouse.extensions",
+        kinds.BOOL,
+        False,
+        "Offer the additional operations of ClickHouse Keeper, while all voters have this setting.",
+    )
     election_wait: int = own(
         "election.wait",
         kinds.duration("s"),

@@ -83,6 +83,11 @@ def delete(path: str, version: int) -> WireRequest:
     return WireRequest(Op.DELETE, string(path) + int_(version))
 
 
+def remove_recursive(path: str, limit: int) -> WireRequest:
+    """Build ClickHouse Keeper's deletion of a subtree with at most `limit` znodes."""
+    return WireRequest(Op.REMOVE_RECURSIVE, string(path) + int_(limit))
+
+
 def read(op: int, path: str, watch: bool = False) -> WireRequest:
     """Build an exists, getData, getChildren or getChildren2."""
     return WireRequest(op, string(path) + boolean(watch))

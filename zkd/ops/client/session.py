@@ -25,6 +25,7 @@ from zkd.ops.client.addresses import address_of, split
 from zkd.ops.client.connection import Answer, SessionLink
 from zkd.ops.client.requests import REQUEST_MAX, WireRequest
 from zkd.ops.client.tls import Tls
+from zkd.tree.paths import KEEPER_FLAGS
 
 Item = TypeVar("Item")
 
@@ -50,6 +51,8 @@ _REMOVED_BY = {
     WatcherType.PERSISTENT_RECURSIVE: (RECURSIVE,),
 }
 _REMOVED_EVENT = {DATA: 5, EXIST: 5, CHILD: 6, PERSISTENT: 7, RECURSIVE: 7}
+REMOVAL_FLAG = 0x08
+"""The bit for the recursive removal in the first byte of ClickHouse Keeper's feature flags."""
 LISTING_BATCH = 200
 """The number of znodes whose children one multiRead asks for."""
 LISTINGS_IN_FLIGHT = 3
@@ -327,6 +330,22 @@ class Client:
             result for sent in ahead(asked, LISTINGS_IN_FLIGHT) for result in self.receive(*sent)
         )
         return [result if isinstance(result, int) else list(result.children) for result in results]
+
+    def deletes_subtrees(self) -> bool:
+        """Return whether the server announces ClickHouse Keeper's recursive removal."""
+        with ignoring(Err.NO_NODE, Err.NO_AUTH):
+            flags = self.call(rq.read(Op.GET_DATA, KEEPER_FLAGS), None)
+            is_virtual = flags.stat.czxid == 0  # a stored copy says nothing about this server
+            return bool(is_virtual and flags.data and flags.data[0] & REMOVAL_FLAG)
+        return False
+
+    def delete_subtree(self, path: str, limit: int) -> bool:
+        """Delete a subtree in one transaction. Return False, with nothing deleted, if the subtree
+        has more than `limit` znodes or needs other permissions than single deletes do."""
+        with ignoring(Err.NOT_EMPTY, Err.NO_AUTH, Err.BAD_ARGUMENTS):
+            self.call(rq.remove_recursive(self.full(path), limit), path)
+            return True
+        return False
 
     def delete_many(
         self, paths: Sequence[str], batch: int, progress: Callable[[int], None] = lambda done: None

@@ -10,7 +10,8 @@ sends writes to the peer, and applies the transactions that the peer sends back.
     other_frontends.py   waiting for what the server's other front-ends have applied
     connections/         from the port to a request: listener, tls, tls_queue, acceptor, handshake,
                          words, pipeline. client.py has the connection that all parts refer to
-    reading/             reads.py answers from replica.py, which has tree_view.py and cache.py
+    reading/             reads.py answers from replica.py, which has tree_view.py and cache.py;
+                         clickhouse.py has the virtual /keeper and filtered listings
     writing/             write_queue.py -> to_peer.py -> (peer) -> from_peer.py -> commits.py;
                          on a member also renewals.py (leases) and resumption.py (elections)
     logins/              auth packets and SASL; the renewal and the end of each login

@@ -253,6 +253,8 @@ class FrontEndProcess:
             self.replica.watches.remove_connection(client)
         self.tenants.remove(client)
         self.authenticator.remove(client)
+        if self.reads.clickhouse is not None:
+            self.reads.clickhouse.remove(client)
         session = hexadecimal(client.session)
         self.log.debug("client.closed", client=client.host_port, session=session, reason=reason)
         if client.started:
@@ -270,6 +272,7 @@ class FrontEndProcess:
             messages.BeginMessage: self._on_begin,
             messages.GrantMessage: self._on_grant,
             messages.FreshMessage: self._on_fresh,
+            messages.OfferMessage: self._on_offer,
             messages.RejoinMessage: lambda _: self.from_peer.join_again(),
             messages.CloseConnMessage: self._on_close_conn,
             messages.ConfiguredMessage: self.replica.take_configured,
@@ -342,6 +345,10 @@ class FrontEndProcess:
 
     def _on_fresh(self, message: messages.FreshMessage) -> None:
         self.grant.fresh = message.at
+
+    def _on_offer(self, message: messages.OfferMessage) -> None:
+        if self.reads.clickhouse is not None:
+            self.reads.clickhouse.change(message.stands)
 
     def _on_begin(self, message: messages.BeginMessage) -> None:
         term, self._term = self._term, None

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING
 from zkd.telemetry.metrics.loop_stalls import Stalls
 from zkd.telemetry.metrics.moments import Marks, known
 from zkd.telemetry.metrics.registry import Dump, Metrics
+from zkd.tree.errors import ClientRefusal
+from zkd.tree.paths import KEEPER
 from zkd.zab.zxid import counter_of, epoch_of
 
 if TYPE_CHECKING:
@@ -83,6 +85,7 @@ class PeerMetrics(Metrics):
         self.gauge_set(
             "zkd_cache_bytes", lambda: {name: of_tree(lambda tree: tree.nodes.cached_bytes)}
         )
+        self.gauge("zkd_keeper_stored", partial(of_tree, _has_keeper))
         self.gauge_set("zkd_queued_txns", lambda: {name: held()})
         for what in ("count", "bytes"):
             for kind, read in (("limit", self._quota_limits), ("usage", self._quota_usage)):
@@ -237,6 +240,13 @@ class PeerMetrics(Metrics):
                 if hard > 0:
                     totals[name] = max(totals.get(name, 0), 100 * usage.get(what, 0) // hard)
         return totals
+
+
+def _has_keeper(tree: TreeState) -> int:
+    try:
+        return int(tree.get(KEEPER) is not None)
+    except ClientRefusal:  # the tree has reported the damage
+        return 0
 
 
 def namespace(path: str) -> str:

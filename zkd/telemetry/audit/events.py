@@ -20,7 +20,9 @@ from zkd.base.jute.names import OP_NAMES, ZNODE_WRITES
 from zkd.base.jute.protocol import Err, Op
 from zkd.plugins.api import AuditEvent, AuditResult, Identity
 from zkd.telemetry.audit.sinks import acl_text
+from zkd.tree.clickhouse.requests import executed
 from zkd.tree.effects import CREATED, DELETED, KIND, PATH, Effect
+from zkd.tree.multi import is_extended
 
 OPERATIONS: Final = {op: OP_NAMES[op] for op in ZNODE_WRITES} | {Op.MULTI: "multiOperation"}
 
@@ -110,6 +112,8 @@ def request_events(
     )
     try:
         if op == Op.MULTI:
+            if is_extended(request):
+                request = executed(request, results, effects)
             return _multi(event, request, effects, results) if err == 0 else [event]
         if op == Op.RECONFIG:
             return [replace(event, znode=None if err else CONFIG_PATH)]

@@ -229,6 +229,8 @@ _OWN: Final = (
          "duration of the restore in the last successful `zkd backup verify`"),
     Spec("zkd_rescued_trees", MetricType.GAUGE, "s",
          "trees saved in `dataDir/rescued-*` before a leader's data replaced them"),
+    Spec("zkd_keeper_stored", MetricType.GAUGE, "p",
+         "1 if the tree has a znode `/keeper`, which can mislead ClickHouse"),
     Spec("zkd_exposed_files", MetricType.GAUGE_SET, "s",
          "files and directories that any user can read or write", label="right"),
     Spec("zkd_sequence_highest", MetricType.GAUGE_SET, "s",

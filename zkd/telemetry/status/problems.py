@@ -60,6 +60,7 @@ _PAGES: Final = {
     "tree_damaged": "repair.md",
     "data_put_aside": "repair.md",
     "diverged": "repair.md",
+    "keeper_stored": "applications/clickhouse.md",
     "files_exposed": "security.md",
     "clock_skew": "ensembles.md",
     "sequence_ceiling": "metrics.md",
@@ -220,6 +221,10 @@ def _of_data(seen: Symptoms) -> Iterator[Problem]:
         text = "In the last hour the tree of this server differed from the ensemble's."
         action = "Run `zkd doctor digest`, and follow docs/repair.md."
         yield Problem(CRITICAL, "diverged", text, action, None)
+    if seen.metrics.get("zkd_keeper_stored"):
+        text = "The tree has a znode /keeper, from which ClickHouse infers the server's operations."
+        action = "If it was copied from ClickHouse Keeper, run `zkd shell deleteall /keeper`."
+        yield Problem(WARNING, "keeper_stored", text, action, None)
     if any(_by_label(seen, "zkd_exposed_files").values()):
         text = (
             "The permissions are wrong: any user on the machine can read or write the server's "

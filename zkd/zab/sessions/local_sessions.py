@@ -19,7 +19,7 @@ from zkd.base.jute.records import CreateRequest
 from zkd.tree import multi
 from zkd.zab.sessions.tracker import SessionTracker
 
-_CREATES: Final = (Op.CREATE, Op.CREATE2)
+_CREATES: Final = (Op.CREATE, Op.CREATE2, Op.CREATE_IF_NOT_EXISTS)
 _EPHEMERAL: Final = (1, 3)
 """Flags of EPHEMERAL and EPHEMERAL_SEQUENTIAL."""
 
@@ -90,7 +90,8 @@ def makes_ephemeral(op: int, body: bytes) -> bool:
     """Whether a request creates an ephemeral znode; False if it is malformed."""
     try:
         if op == Op.MULTI:
-            return any(makes_ephemeral(part, request) for part, request in multi.split(body))
+            parts = multi.split(body, multi.is_extended(body))
+            return any(makes_ephemeral(part, request) for part, request in parts)
         return op in _CREATES and CreateRequest.from_bytes(body).flags in _EPHEMERAL
     except Malformed:
         return False

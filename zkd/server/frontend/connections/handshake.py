@@ -36,6 +36,10 @@ monotonic: Final = time.monotonic
 _HEAD: Final = Struct(">iqiqi")
 """A ConnectRequest's head: version, last zxid seen, timeout in ms, session, password length."""
 HTTP: Final = (b"GET ", b"POST", b"HEAD", b"PUT ")
+CLICKHOUSE_VERSIONS: Final = {11: "use_xid_64", 12: "pass_opentelemetry_tracing_context"}
+"""ClickHouse's protocol versions that zkd does not speak, and the setting that selects each."""
+CLICKHOUSE_BYTES: Final = 45
+"""The length that ClickHouse states for its ConnectRequest, which is longer in these versions."""
 
 
 class Handshakes:
@@ -103,6 +107,11 @@ class Handshakes:
     def _connect(self, client: ClientConnection, frame: bytes) -> None:
         """Parse a ConnectRequest and ask for its session, or close the connection."""
         client.count_received(1, 4 + len(frame))
+        version = int.from_bytes(frame[:4], "big")
+        if version in CLICKHOUSE_VERSIONS and len(frame) == CLICKHOUSE_BYTES:
+            mend = f"set {CLICKHOUSE_VERSIONS[version]} to false in ClickHouse's <zookeeper>"
+            client.refuse("hello.version", version=version, mend=mend)
+            return
         head = _HEAD.size
         size = int.from_bytes(frame[head - 4 : head], "big", signed=True)
         if len(frame) < head or size < -1 or head + size > len(frame):

@@ -355,6 +355,10 @@ class Pipeline:
     def _route(self, client: ClientConnection, xid: int, frame: bytes) -> None:
         """Send a request to the peer, defer it behind earlier requests, or answer it now."""
         op: int = read_i32_be(frame, 0)
+        offer = self._reads.clickhouse
+        if offer is not None and (op == Op.MULTI or op >= Op.FILTERED_LIST):
+            frame = offer.translated(op, frame)
+            op = read_i32_be(frame, 0)
         if op == Op.CREATE_SESSION:
             op = CLIENT_SESSION
         if (op in WRITES or op == CLIENT_SESSION) and (

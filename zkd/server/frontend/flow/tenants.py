@@ -436,7 +436,7 @@ def _operations(op: int, frame: bytes) -> list[bytes]:
     """Return the operations of a multi or multiRead, each from its path on; [] if malformed."""
     if op == Op.MULTI:
         try:
-            return [request for _, request in multi.split(frame[4:])]
+            return [request for _, request in multi.split(frame[4:], extended=True)]
         except Malformed:
             return []
     requests: list[bytes] = []
@@ -446,5 +446,5 @@ def _operations(op: int, frame: bytes) -> list[bytes]:
         if size < 0:
             break
         requests.append(frame[pos + 9 : pos + 13 + size])
-        pos += 14 + size
+        pos += 14 + size + (read_i32_be(frame, pos) == Op.FILTERED_LIST)
     return requests

@@ -6,13 +6,14 @@ malformed request is answered with MARSHALLINGERROR, and its connection stays op
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from struct import Struct
 from typing import Final
 
 from zkd.base.bus.messages import READ_ONLY
 from zkd.base.defects import DEFECTS
 from zkd.base.jute.codec import Malformed, Reader, int_, int_at, text
+from zkd.base.jute.messages import MULTI_READ_OPS
 from zkd.base.jute.names import OP_LABELS
 from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.base.units import hexadecimal
@@ -25,6 +26,7 @@ from zkd.server.frontend.flow.tenants import Tenants
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.logins.authenticator import Authenticator
 from zkd.server.frontend.reading.cache import Node
+from zkd.server.frontend.reading.clickhouse import ALL, ClickHouseOffer, list_kind
 from zkd.server.frontend.reading.long_reads import LongRead, LongReads
 from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reading.tree_view import is_leaf
@@ -35,6 +37,7 @@ from zkd.telemetry.logs import Log
 from zkd.tree import acl as acls
 from zkd.tree import watches
 from zkd.tree.errors import ClientRefusal
+from zkd.tree.paths import KEEPER
 from zkd.tree.stat import num_children
 
 _MULTI: Final = Struct(">i?i")
@@ -62,6 +65,8 @@ NOT_READ_ONLY: Final = frozenset(
     }
 )  # fmt: skip
 """The operations that a server in read-only mode refuses (`ReadOnlyRequestProcessor.java`)."""
+CLICKHOUSE_READS: Final = MULTI_READ_OPS | {Op.EXISTS, Op.GET_CHILDREN2, Op.FILTERED_LIST}
+"""The operations that ClickHouse Keeper allows in a multiRead."""
 
 Handler = Callable[[ClientConnection, int, bytes], None]
 
@@ -113,6 +118,10 @@ class Reads:
             Op.SASL: self._sasl,
         }
         """The handler of each opcode that is not a write."""
+        self.clickhouse: ClickHouseOffer | None = None
+        if config.clickhouse_extensions:
+            self.clickhouse = ClickHouseOffer(replica)
+            self.handlers[Op.FILTERED_LIST] = self._filtered_list
         if self._audit is not None and self._audit.reads:
             for op in READS:
                 if op in self.handlers:
@@ -175,9 +184,18 @@ class Reads:
             self._replica.prepare(frame, body)
             node.prepared |= 1 << frame[3]
 
+    def _virtual(self, client: ClientConnection, op: int, path: str) -> bytes | None:
+        """Return the reply to a read of a virtual znode below /keeper; None for any other read."""
+        if self.clickhouse is None or not path.startswith(KEEPER):
+            return None
+        return self.clickhouse.virtual(client, op, path)
+
     def _get_data(self, client: ClientConnection, xid: int, frame: bytes) -> None:
         path, stop = _path(frame)
         watch = _watch_flag(frame, stop)
+        if virtual := self._virtual(client, Op.GET_DATA, path):
+            client.reply(xid, 0, virtual)
+            return
         replica = self._replica
         request = frame if not watch and len(frame) == stop + 1 and path else b""
         entry = replica.view.find(path or "/", request)
@@ -200,6 +218,9 @@ class Reads:
         watch = _watch_flag(frame, stop)
         if "\0" in path:
             raise ClientRefusal(Err.BAD_ARGUMENTS)
+        if virtual := self._virtual(client, Op.EXISTS, path):
+            client.reply(xid, 0, virtual)
+            return
         node = self._replica.view.get(path or "/")
         if node is not None and node.acl is not None:
             self._check_acl(client, node, Perm.READ, path)
@@ -236,7 +257,7 @@ class Reads:
         names = view.children(path)
         if names is None:
             if num_children(node.stat) > SLICE_NAMES:
-                self._list_long(client, xid, path, stat)
+                self._list_long(client, xid, path, stat, view.listing(path, SLICE_NAMES))
                 return
             names = strings(self._names(path, node))
             if self._replica.keeps_lists:
@@ -252,7 +273,28 @@ class Reads:
             return []
         return [name for part in self._replica.view.listing(path, SLICE_NAMES) for name in part]
 
-    def _list_long(self, client: ClientConnection, xid: int, path: str, stat: bytes) -> None:
+    def _filtered_list(self, client: ClientConnection, xid: int, frame: bytes) -> None:
+        """Answer ClickHouse's listing of either the persistent or the ephemeral children."""
+        if self.clickhouse is None or not self.clickhouse.stands:
+            raise ClientRefusal(Err.UNIMPLEMENTED)
+        path, stop = _path(frame)
+        watch, kind = _watch_flag(frame, stop), list_kind(frame, stop + 1)
+        node = self._readable(client, path)
+        stat = self._replica.client_stat(node.stat)
+        is_long = num_children(node.stat) > SLICE_NAMES
+        path = path or "/"
+        steps = self.clickhouse.filtered(client, path, kind, SLICE_NAMES, in_steps=is_long)
+        names = [] if is_long else [name for part in steps for name in part]
+        if watch:
+            self._set_watch(client, path, watches.CHILD)
+        if is_long:
+            self._list_long(client, xid, path, stat, steps)
+        else:
+            client.reply(xid, 0, strings(names) + stat)
+
+    def _list_long(
+        self, client: ClientConnection, xid: int, path: str, stat: bytes, steps: Iterator[list[str]]
+    ) -> None:
         """Begin to list many children in slices. Only this connection waits for the listing."""
         parts: list[bytes] = []
         total = 0
@@ -265,13 +307,12 @@ class Reads:
         def end() -> bytes:
             return b"".join((int_(total), *parts, stat))
 
-        steps = self._replica.view.listing(path, SLICE_NAMES)
         self._long_reads.start(LongRead(client, xid, Op.GET_CHILDREN, path, steps, take, end))
 
     def takes_long(self, op: int, frame: bytes) -> bool:
         """Return whether a request will be answered in steps, such as a large listing. If so, the
         connection's later writes should not be sent to the peer before the read is done."""
-        if op not in (Op.GET_CHILDREN, Op.GET_CHILDREN2):
+        if op not in (Op.GET_CHILDREN, Op.GET_CHILDREN2, Op.FILTERED_LIST):
             return op == Op.GET_ALL_CHILDREN_NUMBER
         try:
             node = self._replica.view.get(_path(frame)[0] or "/")
@@ -433,7 +474,8 @@ class Reads:
 
     def _multi_read(self, client: ClientConnection, xid: int, frame: bytes) -> None:
         """Answer a multiRead, in which each read has its own result or error."""
-        reads = _reads_of(frame)
+        is_extended = self.clickhouse is not None and self.clickhouse.stands
+        reads = _reads_of(frame, CLICKHOUSE_READS if is_extended else MULTI_READ_OPS)
         ops_max: int = self._config.multi_read_max_ops
         bytes_max: int = self._config.multi_read_max_response_bytes
         if 0 < ops_max < len(reads):
@@ -441,14 +483,9 @@ class Reads:
         size = 0
         parts = []
         audit = self._audit
-        for op, path in reads:
+        for op, path, kind in reads:
             try:
-                node = self._readable(client, path)
-                if op == Op.GET_DATA:
-                    body = data_reply(node.data, self._replica.client_stat(node.stat))
-                else:
-                    body = strings(self._names(path or "/", node))
-                parts.append(_MULTI.pack(op, False, 0) + body)
+                parts.append(_MULTI.pack(op, False, 0) + self._read_part(client, op, path, kind))
                 code = 0
             except ClientRefusal as refusal:
                 code = refusal.code
@@ -464,6 +501,20 @@ class Reads:
                 raise self._over_limit(client, "multiRead.maxResponseBytes", bytes_max)
         parts.append(replies.MULTI_END)
         client.reply(xid, 0, b"".join(parts))
+
+    def _read_part(self, client: ClientConnection, op: int, path: str, kind: int) -> bytes:
+        """Return the result of one read in a multiRead. `kind` filters a listing."""
+        is_listing = op == Op.GET_CHILDREN or op == Op.GET_CHILDREN2
+        if not is_listing and (virtual := self._virtual(client, op, path)):
+            return virtual
+        node = self._readable(client, path)
+        stat = b"" if op == Op.GET_CHILDREN else self._replica.client_stat(node.stat)
+        if not is_listing:
+            return data_reply(node.data, stat) if op == Op.GET_DATA else stat
+        if kind == ALL or self.clickhouse is None:
+            return strings(self._names(path or "/", node)) + stat
+        steps = self.clickhouse.filtered(client, path or "/", kind, SLICE_NAMES, in_steps=False)
+        return strings([name for part in steps for name in part]) + stat
 
     # -- auth ----------------------------------------------------------------------------------
 
@@ -490,13 +541,13 @@ class Reads:
         self._authenticator.step(client, xid, token)
 
 
-def _path(frame: bytes) -> tuple[str, int]:
-    """Return the path at the beginning of a request's record, and the offset after the path."""
-    size = int_at(frame, 4)
-    stop = 8 + size
+def _path(frame: bytes, start: int = 4) -> tuple[str, int]:
+    """Return the path of the record that begins at `start`, and the offset after the path."""
+    size = int_at(frame, start)
+    stop = start + 4 + size
     if size < 0 or stop > len(frame):
         raise Malformed("the path is null or incomplete")
-    return text(frame[8:stop]), stop
+    return text(frame[start + 4 : stop]), stop
 
 
 def _watch_flag(frame: bytes, pos: int) -> bool:
@@ -529,23 +580,26 @@ def _before_a_null(lists: list[list[str | None] | None]) -> tuple[list[list[str]
     return paths, True
 
 
-def _reads_of(frame: bytes) -> list[tuple[int, str]]:
-    """Parse a multiRead request into the opcode and path of each read, or raise Malformed."""
+def _reads_of(frame: bytes, allowed: frozenset[int]) -> list[tuple[int, str, int]]:
+    """Parse a multiRead into the opcode, path and kind of listing of each read, or raise Malformed.
+    A filtered listing gets the opcode of its reply, getChildren2."""
     pos = 4
-    reads: list[tuple[int, str]] = []
+    reads: list[tuple[int, str, int]] = []
     while True:
         op = int_at(frame, pos)
         int_at(frame, pos + 5)
         pos += 9
         if frame[pos - 5] != 0:  # the end
             return reads
-        if op not in (Op.GET_DATA, Op.GET_CHILDREN):
+        if op not in allowed:
             raise Malformed(f"operation {op} is not allowed in a multiRead")
-        path, stop = _path(frame[pos - 4 :])
-        stop += pos - 4
+        path, stop = _path(frame, pos)
         _watch_flag(frame, stop)
-        pos = stop + 1
-        reads.append((op, path))
+        pos, kind = stop + 1, ALL
+        if op == Op.FILTERED_LIST:
+            op, kind = Op.GET_CHILDREN2, list_kind(frame, pos)
+            pos += 1
+        reads.append((op, path, kind))
 
 
 def _audited(audit: Audit, op: int, handler: Handler) -> Handler:

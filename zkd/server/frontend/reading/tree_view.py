@@ -298,6 +298,15 @@ class TreeView:
                 del current[name]
         yield [name for name, zxid in changed.items() if zxid > 0]
 
+    def changed_children(self, prefix: str) -> list[str]:
+        """Return the paths of the existing children that may differ from their rows in the tree
+        file. `prefix` is the parent's path with a final slash."""
+        return [
+            path
+            for path, node in self._changed.items()
+            if path.startswith(prefix) and node.stat and path.find("/", len(prefix)) < 0
+        ]
+
     def page(self, path: str, after: str, limit: int) -> tuple[list[str], bool]:
         """Return up to `limit` child names past `after` in UTF-8 order, and whether more exist."""
         changed = self._changed_names(path)

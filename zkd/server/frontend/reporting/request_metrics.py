@@ -21,7 +21,7 @@ from zkd.base.bus.messages import CLIENT_SESSION, NEW_SESSION
 from zkd.base.jute.codec import Malformed, Reader
 from zkd.base.jute.messages import REQUESTS
 from zkd.base.jute.names import OP_LABELS
-from zkd.base.jute.protocol import Op
+from zkd.base.jute.protocol import CLICKHOUSE_WRITES, Op
 from zkd.base.jute.records import MultiHeader
 from zkd.base.units import hexadecimal
 from zkd.config import Config
@@ -62,7 +62,7 @@ PREPARED: Final = frozenset({Op.GET_DATA, Op.EXISTS, *CHILDREN})
 WITH_PATH: Final = PREPARED | {
     Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL, Op.DELETE, Op.SET_DATA, Op.GET_ACL,
     Op.SET_ACL, Op.SYNC, Op.ADD_WATCH, Op.CHECK_WATCHES, Op.REMOVE_WATCHES, Op.GET_EPHEMERALS,
-    Op.GET_ALL_CHILDREN_NUMBER,
+    Op.GET_ALL_CHILDREN_NUMBER, Op.FILTERED_LIST, *CLICKHOUSE_WRITES,
 }  # fmt: skip
 """The operations whose requests begin with a path."""
 NAMES: Final[dict[int, str]] = {
@@ -86,7 +86,7 @@ ANSWERED_HERE: Final[dict[int, int]] = {
         Op.SET_WATCHES, Op.SET_WATCHES2, Op.ADD_WATCH, Op.GET_EPHEMERALS,
         Op.GET_ALL_CHILDREN_NUMBER, Op.WHO_AM_I,
     )
-} | {Op.GET_CHILDREN_PAGE & 127: Op.GET_CHILDREN}  # fmt: skip
+} | {op & 127: Op.GET_CHILDREN for op in (Op.GET_CHILDREN_PAGE, Op.FILTERED_LIST)}  # fmt: skip
 """The opcodes answered without the peer, keyed by opcode & 127 like `Counters.slow_reads`."""
 ANSWERED_HERE_OPS: Final = frozenset(ANSWERED_HERE.values())
 

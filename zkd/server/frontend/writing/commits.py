@@ -35,6 +35,8 @@ from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.server.frontend.writing.write_queue import WriteQueue
 from zkd.storage.txnlog.log import count_between
 from zkd.tree import effects as fx
+from zkd.tree.clickhouse import requests as clickhouse
+from zkd.tree.multi import is_extended
 from zkd.zab.sessions.resumption import has_moved
 
 monotonic: Final = time.monotonic
@@ -245,7 +247,12 @@ class Commits:
     ) -> None:
         op, counters = request.op, self._counters
         err: int = txn[ERR]
-        reply = replies.of_write(op, request.xid, txn, self._replica.settings)
+        sent, settings = request.body, self._replica.settings
+        if op == Op.MULTI and not err and sent is not None and is_extended(sent):
+            code, body = clickhouse.reply(sent, txn[RESULTS], txn[EFFECTS], settings)
+            reply = replies.header(len(body), request.xid, txn[ZXID], code) + body
+        else:
+            reply = replies.of_write(op, request.xid, txn, settings)
         client.out.append(reply)
         counters.reply_sizes.append(len(reply) - 4)
         if err == Err.NO_AUTH:

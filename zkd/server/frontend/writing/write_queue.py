@@ -29,6 +29,7 @@ from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.tree.default_acls import DefaultAcls
+from zkd.tree.multi import is_extended, may_remove_subtrees
 
 HEADER_BYTES: Final = 8
 """The size of a request's xid and opcode."""
@@ -111,7 +112,7 @@ class LargeMultis:
         sizes: list[tuple[int, int]] = []
         for request in client.forwarded():
             if request.body is not None and _is_large_multi(request.op, request.body):
-                sizes.append((request.xid, len(request.body)))
+                sizes.append((request.xid, _weight(request.body)))
         sent = sizes[: len(sizes) - unsent]
         if sum([earlier for _, earlier in sent]) + size <= MULTIS_BYTES:
             return True
@@ -203,7 +204,7 @@ class WriteQueue:
                 return
             body = rewritten
         is_large = len(body) > self._large_above or _is_large_multi(op, body)
-        if is_large or op == Op.SYNC or self._is_audited:
+        if is_large or op == Op.SYNC or self._is_audited or (op == Op.MULTI and is_extended(body)):
             charged: int = self.large.admit(len(body) + HEADER_BYTES)
             if charged < 0:
                 client.refuse("request.large", opcode=op, bytes=len(body))
@@ -287,7 +288,7 @@ class WriteQueue:
         return (
             self._grant.writes not in (HOLD, HOLD_MULTIS)
             and replica.pinned_bytes <= replica.cache_bytes * MULTIS_PERCENT // 100
-            and self.multis.has_room(client, unsent, len(body))
+            and self.multis.has_room(client, unsent, _weight(body))
         )
 
     def _enqueue(self, client: ClientConnection, write: QueuedWrite) -> None:
@@ -390,4 +391,9 @@ class WriteQueue:
 
 
 def _is_large_multi(op: int, body: bytes) -> bool:
-    return op == Op.MULTI and len(body) >= LARGE_MULTI
+    return op == Op.MULTI and _weight(body) >= LARGE_MULTI
+
+
+def _weight(multi: bytes) -> int:
+    """Return the bytes that a multi counts for. A recursive removal may have any size."""
+    return MULTIS_BYTES if may_remove_subtrees(multi) else len(multi)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -61,6 +61,11 @@ class ElectionChannel:
         members = settings.election_addresses(configurations.servers())
         own = settings.election_settings(config, security)
         self.port = ElectionNet(loop, own, members, self, random.Random())
+        self.with_clickhouse: set[int] = set()
+        """The servers whose last notification has stated `clickhouse.extensions`."""
+        self._has_clickhouse = config.clickhouse_extensions
+        self._last = b""
+        """The last notification that this server has sent."""
 
     def members_changed(self) -> None:
         self.port.set_members(settings.election_addresses(self._configurations.servers()))
@@ -82,13 +87,25 @@ class ElectionChannel:
         fields = (vote.leader, vote.zxid, vote.round, vote.peer_epoch, config, vote.version)
         roll_call = identities.announces_roll_call(vote.config)
         notification = Notification(ServerState(vote.state), *fields, identity, roll_call)
+        if self._has_clickhouse and identities.announces_clickhouse(vote.config):
+            self.with_clickhouse.add(sid)
+        else:
+            self.with_clickhouse.discard(sid)
         self._driver.feed(i.Notified(sid, notification))
 
     def notify(self, output: o.Notify) -> None:
         vote = output.notification
         fields = (vote.state, vote.leader, vote.zxid, vote.round, vote.peer_epoch, vote.version)
-        config = identities.before(vote.config, vote.identity, roll_call=vote.roll_call)
-        self.port.send(output.to_sid, votes.WireNotification(*fields, config).encode())
+        config = identities.before(
+            vote.config, vote.identity, roll_call=vote.roll_call, clickhouse=self._has_clickhouse
+        )
+        self._last = votes.WireNotification(*fields, config).encode()
+        self.port.send(output.to_sid, self._last)
+
+    def repeat(self, sids: Iterable[int]) -> None:
+        """Send an observer's last notification again. Each voter answers with its own."""
+        for sid in sids if self._last else ():
+            self.port.send(sid, self._last)
 
     def send_doubt(self, output: o.SendDoubt) -> None:
         self.port.say(output.to_sid, output.doubt.encode())

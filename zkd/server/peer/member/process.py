@@ -14,6 +14,7 @@ from zkd.base.bus.messages import RequestsMessage, decode
 from zkd.base.bus.queries import AskMembers, unpack
 from zkd.base.system.parent import SupervisorGone
 from zkd.server.peer.member.claims import SessionClaims
+from zkd.server.peer.member.clickhouse import ClickHouseVoters
 from zkd.server.peer.member.configurations import Configurations
 from zkd.server.peer.member.driver import Driver
 from zkd.server.peer.member.lag import LearnerMonitor
@@ -94,6 +95,9 @@ class MemberProcess:
         )
         self.questions = MemberQuestions(
             config, parts.bus, network.election.port, lifecycle.identity.current
+        )
+        self.clickhouse = ClickHouseVoters(
+            config.my_id or 0, parts.log, driver, network.election, parts.frontends
         )
         self.status = MemberStatus(
             child, parts, sessions, driver, service, network, lifecycle, move, metrics
@@ -203,6 +207,8 @@ class MemberProcess:
 
     def _on_join(self, message: bus.JoinMessage) -> None:
         self.service.join(message.name, message.launch, message.connections)
+        if self.config.clickhouse_extensions:
+            self.clickhouse.update()
 
     def _on_query(self, message: bus.QueryMessage) -> None:
         query = unpack(message.form)
@@ -294,6 +300,8 @@ class MemberProcess:
             self.lifecycle.roles.local_clients.expire(now)
         self.frontends.attach_overdue(now)
         self.lifecycle.tick(now)
+        if self.config.clickhouse_extensions:
+            self.clickhouse.update()
         if service.begun and now >= self._next_grant:
             self._next_grant = now + self.frontends.grant_every_s
             service.grant()

@@ -1,0 +1,1 @@
+"""ClickHouse Keeper's operations (`clickhouse.extensions`) on real servers."""

@@ -1,0 +1,129 @@
+"""What a front-end offers to ClickHouse: the virtual znodes below /keeper, and filtered listings.
+
+A client reads the feature flags once in a session. It is therefore disconnected if the offer ends.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from zkd.base.jute.codec import Malformed, int_
+from zkd.base.jute.protocol import Err, Op, Perm
+from zkd.base.jute.records import Stat
+from zkd.server.frontend.connections.client import ClientConnection
+from zkd.server.frontend.connections.replies import data_reply
+from zkd.server.frontend.reading.replica import Replica
+from zkd.tree import ephemeral
+from zkd.tree.clickhouse.requests import extended
+from zkd.tree.errors import ClientRefusal
+from zkd.tree.paths import KEEPER, KEEPER_FLAGS
+from zkd.tree.stat import owner
+
+FLAGS: Final = bytes((0xF8, 0x02))
+"""Flags 0 to 4 for the operations, and flag 14, without which no client reads the request limit."""
+API_VERSION: Final = b"2"
+"""Flags 0 and 1, for clients that are older than the feature flags."""
+LIMIT_MIN: Final = 1024
+"""The lowest request limit that ClickHouse accepts."""
+ALL: Final = 0
+"""A kind of children that a filtered listing can ask for, as are the next two."""
+PERSISTENT: Final = 1
+EPHEMERAL: Final = 2
+
+StatAndAcl = tuple[bytes, bytes | None]
+
+
+class ClickHouseOffer:
+    """Announces Keeper's operations while they can be served, and translates their requests."""
+
+    def __init__(self, replica: Replica) -> None:
+        config = replica.config
+        self.stands = not config.distributed
+        """Whether the operations are served. On a member, the peer decides."""
+        self._replica = replica
+        self._relying: set[ClientConnection] = set()
+        """The connections that have read the announcement."""
+        self._znodes = {
+            KEEPER_FLAGS: FLAGS,
+            f"{KEEPER}/api_version": API_VERSION,
+            f"{KEEPER}/max_request_size": b"%d" % max(config.jute_maxbuffer, LIMIT_MIN),
+        }
+
+    def change(self, stands: bool) -> None:
+        """Begin or end the offer. Its end closes the connections that rely on the offer."""
+        self.stands = stands
+        for client in [] if stands else list(self._relying):
+            client.refuse("clickhouse.extensions")
+
+    def remove(self, client: ClientConnection) -> None:
+        self._relying.discard(client)
+
+    def translated(self, op: int, frame: bytes) -> bytes:
+        """Return a request, given from its opcode on, with ZooKeeper's opcode if there is one."""
+        if not self.stands:
+            return frame
+        if op == Op.FILTERED_LIST:
+            kind_at = 9 + int.from_bytes(frame[4:8])
+            is_whole = frame[kind_at : kind_at + 1] == bytes((ALL,))
+            return int_(Op.GET_CHILDREN2) + frame[4:kind_at] if is_whole else frame
+        body = extended(op, frame[4:])
+        return frame if body is None else int_(Op.MULTI) + body
+
+    def virtual(self, client: ClientConnection, op: int, path: str) -> bytes | None:
+        """Return the reply to a getData or exists of a virtual znode; None for another path.
+        Without an offer, raise ClientRefusal: a stored znode must not announce anything."""
+        data = self._znodes.get(path)
+        if data is None:
+            return None
+        if not self.stands:
+            raise ClientRefusal(Err.NO_NODE)
+        self._relying.add(client)
+        stat = Stat(0, 0, 0, 0, 0, 0, 0, 0, len(data), 0, 0).encode()
+        return data_reply(data, stat) if op == Op.GET_DATA else stat
+
+    def filtered(
+        self, client: ClientConnection, path: str, kind: int, slice_names: int, *, in_steps: bool
+    ) -> Iterator[list[str]]:
+        """Yield in slices the names of the PERSISTENT or the EPHEMERAL children of `path`. With
+        `in_steps`, the tree may change between the slices, as in `TreeView.listing`. Raise
+        ClientRefusal if the client may not read one of the children."""
+        replica, prefix = self._replica, path.rstrip("/") + "/"
+        look_up = self._frozen(prefix) if in_steps else self._present
+        for names in replica.view.listing(path, slice_names):
+            wanted = []
+            for name in names:
+                stat, acl = look_up(prefix + name)
+                if acl is not None and not replica.may(client, acl, Perm.READ, prefix + name):
+                    raise ClientRefusal(Err.NO_AUTH)
+                is_ephemeral = ephemeral.kind(owner(stat), replica.settings) == ephemeral.NORMAL
+                if is_ephemeral == (kind == EPHEMERAL):
+                    wanted.append(name)
+            yield wanted
+
+    def _present(self, path: str) -> StatAndAcl:
+        node = self._replica.view.get(path)
+        assert node is not None
+        return node.stat, node.acl
+
+    def _frozen(self, prefix: str) -> Callable[[str], StatAndAcl]:
+        """Return a function that finds the children at `prefix` as they are now."""
+        view = self._replica.view
+        reader = view.reader
+        changed = {path: self._present(path) for path in view.changed_children(prefix)}
+
+        def look_up(path: str) -> StatAndAcl:
+            if path in changed:
+                return changed[path]
+            row = reader.node(path)
+            assert row is not None
+            return row[1:]
+
+        return look_up
+
+
+def list_kind(frame: bytes, pos: int) -> int:
+    """Return the kind of children that a filtered listing asks for, from the byte at `pos`."""
+    if pos >= len(frame) or frame[pos] > EPHEMERAL:
+        raise Malformed("a filtered listing has no valid kind")
+    return frame[pos]

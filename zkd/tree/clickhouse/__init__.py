@@ -1,0 +1,9 @@
+"""ClickHouse Keeper's operations, translated into ZooKeeper's (`clickhouse.extensions`). Pure.
+
+    requests.py   a front-end marks a write as an *extended multi*, and reads the outcome back
+    writes.py     the leader turns each of Keeper's writes into ordinary parts of a multi
+
+The log holds only ordinary transactions. The reads are in zkd/server/frontend/reading, and
+zkd/server/peer/member/clickhouse.py decides whether an ensemble offers the operations. The bytes
+are in docs/development/client-protocol.md.
+"""
