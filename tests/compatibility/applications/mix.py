@@ -17,11 +17,19 @@ from tests.harness import wire
 PERCENTILES = (10, 30, 50, 70, 90, 99, 100)
 """The first five are the middles of five equally frequent ranges, from which a benchmark draws."""
 SHAPES_MAX = 20
-CREATES = (wire.CREATE, wire.CREATE2, wire.CREATE_CONTAINER, wire.CREATE_TTL)
-LISTS = (wire.GET_CHILDREN, wire.GET_CHILDREN2)
+FILTERED_LIST, CHECK_NOT_EXISTS, CREATE_IF_NOT_EXISTS, REMOVE_RECURSIVE = 500, 501, 502, 503
+"""ClickHouse Keeper's operations."""
+CREATES = (wire.CREATE, wire.CREATE2, wire.CREATE_CONTAINER, wire.CREATE_TTL, CREATE_IF_NOT_EXISTS)
+VERSIONED = (wire.SET_DATA, wire.DELETE, wire.CHECK, CHECK_NOT_EXISTS)
+LISTS = (wire.GET_CHILDREN, wire.GET_CHILDREN2, FILTERED_LIST)
 READS = (wire.EXISTS, wire.GET_DATA, *LISTS)
 EVENTS = {1: "created", 2: "deleted", 3: "data_changed", 4: "children_changed"}
-NAMES = wire.OP_NAMES
+NAMES = wire.OP_NAMES | {
+    FILTERED_LIST: "filtered_list",
+    CHECK_NOT_EXISTS: "check_not_exists",
+    CREATE_IF_NOT_EXISTS: "create_if_not_exists",
+    REMOVE_RECURSIVE: "remove_recursive",
+}
 
 
 def percentiles(counts: Counter[int]) -> dict[str, int]:
@@ -47,12 +55,13 @@ class Operation:
     def read(self, op: int, body: wire.Body) -> bool:
         """Count the request at the position of `body`. Return whether it asks for a watch."""
         self.counts["count"] += 1
-        if op not in (*CREATES, *READS, wire.SET_DATA, wire.DELETE, wire.CHECK):
+        if op not in (*CREATES, *READS, *VERSIONED, REMOVE_RECURSIVE):
             return op == wire.ADD_WATCH
         self.values["path_bytes"][_skip(body)] += 1
         if op in READS:
-            body.at += 1
-            return bool(body.data[body.at - 1])
+            watch = body.data[body.at]
+            body.at += 1 + (op == FILTERED_LIST)
+            return bool(watch)
         if op in (*CREATES, wire.SET_DATA):
             self.values["data_bytes"][_skip(body)] += 1
         if op in CREATES:
@@ -62,8 +71,10 @@ class Operation:
             self.counts["ephemeral"] += flags in (1, 3)
             self.counts["sequential"] += flags in (2, 3, 6)
             body.at += 8 * (op == wire.CREATE_TTL)
-        else:
+        elif op in VERSIONED:
             self.counts["conditional"] += body.int_() != -1
+        else:
+            body.int_()  # the limit of a recursive removal
         return False
 
 

@@ -5,13 +5,23 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from tests.compatibility.applications import bookkeeper, hadoop, hbase, helix, kafka, patroni, solr
+from tests.compatibility.applications import (
+    bookkeeper,
+    clickhouse,
+    hadoop,
+    hbase,
+    helix,
+    kafka,
+    patroni,
+    solr,
+)
 from tests.compatibility.applications.stage import Run
 from tests.harness import apache
 from tests.harness.ensemble import APACHE, ZKD
 from tests.runner import markdown
 
-RUNS = [run for one in (kafka, solr, hbase, bookkeeper, helix, hadoop, patroni) for run in one.RUNS]
+APPLICATIONS = (kafka, solr, hbase, bookkeeper, helix, hadoop, patroni, clickhouse)
+RUNS = [run for one in APPLICATIONS for run in one.RUNS]
 
 
 CONTROL = f"Apache ZooKeeper {apache.VERSION}"

@@ -68,6 +68,20 @@ def test_a_pipeline_is_summed_however_its_bytes_are_cut(segment):
     assert found["events"] == {"data_changed": 1}
 
 
+def test_the_parts_of_a_multi_may_be_clickhouse_keepers():
+    mix = Mix()
+    parts = {
+        500: wire.watched("/a") + b"\1",
+        501: wire.versioned("/a", -1),
+        502: wire.create("/a", b"data", wire.OPEN, 0),
+        503: wire.versioned("/a", 100),
+    }
+    payloads = wire.connect_request(), wire.request(1, wire.MULTI, wire.multi(parts.items()))
+    Connection(mix).from_client(b"".join(map(wire.frame, payloads)))
+    names = ["filtered_list", "check_not_exists", "create_if_not_exists", "remove_recursive"]
+    assert list(mix.parts) == names
+
+
 def test_the_proxy_passes_on_and_records_a_session_and_a_four_letter_word(zookeeper):
     mix, changed = Mix(), threading.Event()
     with recording(mix, [("127.0.0.1", zookeeper.port)]) as [(host, port)]:
