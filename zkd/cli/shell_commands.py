@@ -474,17 +474,15 @@ def delete_all(shell: Surroundings, a: Arguments) -> None:
 
     batch = a.number("b", DELETE_BATCH, "-b argument must be an int value")
     top, client = check_path(a.words[0]), shell.client
-    has_removal = client.deletes_subtrees()
-    paths = [] if has_removal else list(walk(client, top))
-    count = client.descendants_count(top) + 1 if has_removal else len(paths)
-    if count > ASK_ABOVE and shell.person is not None:
-        below = f"{printable(a.words[0])} has {count - 1:,} znodes below it"
-        if not shell.person.agrees(f"{below}. Delete them all?"):
-            raise ShellError("nothing was deleted")
-    limit = batch if "b" in a.options else REMOVAL_MAX
-    if has_removal and count <= limit and client.delete_subtree(top, limit):
-        return
-    paths = paths or list(walk(client, top))
+    if client.deletes_subtrees():
+        count, limit = client.descendants_count(top) + 1, batch if "b" in a.options else REMOVAL_MAX
+        _confirm_deletion(shell, top, count)
+        if count <= limit and client.delete_subtree(top, limit):
+            return
+        paths = list(walk(client, top))
+    else:
+        paths = list(walk(client, top))
+        _confirm_deletion(shell, top, len(paths))
     paths.reverse()
     with bar(quiet=shell.announce) as progress:
         is_deleted = client.delete_many(
@@ -492,6 +490,13 @@ def delete_all(shell: Surroundings, a: Arguments) -> None:
         )
     if not is_deleted:
         raise Tolerated("Failed to delete some node(s) in the subtree!")
+
+
+def _confirm_deletion(shell: Surroundings, top: str, count: int) -> None:
+    if count > ASK_ABOVE and shell.person is not None:
+        below = f"{printable(top)} has {count - 1:,} znodes below it"
+        if not shell.person.agrees(f"{below}. Delete them all?"):
+            raise ShellError("nothing was deleted")
 
 
 @command("rmr", "path", "", "b", arguments=1, deletes_all=True)

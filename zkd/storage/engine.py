@@ -409,6 +409,7 @@ class Engine:
         self.keeper.recount()
         self.must_synchronize = ""
         self._mark_synced = self._recovered = 0
+        self._replay_at = 0.0
         self._claim()
         self.mark.sync()
 

@@ -132,10 +132,10 @@ class NodeStore:
         self._specials: dict[str, int] = {}
         """By path, the ephemeralOwner of the containers and TTL nodes not in the tree file yet."""
         self.lists_children = settings.clickhouse_extensions
-        """Whether `children` can be used. Each create must then call `add_child`."""
-        self._created: dict[str, set[str]] = {}
-        """By parent, the paths created since the last `rebase`, even if deleted or undone again."""
-        self._created_before: deque[tuple[int, dict[str, set[str]]]] = deque()
+        """Whether `possible_children` can be used. Each create must then call `add_child`."""
+        self._created: dict[str, dict[str, None]] = {}
+        """By parent, the paths created since the last `rebase`, even if they are deleted again."""
+        self._created_before: deque[tuple[int, dict[str, dict[str, None]]]] = deque()
         """The earlier values of `_created` that the tree file lacks, each with its last zxid."""
         self._journal: list[_SavedNode] | None = None
         self._saved_entries: list[tuple[dict[str, Any], str, Any]] = []
@@ -169,21 +169,25 @@ class NodeStore:
         return bool(node.stat)
 
     def add_child(self, parent_path: str, path: str) -> None:
-        self._created.setdefault(parent_path, set()).add(path)
+        if parent_path not in self._created:
+            self.save_entry(self._created, parent_path)
+            self._created[parent_path] = {}
+        paths = self._created[parent_path]
+        self.save_entry(paths, path)
+        paths[path] = None
 
-    def children(self, path: str, count: int) -> list[str]:
-        """Return the paths of all `count` children of a node below the root, in sorted order."""
-        paths = set(self._created.get(path, ()))
-        for _, created in self._created_before:
+    def possible_children(self, path: str, most: int) -> set[str] | None:
+        """Return the paths of all children of a node below the root, and of some deleted children.
+        Return None instead of more than `most` paths."""
+        paths: set[str] = set()
+        for created in (self._created, *[earlier for _, earlier in self._created_before]):
             paths.update(created.get(path, ()))
         after, more = "", True
-        while more:
+        while more and len(paths) <= most:
             names, more = self.base.children(path, after)
             paths.update([f"{path}/{name}" for name in names])
             after = names[-1] if more else ""
-        if len(paths) == count:
-            return sorted(paths)
-        return sorted([child for child in paths if self.get(child) is not None])
+        return paths if len(paths) <= most else None
 
     def in_table(self, path: str) -> PNode:
         """Return a node that must be in memory, such as one that has just been changed."""

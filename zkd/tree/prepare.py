@@ -30,7 +30,7 @@ from zkd.base.jute.txn import DIGEST_VERSION, HEADER_BYTES
 from zkd.tree import acl as acls
 from zkd.tree import multi, rewrite
 from zkd.tree.acl import AclRegistry, Identity
-from zkd.tree.clickhouse.writes import ClickHouseWrites
+from zkd.tree.clickhouse.writes import ANY_VERSION, ClickHouseWrites
 from zkd.tree.effects import Effect, settled
 from zkd.tree.errors import BadForm, ClientRefusal
 from zkd.tree.operations import (
@@ -40,6 +40,7 @@ from zkd.tree.operations import (
     Refusals,
     RequestContext,
 )
+from zkd.tree.paths import ROOT
 from zkd.tree.settings import TreeSettings
 from zkd.tree.state import TreeState
 
@@ -203,22 +204,24 @@ class Preparer:
     def _multi(self, body: bytes, xid: int, context: RequestContext) -> Prepared:
         """Prepare a multi: all operations or none. The transaction of a failed multi has an error
         code for the failed operation and for each later one."""
-        ops = multi.split(body, self.settings.clickhouse_extensions and multi.is_extended(body))
+        is_extended = self.settings.clickhouse_extensions and multi.is_extended(body)
+        ops = multi.split(body, is_extended)
         self._grows(len(ops))
         state = self.state
         effects: list[Effect] = []
         results: list[int] = []
         failed = 0
         full = HEADER_BYTES + self.operations.record_max
-        txn = _header(context.session, xid, context.zxid, context.time_ms, Op.MULTI)
-        write_i32_be(txn, len(ops))
+        txn = _multi_header(context, xid, len(ops))
         state.begin()
         self.operations.begin_multi()
+        if is_extended:
+            self._clickhouse.begin_multi()
         try:
-            for op, request in ops:
+            for place, (op, request) in enumerate(ops):
                 if not failed:
                     try:
-                        if op < Op.CHECK_NOT_EXISTS:
+                        if op < Op.CHECK_NOT_EXISTS:  # the lowest of CLICKHOUSE_WRITES
                             record = self.operations.perform(op, request, context, effects)
                             results.append(_write_part(txn, op, record))
                         else:
@@ -238,7 +241,11 @@ class Preparer:
                         failed = refusal.code
                     state.rollback()
                     effects.clear()
-                    results = [Err.OK] * len(results)
+                    if len(results) > place:  # undone removals would fill the log
+                        txn = _multi_header(context, xid, len(ops))
+                        for _ in range(place):
+                            _write_part(txn, Op.CHECK, (string(ROOT), ANY_VERSION))
+                    results = [Err.OK] * place
                     code = failed
                 else:
                     code = Err.RUNTIME_INCONSISTENCY
@@ -263,6 +270,12 @@ class Preparer:
         if len(results) != len(ops):  # a recursive removal has several parts
             encoded = encoded[:HEADER_BYTES] + int_(len(results)) + encoded[HEADER_BYTES + 4 :]
         return 0, encoded, settled(effects), results
+
+
+def _multi_header(context: RequestContext, xid: int, parts: int) -> BytesWriter:
+    txn = _header(context.session, xid, context.zxid, context.time_ms, Op.MULTI)
+    write_i32_be(txn, parts)
+    return txn
 
 
 def _write_part(txn: BytesWriter, op: int, record: Record) -> int:

@@ -70,6 +70,17 @@ def test_an_observer_of_apache_zookeeper_applies_the_transactions():
         assert tree == read_tree(members.servers[1].address, CONFIG)
 
 
+def test_the_promotion_of_an_observer_disconnects_nobody():
+    with Ensemble("ZZ", observers=2, reconfigEnabled=True, skipACL="yes", **ON) as members:
+        promoted, other = members.servers[3], members.servers[4]
+        client = keeper.offered(other.port)
+        line = members.lines[3].replace("observer", "participant")
+        members.client(1).reconfig(f"server.3={line};{promoted.hosts}", None, None)
+        until(lambda: "election.connected sid=3" in other.log.read_text())
+        assert client.is_offered()
+        assert "client.refused" not in other.log.read_text()
+
+
 def test_nothing_is_offered_before_every_voter_has_been_heard():
     with Ensemble("ZZZ", started=False, localSessionsEnabled=True, **ON) as members:
         members.start(1, 2)

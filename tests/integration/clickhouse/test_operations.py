@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import closing
 
 import pytest
 
@@ -25,6 +26,7 @@ from tests.integration.clickhouse.keeper import (
     REMOVE_RECURSIVE,
     create,
 )
+from zkd.storage.txnlog.log import LogReader
 
 LIMIT = 200_000
 SETTINGS = {
@@ -120,6 +122,25 @@ def test_a_long_filtered_listing_shows_one_moment(server, client):
     assert client.do(FILTERED_LIST, keeper.filtered("/long", keeper.EPHEMERAL))[0] == ["mine"]
 
 
+def test_a_small_request_cannot_cause_unbounded_work(server, client):
+    client.make("/wide", *(f"/wide/{number}" for number in range(3000)))
+    listings = [(FILTERED_LIST, keeper.filtered("/wide", keeper.EPHEMERAL))] * 30
+    assert client.do(wire.MULTI_READ, wire.multi(listings)) == BAD_ARGUMENTS
+    assert len(client.do(wire.MULTI_READ, wire.multi(listings[:2]))) == 2
+    again = [removal("/wide"), *((CREATE_IF_NOT_EXISTS, create(p)) for p in ("/wide", "/wide/0"))]
+    assert (wire.ERROR, NOT_EMPTY) in client.do(wire.MULTI, wire.multi(again * 100))
+    client.make("/wide/last")
+    with closing(LogReader(server.data_dir / "transactions.db")) as log:
+        ((_, failed),) = log.read(log.last() - 2, log.last() - 1)
+    assert len(failed) < 20 * len(again) * 100, "the undone deletes are not logged"
+
+
+def test_a_write_outside_a_multi_is_one_operation(client):
+    hidden = wire.multi([(wire.CREATE, create("/hidden"))])
+    assert client.do(CHECK_NOT_EXISTS, wire.versioned("/a", -1) + hidden) == ()
+    assert not client.has("/hidden")
+
+
 def test_a_filtered_listing_sets_a_watch(client):
     client.make("/watched")
     for kind in (keeper.ALL, keeper.EPHEMERAL):
@@ -159,7 +180,7 @@ def test_the_audit_log_and_the_history_have_plain_changes(server, client, run_zk
     def session(line):
         return int(line.get("session") or "0", 16)
 
-    expected = [*changes[:2], ("multiOperation", None), *changes[2:]]
+    expected = [*changes[:2], ("delete", "/told"), *changes[2:]]
     until(lambda: audited() == expected, why=audited)
     status, text = run_zkd("history", "-R", "/told", "--json", "--server", server.config)
     assert status == 0, text
@@ -205,6 +226,8 @@ def test_a_stored_keeper_is_reported_and_never_announced_with_the_key(run_zkd):
             marked = wire.multi([removal("/other")])[:-4] + b"zk\0\x0e"
             for body in (wire.multi([removal("/other")]), marked):
                 assert client.do(wire.MULTI, body) == MARSHALLING
+            check = wire.multi([(wire.CHECK, wire.versioned("/", -1))])[:-4] + b"zk\0\0"
+            assert client.do(wire.MULTI, check) == [(wire.CHECK, ())]
             exists = wire.multi([(wire.EXISTS, wire.watched("/"))])
             assert client.do(wire.MULTI_READ, exists) == MARSHALLING
             assert client.call(*removal("/other"))[0] == -6
@@ -214,6 +237,7 @@ def test_a_stored_keeper_is_reported_and_never_announced_with_the_key(run_zkd):
         server.configure(ON)
         server.start()
         with keeper.Client(server.port) as client:
+            client.ask(wire.GET_CHILDREN, wire.watched(FLAGS))  # loads the stored znode
             assert client.ask(wire.GET_DATA, wire.watched(FLAGS)).data[4:6] == b"\xf8\x02"
         assert "zkd shell deleteall /keeper" in run_zkd("doctor", server.hosts)[1]
         assert run_zkd("shell", "--server", server.hosts, "deleteall", "/keeper")[0] == 0

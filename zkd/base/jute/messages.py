@@ -41,6 +41,9 @@ REQUESTS: Final[dict[int, type[rec.Record]]] = {
     Op.GET_EPHEMERALS: rec.PathRequest,
     Op.GET_ALL_CHILDREN_NUMBER: rec.PathRequest,
     Op.GET_CHILDREN_PAGE: rec.GetChildrenPageRequest,
+    Op.CHECK_NOT_EXISTS: rec.CheckVersionRequest,
+    Op.CREATE_IF_NOT_EXISTS: rec.CreateRequest,
+    Op.REMOVE_RECURSIVE: rec.DeleteRequest,  # with a limit in place of the version
 }
 """The record type of each request's body, except for multis and requests without a body."""
 

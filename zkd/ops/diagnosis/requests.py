@@ -17,7 +17,7 @@ import apsw
 
 from zkd.base.bus.queries import Statistics
 from zkd.base.jute.names import OP_LABELS, ZNODE_WRITES, op_name
-from zkd.base.jute.protocol import Op
+from zkd.base.jute.protocol import CLICKHOUSE_WRITES, Op
 from zkd.base.units import hexadecimal
 from zkd.ops.diagnosis.transactions import Transaction, newest
 from zkd.ops.local.processes import ask_at
@@ -26,7 +26,9 @@ from zkd.storage.treefile.schema import unsigned
 from zkd.telemetry.logs.format import stamp
 from zkd.tree.paths import is_below
 
-WRITES: Final = frozenset(OP_LABELS[op] for op in (*ZNODE_WRITES, Op.MULTI, Op.CLOSE_SESSION))
+WRITES: Final = frozenset(
+    OP_LABELS[op] for op in (*ZNODE_WRITES, *CLICKHOUSE_WRITES, Op.MULTI, Op.CLOSE_SESSION)
+)
 CLOCKS_S: Final = 60.0
 """How far the times of a request and of its transaction may differ: two servers' clocks."""
 

@@ -20,11 +20,13 @@ from zkd.base.jute.names import OP_NAMES, ZNODE_WRITES
 from zkd.base.jute.protocol import Err, Op
 from zkd.plugins.api import AuditEvent, AuditResult, Identity
 from zkd.telemetry.audit.sinks import acl_text
-from zkd.tree.clickhouse.requests import executed
+from zkd.tree.clickhouse import requests as clickhouse
 from zkd.tree.effects import CREATED, DELETED, KIND, PATH, Effect
-from zkd.tree.multi import is_extended
+from zkd.tree.multi import is_extended, split
 
 OPERATIONS: Final = {op: OP_NAMES[op] for op in ZNODE_WRITES} | {Op.MULTI: "multiOperation"}
+_ALONE: Final = (Op.CREATE_IF_NOT_EXISTS, Op.REMOVE_RECURSIVE)
+"""ClickHouse Keeper's writes whose failure outside a multi is audited as a create or a delete."""
 
 READS: Final = {
     op: name
@@ -113,7 +115,12 @@ def request_events(
     try:
         if op == Op.MULTI:
             if is_extended(request):
-                request = executed(request, results, effects)
+                alone = clickhouse.asked(request)
+                if alone in _ALONE and results and results[0] < 0:
+                    path = Reader(split(request, extended=True)[0][1]).string()
+                    failure = replace(event, result="failure", error=results[0])
+                    return [replace(failure, operation=OP_NAMES[alone], znode=path)]
+                request = clickhouse.executed(request, results, effects)
             return _multi(event, request, effects, results) if err == 0 else [event]
         if op == Op.RECONFIG:
             return [replace(event, znode=None if err else CONFIG_PATH)]

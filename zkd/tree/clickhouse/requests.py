@@ -8,66 +8,58 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Final
 
-from zkd.base.jute.codec import Reader, int_, string
+from zkd.base.jute.codec import Malformed, Reader, int_, string
 from zkd.base.jute.messages import join_multi
-from zkd.base.jute.protocol import CLICKHOUSE_WRITES, Err, Op
-from zkd.base.jute.records import MultiHeader
+from zkd.base.jute.protocol import CLICKHOUSE_WRITES, Op
 from zkd.tree import effects as fx
 from zkd.tree import multi
 from zkd.tree.clickhouse.writes import ANY_VERSION
-from zkd.tree.settings import TreeSettings
-from zkd.tree.stat import client_stat
 
 _PARTS: Final = re.compile(b"|".join(re.escape(int_(op) + b"\0") for op in CLICKHOUSE_WRITES))
 """Finds the header of one of Keeper's writes in a multi. A match within data does no harm."""
-_END: Final = join_multi(())
 
 
 def extended(op: int, body: bytes) -> bytes | None:
     """Return a request as an extended multi; None if the request has none of Keeper's writes."""
     if op in CLICKHOUSE_WRITES:
         body = join_multi([(op, body)])
-    elif op != Op.MULTI or not _PARTS.search(body):
+        with suppress(Malformed):  # the leader refuses the request
+            body = join_multi(multi.split(body, extended=True)[:1])
+    elif op != Op.MULTI or not (_PARTS.search(body) or multi.is_extended(body)):
         return None
     return body[:-4] + multi.EXTENDED + op.to_bytes(2)
 
 
-def reply(
-    body: bytes, results: Sequence[int], effects: Sequence[fx.Effect], settings: TreeSettings
-) -> tuple[int, bytes]:
-    """Return the error code and the body of the reply to the extended multi `body`, given the
-    `results` and `effects` of its transaction."""
-    requests = multi.split(body, extended=True)
-    is_alone = int.from_bytes(body[-2:]) != Op.MULTI
-    if results and results[0] <= 0:
-        codes = results[-len(requests) :]  # only the requests before the failure have more parts
-        if is_alone:
-            return codes[0], b""
-        failures = (MultiHeader(Op.ERROR, False, code).encode() + int_(code) for code in codes)
-        return Err.OK, b"".join(failures) + _END
+def asked(body: bytes) -> int:
+    """Return the opcode with which a client has sent the extended multi `body`."""
+    return int.from_bytes(body[-2:])
+
+
+def outcome(
+    body: bytes, results: list[int], effects: list[fx.Effect]
+) -> tuple[list[int], list[fx.Effect]]:
+    """Return the result type of each request in the extended multi `body`, and an effect for each
+    request whose reply has a path or a stat. `results` and `effects` are the transaction's."""
+    if not results or results[0] <= 0:
+        return results, effects
     changes = (effect for effect in effects if effect[fx.KIND] in (fx.CREATED, fx.CHANGED))
-    answers = []
-    for op, request, parts in _with_parts(requests, results):
-        result, answer = parts[-1], b""
-        if result not in (Op.CHECK, Op.DELETE):
-            effect = next(changes)
-            answer = b"" if result == Op.SET_DATA else string(effect[fx.PATH])
-            answer += b"" if result == Op.CREATE else client_stat(effect[fx.NEW_STAT], settings)
-        if op == Op.CREATE_IF_NOT_EXISTS:
-            answer = string(Reader(request).string())
-        if not is_alone:
-            kind = op if op in CLICKHOUSE_WRITES else result
-            answer = MultiHeader(kind, False, Err.OK).encode() + answer
-        answers.append(answer)
-    return Err.OK, b"".join(answers) + (b"" if is_alone else _END)
+    kinds, shown = [], []
+    for op, request, parts in _with_parts(multi.split(body, extended=True), results):
+        kinds.append(op if op in CLICKHOUSE_WRITES else parts[0])
+        if parts[-1] not in (Op.CHECK, Op.DELETE):
+            shown.append(next(changes))
+        elif op == Op.CREATE_IF_NOT_EXISTS:
+            shown.append((fx.CREATED, Reader(request).string()))
+    return kinds, shown
 
 
 def executed(body: bytes, results: Sequence[int] | None, effects: Sequence[fx.Effect]) -> bytes:
-    """Return the ordinary multi that makes the same changes as the extended multi `body` has."""
+    """Return an ordinary multi with the changes that the extended multi `body` has made."""
     if not results or results[0] <= 0:
-        return _END
+        return join_multi(())
     deleted = (effect[fx.PATH] for effect in effects if effect[fx.KIND] == fx.DELETED)
     requests = []
     for op, request, parts in _with_parts(multi.split(body, extended=True), results):

@@ -9,7 +9,6 @@ A check changes nothing when it is replayed. These checks show which parts belon
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from typing import Final
 
@@ -26,6 +25,9 @@ from zkd.tree.state import TreeState
 ANY_VERSION: Final = int_(-1)
 PART_BYTES: Final = 12
 """The bytes of a delete in a multi's transaction, without its path."""
+EXAMINED_MAX: Final = 100_000
+"""The most names of children that the removals of one multi may examine. Until the next flush,
+the names of deleted children count too."""
 
 Part = tuple[int, Record]
 """An operation's opcode and record in a multi's transaction."""
@@ -37,10 +39,14 @@ class ClickHouseWrites:
     def __init__(
         self, state: TreeState, operations: Operations, on_growth: Callable[[int], None]
     ) -> None:
-        """`on_growth` gets the number of changes that a multi is about to reach."""
+        """`on_growth` gets the number of znodes that a multi's removals are about to examine."""
         self._state = state
         self._operations = operations
         self._on_growth = on_growth
+        self._examined = 0
+
+    def begin_multi(self) -> None:
+        self._examined = 0
 
     def perform(
         self, op: int, body: bytes, context: RequestContext, effects: list[Effect], room: int
@@ -57,7 +63,7 @@ class ClickHouseWrites:
             return [check]
         self._operations.check_session(context)
         room -= PART_BYTES + len(body)
-        paths = self._subtree(path, reader.int_() & 0xFFFFFFFF, room, context, len(effects) // 2)
+        paths = self._subtree(path, reader.int_() & 0xFFFFFFFF, room, context)
         requests = (string(doomed) + ANY_VERSION for doomed in reversed(paths))
         records = [self._operations.perform(Op.DELETE, one, context, effects) for one in requests]
         return [*((Op.DELETE, record) for record in records), check]
@@ -84,12 +90,10 @@ class ClickHouseWrites:
                 raise
         return None
 
-    def _subtree(
-        self, top: str, limit: int, room: int, context: RequestContext, changes: int
-    ) -> list[str]:
-        """Return the paths of a subtree that the client may delete, parents first. `changes` is the
-        number of earlier changes in the multi. A subtree gets NOTEMPTY if it has more than `limit`
-        znodes or needs more than `room` bytes; ClickHouse then deletes the subtree in steps."""
+    def _subtree(self, top: str, limit: int, room: int, context: RequestContext) -> list[str]:
+        """Return the paths of a subtree that the client may delete, parents first. A subtree gets
+        NOTEMPTY if it has more than `limit` znodes, or if it is too large for the transaction's
+        `room` or for EXAMINED_MAX. ClickHouse then deletes the subtree in steps."""
         state, operations = self._state, self._operations
         if top in SPECIAL or not is_valid(top):
             raise ClientRefusal(Err.BAD_ARGUMENTS)
@@ -98,7 +102,6 @@ class ClickHouseWrites:
             return []
         operations.permit(parent.acl, Perm.DELETE, context, top)
         paths = [top]
-        paid = deque([0])  # the bytes already deducted for each path that is not examined yet
         for path in paths:
             node = state.get(path)
             assert node is not None
@@ -107,15 +110,24 @@ class ClickHouseWrites:
             if len(paths) + count > limit:
                 raise ClientRefusal(Err.NOT_EMPTY)
             size = PART_BYTES + len(path.encode())
-            room -= size - paid.popleft()
-            room -= count * size  # each child needs at least as much
-            if room < 0:
-                size = operations.record_max - room
-                refusal = TooLarge(context.session, Op.REMOVE_RECURSIVE, top, size)
+            room -= size
+            if count * size > room:  # each child needs more than its parent
+                needed = operations.record_max - room + count * size
+                refusal = TooLarge(context.session, Op.REMOVE_RECURSIVE, top, needed)
                 operations.refusals.too_large.append(refusal)
                 raise ClientRefusal(Err.NOT_EMPTY)
             if count:
-                self._on_growth(changes + len(paths) + count)
-                paths += state.nodes.children(path, count)
-                paid += [size] * count
+                paths += self._children(path, count)
         return paths
+
+    def _children(self, path: str, count: int) -> list[str]:
+        """Return the sorted paths of a znode's `count` children. Raises ClientRefusal."""
+        self._on_growth(self._examined + count)
+        possible = self._state.nodes.possible_children(path, EXAMINED_MAX - self._examined)
+        if possible is None:
+            raise ClientRefusal(Err.NOT_EMPTY)
+        self._examined += len(possible)
+        self._on_growth(self._examined)
+        if len(possible) == count:
+            return sorted(possible)
+        return sorted(child for child in possible if self._state.get(child) is not None)

@@ -356,7 +356,7 @@ class Pipeline:
         """Send a request to the peer, defer it behind earlier requests, or answer it now."""
         op: int = read_i32_be(frame, 0)
         offer = self._reads.clickhouse
-        if offer is not None and (op == Op.MULTI or op >= Op.FILTERED_LIST):
+        if offer is not None and (op == Op.MULTI or op >= Op.CHECK_NOT_EXISTS):
             frame = offer.translated(op, frame)
             op = read_i32_be(frame, 0)
         if op == Op.CREATE_SESSION:

@@ -12,6 +12,7 @@ from zkd.base.bus.txns import EFFECTS, ERR, RESULTS, ZXID
 from zkd.base.jute.codec import int_, utf8
 from zkd.base.jute.names import OP_LABELS
 from zkd.base.jute.protocol import Op
+from zkd.tree.clickhouse import requests as clickhouse
 from zkd.tree.effects import CHANGED, CREATED, DATA, KIND, NEW_STAT, PATH, Effect
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import client_stat
@@ -112,6 +113,16 @@ def of_write(op: int, xid: int, txn: Txn, settings: TreeSettings) -> bytes:
     return out.getvalue()
 
 
+def of_extended(request: bytes, xid: int, txn: Txn, settings: TreeSettings) -> bytes:
+    """Return the framed reply to ClickHouse Keeper's writes, which went as the multi `request`."""
+    results, effects = clickhouse.outcome(request, txn[RESULTS], txn[EFFECTS])
+    body, err = _multi(results, effects, settings), 0
+    if clickhouse.asked(request) != Op.MULTI:  # the client has sent the only part alone
+        err = min([0, *results])
+        body = b"" if err else body[_MULTI.size : -_MULTI.size]
+    return header(len(body), xid, txn[ZXID], err) + body
+
+
 def _multi(results: list[int], effects: list[Effect], settings: TreeSettings) -> bytes:
     """Encode a MultiResponse. `results` has each operation's opcode, or its error code if the multi
     failed. Paths and stats come from the transaction's `effects`."""
@@ -124,7 +135,7 @@ def _multi(results: list[int], effects: list[Effect], settings: TreeSettings) ->
         write_i32_be(out, 0 if done else result)
         if not done:
             write_i32_be(out, result)
-        elif result != Op.DELETE and result != Op.CHECK:
+        elif result not in (Op.DELETE, Op.CHECK, Op.CHECK_NOT_EXISTS, Op.REMOVE_RECURSIVE):
             effect = effects[at]
             while effect[KIND] != CREATED and effect[KIND] != CHANGED:
                 at += 1
@@ -134,7 +145,7 @@ def _multi(results: list[int], effects: list[Effect], settings: TreeSettings) ->
                 raw = utf8(effect[PATH])
                 write_i32_be(out, len(raw))
                 out.write(raw)
-            if result != Op.CREATE:
+            if result != Op.CREATE and result != Op.CREATE_IF_NOT_EXISTS:
                 out.write(client_stat(effect[NEW_STAT], settings))
     out.write(MULTI_END)
     return out.getvalue()

@@ -115,6 +115,8 @@ class Cache:
         self._next: list[Any] = []
         """The keys to evict next from `last`, the oldest dict, in reverse order."""
         self._packed = PackedReplies(limit)
+        self.excluded: set[bytes] = set()
+        """The requests whose replies are never cached."""
         self._chances = 0
         """The number of calls of `_rarely`, which returns True once in RARELY calls."""
 
@@ -161,6 +163,8 @@ class Cache:
 
     def add(self, key: Any, entry: Any) -> None:
         """Add an entry for a key that has none. Older entries are evicted to make room."""
+        if self.excluded and key in self.excluded:
+            return
         if self.is_table_full() and self._pack(key, entry):
             if self.bytes > self.limit:
                 self.shrink()

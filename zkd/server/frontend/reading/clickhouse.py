@@ -13,6 +13,7 @@ from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.base.jute.records import Stat
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.connections.replies import data_reply
+from zkd.server.frontend.reading.cache import EXISTS, GET_DATA, path_record
 from zkd.server.frontend.reading.replica import Replica
 from zkd.tree import ephemeral
 from zkd.tree.clickhouse.requests import extended
@@ -26,8 +27,12 @@ API_VERSION: Final = b"2"
 """Flags 0 and 1, for clients that are older than the feature flags."""
 LIMIT_MIN: Final = 1024
 """The lowest request limit that ClickHouse accepts."""
+CHILD_BYTES: Final = 1024
+"""What each child of a filtered listing counts toward `multiRead.maxResponseBytes`. The reply may
+be empty, but every child is read."""
+
+# The kinds of children that a filtered listing can ask for.
 ALL: Final = 0
-"""A kind of children that a filtered listing can ask for, as are the next two."""
 PERSISTENT: Final = 1
 EPHEMERAL: Final = 2
 
@@ -49,6 +54,8 @@ class ClickHouseOffer:
             f"{KEEPER}/api_version": API_VERSION,
             f"{KEEPER}/max_request_size": b"%d" % max(config.jute_maxbuffer, LIMIT_MIN),
         }
+        for op in (GET_DATA, EXISTS):  # the cache would answer with a stored znode
+            replica.cache.excluded |= {op + path_record(path) for path in self._znodes}
 
     def change(self, stands: bool) -> None:
         """Begin or end the offer. Its end closes the connections that rely on the offer."""
@@ -60,14 +67,8 @@ class ClickHouseOffer:
         self._relying.discard(client)
 
     def translated(self, op: int, frame: bytes) -> bytes:
-        """Return a request, given from its opcode on, with ZooKeeper's opcode if there is one."""
-        if not self.stands:
-            return frame
-        if op == Op.FILTERED_LIST:
-            kind_at = 9 + int.from_bytes(frame[4:8])
-            is_whole = frame[kind_at : kind_at + 1] == bytes((ALL,))
-            return int_(Op.GET_CHILDREN2) + frame[4:kind_at] if is_whole else frame
-        body = extended(op, frame[4:])
+        """Return a request from its opcode on: as an extended multi if it has Keeper's writes."""
+        body = extended(op, frame[4:]) if self.stands else None
         return frame if body is None else int_(Op.MULTI) + body
 
     def virtual(self, client: ClientConnection, op: int, path: str) -> bytes | None:

@@ -106,7 +106,7 @@ class LongReads:
                     read.take(result)
                     return True
                 self._reply(read, 0, read.end())
-            except ClientRefusal as refusal:  # the stored data is damaged
+            except ClientRefusal as refusal:  # the stored data is damaged, or a child is forbidden
                 self._reply(read, refusal.code, b"")
             except DEFECTS as defect:
                 client.fail(defect)

@@ -26,7 +26,7 @@ from zkd.server.frontend.flow.tenants import Tenants
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.logins.authenticator import Authenticator
 from zkd.server.frontend.reading.cache import Node
-from zkd.server.frontend.reading.clickhouse import ALL, ClickHouseOffer, list_kind
+from zkd.server.frontend.reading.clickhouse import ALL, CHILD_BYTES, ClickHouseOffer, list_kind
 from zkd.server.frontend.reading.long_reads import LongRead, LongReads
 from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reading.tree_view import is_leaf
@@ -279,6 +279,9 @@ class Reads:
             raise ClientRefusal(Err.UNIMPLEMENTED)
         path, stop = _path(frame)
         watch, kind = _watch_flag(frame, stop), list_kind(frame, stop + 1)
+        if kind == ALL:
+            self._children2(client, xid, frame)
+            return
         node = self._readable(client, path)
         stat = self._replica.client_stat(node.stat)
         is_long = num_children(node.stat) > SLICE_NAMES
@@ -288,9 +291,20 @@ class Reads:
         if watch:
             self._set_watch(client, path, watches.CHILD)
         if is_long:
-            self._list_long(client, xid, path, stat, steps)
+            self._list_long(client, xid, path, stat, self._reported(client, path, steps))
         else:
             client.reply(xid, 0, strings(names) + stat)
+
+    def _reported(
+        self, client: ClientConnection, path: str, steps: Iterator[list[str]]
+    ) -> Iterator[list[str]]:
+        """Yield the slices of a filtered listing, and report it if a child's ACL forbids it."""
+        try:
+            yield from steps
+        except ClientRefusal as refusal:
+            if refusal.code == Err.NO_AUTH:
+                self._report_denied(client, Op.GET_CHILDREN, path)
+            raise
 
     def _list_long(
         self, client: ClientConnection, xid: int, path: str, stat: bytes, steps: Iterator[list[str]]
@@ -484,6 +498,10 @@ class Reads:
         parts = []
         audit = self._audit
         for op, path, kind in reads:
+            if kind != ALL and (listed := self._replica.view.get(path or "/")) is not None:
+                size += num_children(listed.stat) * CHILD_BYTES
+                if 0 < bytes_max < size:
+                    raise self._over_limit(client, "multiRead.maxResponseBytes", bytes_max)
             try:
                 parts.append(_MULTI.pack(op, False, 0) + self._read_part(client, op, path, kind))
                 code = 0

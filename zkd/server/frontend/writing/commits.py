@@ -35,7 +35,6 @@ from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.server.frontend.writing.write_queue import WriteQueue
 from zkd.storage.txnlog.log import count_between
 from zkd.tree import effects as fx
-from zkd.tree.clickhouse import requests as clickhouse
 from zkd.tree.multi import is_extended
 from zkd.zab.sessions.resumption import has_moved
 
@@ -248,9 +247,9 @@ class Commits:
         op, counters = request.op, self._counters
         err: int = txn[ERR]
         sent, settings = request.body, self._replica.settings
-        if op == Op.MULTI and not err and sent is not None and is_extended(sent):
-            code, body = clickhouse.reply(sent, txn[RESULTS], txn[EFFECTS], settings)
-            reply = replies.header(len(body), request.xid, txn[ZXID], code) + body
+        may_be_extended = op == Op.MULTI and not err and settings.clickhouse_extensions
+        if may_be_extended and sent is not None and is_extended(sent):
+            reply = replies.of_extended(sent, request.xid, txn, settings)
         else:
             reply = replies.of_write(op, request.xid, txn, settings)
         client.out.append(reply)

@@ -2,12 +2,12 @@
 
 Any voter may become the leader, so the last notification of each voter must have stated the key.
 A voter with other software or settings has restarted, and then notifies all voters. It does not
-notify observers, so an observer repeats its own notification to voters that are not connected.
+notify observers, so an observer stays connected to each voter, and asks on each new connection.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from zkd.base.bus.messages import OfferMessage
 from zkd.zab.quorum import voters_of
@@ -17,6 +17,9 @@ if TYPE_CHECKING:
     from zkd.server.peer.member.driver import Driver
     from zkd.server.peer.member.network import ElectionChannel
     from zkd.telemetry.logs import Log
+
+NEW_VOTER_S: Final = 3.0
+"""How long the offer outlasts the arrival of a voter that this member has not heard yet."""
 
 
 class ClickHouseVoters:
@@ -37,26 +40,33 @@ class ClickHouseVoters:
         self._frontends = frontends
         self._lacking: list[int] | None = None
         """The voters that have not stated the key; None before the first `update`."""
+        self._patient_until = 0.0
         self._informed: set[int] = set()
         """The launches of the front-ends that know the present state."""
 
-    def update(self) -> None:
+    def update(self, now: float) -> None:
         """Compare the voters with their statements, and inform the front-ends of a change."""
-        core, election, links = self._driver.core, self._election, self._frontends.links
+        core, links = self._driver.core, self._frontends.links
         if core is not None:
-            voters = voters_of(core.state.verifiers)
-            connected = election.port.connected()
-            election.with_clickhouse &= voters | connected  # strangers must not fill memory
-            if self._my_id not in voters:
-                election.repeat(voters - connected)
-            lacking = sorted(voters - election.with_clickhouse - {self._my_id})
+            lacking = self._find_lacking(voters_of(core.state.verifiers), now)
             if lacking != self._lacking:
                 self._lacking, self._informed = lacking, set()
-                self._log.info(
-                    "clickhouse.extensions",
-                    offered=not lacking,
-                    lacking=",".join(map(str, lacking)),
-                )
+                names = ",".join(map(str, lacking))
+                self._log.info("clickhouse.extensions", offered=not lacking, lacking=names)
         for launch in links.keys() - self._informed:
             links[launch].outbox.send(OfferMessage(self._lacking == []))
         self._informed = set(links)
+
+    def _find_lacking(self, voters: frozenset[int], now: float) -> list[int]:
+        """Return the voters that prevent the offer."""
+        election = self._election
+        stated, connected = election.with_clickhouse, election.port.connected()
+        for stranger in stated.keys() - voters - connected:
+            del stated[stranger]
+        if self._my_id not in voters:
+            election.ask_silent(voters)
+        lacking = sorted(sid for sid in voters - {self._my_id} if not stated.get(sid))
+        if not lacking:
+            self._patient_until = now + NEW_VOTER_S
+        is_awaited = now < self._patient_until and stated.keys().isdisjoint(lacking)
+        return [] if is_awaited and self._lacking == [] else lacking

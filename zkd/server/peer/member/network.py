@@ -61,11 +61,11 @@ class ElectionChannel:
         members = settings.election_addresses(configurations.servers())
         own = settings.election_settings(config, security)
         self.port = ElectionNet(loop, own, members, self, random.Random())
-        self.with_clickhouse: set[int] = set()
-        """The servers whose last notification has stated `clickhouse.extensions`."""
+        self.with_clickhouse: dict[int, bool] = {}
+        """By server, whether its last notification has stated `clickhouse.extensions`."""
         self._has_clickhouse = config.clickhouse_extensions
-        self._last = b""
-        """The last notification that this server has sent."""
+        self._looking = b""
+        """The last notification that this server has sent while it looked for a leader."""
 
     def members_changed(self) -> None:
         self.port.set_members(settings.election_addresses(self._configurations.servers()))
@@ -87,10 +87,8 @@ class ElectionChannel:
         fields = (vote.leader, vote.zxid, vote.round, vote.peer_epoch, config, vote.version)
         roll_call = identities.announces_roll_call(vote.config)
         notification = Notification(ServerState(vote.state), *fields, identity, roll_call)
-        if self._has_clickhouse and identities.announces_clickhouse(vote.config):
-            self.with_clickhouse.add(sid)
-        else:
-            self.with_clickhouse.discard(sid)
+        if self._has_clickhouse:
+            self.with_clickhouse[sid] = identities.announces_clickhouse(vote.config)
         self._driver.feed(i.Notified(sid, notification))
 
     def notify(self, output: o.Notify) -> None:
@@ -99,13 +97,17 @@ class ElectionChannel:
         config = identities.before(
             vote.config, vote.identity, roll_call=vote.roll_call, clickhouse=self._has_clickhouse
         )
-        self._last = votes.WireNotification(*fields, config).encode()
-        self.port.send(output.to_sid, self._last)
+        message = votes.WireNotification(*fields, config).encode()
+        if vote.state is ServerState.LOOKING:
+            self._looking = message
+        self.port.send(output.to_sid, message)
 
-    def repeat(self, sids: Iterable[int]) -> None:
-        """Send an observer's last notification again. Each voter answers with its own."""
-        for sid in sids if self._last else ():
-            self.port.send(sid, self._last)
+    def ask_silent(self, voters: Iterable[int]) -> None:
+        """As an observer, get a notification from each voter that has sent none on its present
+        connection. Voters answer only a server that looks for a leader."""
+        for sid in voters:
+            if self._looking and not self.port.last_notification(sid):
+                self.port.send(sid, self._looking)
 
     def send_doubt(self, output: o.SendDoubt) -> None:
         self.port.say(output.to_sid, output.doubt.encode())

@@ -32,8 +32,8 @@ REMOTE_S: Final = 0.003
 """A leader does not gather if commits follow its own fsync by this time on average, as they do
 between regions. Even an occasional wait for such a commit would be noticed."""
 GATHER_MAX_S: Final = 0.005
-"""The longest wait for clients. A wait also ends after the duration of the commit: for clients
-that need longer, as when they read between their writes, a further commit would come sooner."""
+"""The longest wait for clients. A wait also ends after the duration of the commit, because a longer
+wait costs more than another commit. Clients that read between their writes are that slow."""
 CROWD: Final = 32
 """A wait lasts up to twice as long for a batch of this size, whose replies take time to send."""
 GATHERED_PERCENT: Final = 90

@@ -208,7 +208,7 @@ class MemberProcess:
     def _on_join(self, message: bus.JoinMessage) -> None:
         self.service.join(message.name, message.launch, message.connections)
         if self.config.clickhouse_extensions:
-            self.clickhouse.update()
+            self.clickhouse.update(monotonic())
 
     def _on_query(self, message: bus.QueryMessage) -> None:
         query = unpack(message.form)
@@ -301,7 +301,7 @@ class MemberProcess:
         self.frontends.attach_overdue(now)
         self.lifecycle.tick(now)
         if self.config.clickhouse_extensions:
-            self.clickhouse.update()
+            self.clickhouse.update(monotonic())
         if service.begun and now >= self._next_grant:
             self._next_grant = now + self.frontends.grant_every_s
             service.grant()
