@@ -48,8 +48,9 @@ def decode(op, err, data):
             body.at += 9
             if done:
                 break
-            result.append((kind, body.int_() if kind == wire.ERROR else _record(kind, body)))
-            assert code == (result[-1][1] if kind == wire.ERROR else 0)
+            if kind == wire.ERROR:
+                assert body.int_() == code
+            result.append((kind, code if code or kind == wire.ERROR else _record(kind, body)))
     assert body.at == len(data)
     return result
 

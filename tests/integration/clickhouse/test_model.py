@@ -177,8 +177,7 @@ def compare_reads(dice, client, model):
         parts.append((op, keeper.filtered(path, kind) if is_filtered else wire.watched(path)))
         result = model.read(op, path, kind)
         assert plain(client.do(*parts[-1])) == plain(result)
-        answered_as = wire.GET_CHILDREN2 if is_filtered else op
-        expected.append((wire.ERROR if isinstance(result, int) else answered_as, result))
+        expected.append((wire.GET_CHILDREN2 if is_filtered else op, result))
     assert plain(client.do(wire.MULTI_READ, wire.multi(parts))) == plain(expected)
 
 

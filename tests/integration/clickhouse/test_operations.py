@@ -141,6 +141,17 @@ def test_a_write_outside_a_multi_is_one_operation(client):
     assert not client.has("/hidden")
 
 
+def test_a_failed_read_has_the_form_that_its_client_knows(server, client, run_zkd):
+    """ClickHouse 26.9 fails with std::bad_cast at ZooKeeper's form."""
+    missing = wire.multi([(wire.GET_DATA, wire.watched("/none"))])
+    assert client.do(wire.MULTI_READ, missing) == [(wire.GET_DATA, keeper.NO_NODE)]
+    assert keeper.Client(server.port).do(wire.MULTI_READ, missing) == [(wire.ERROR, keeper.NO_NODE)]
+    client.make("/partly")
+    client.make("/partly/hidden", acl=[(1, "digest", "nobody:hash")])
+    status, text = run_zkd("shell", "--server", server.hosts, "deleteall", "/partly")
+    assert (status, text.strip()) == (1, "Insufficient permission : /partly/hidden")
+
+
 def test_a_filtered_listing_sets_a_watch(client):
     client.make("/watched")
     for kind in (keeper.ALL, keeper.EPHEMERAL):

@@ -64,7 +64,10 @@ def response(op: int, reader: Reader) -> Any:
         return _RESPONSES[op].decode(reader) if op in _RESPONSES else None
     results = []
     while not (header := rec.MultiHeader.decode(reader)).done:
-        results.append(reader.int_() if header.type == Op.ERROR else response(header.type, reader))
+        if header.type == Op.ERROR:
+            results.append(reader.int_())
+        else:  # in ClickHouse Keeper's form, a failed read has its own opcode and no record
+            results.append(header.err or response(header.type, reader))
     return results
 
 

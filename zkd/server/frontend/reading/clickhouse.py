@@ -63,6 +63,9 @@ class ClickHouseOffer:
         for client in [] if stands else list(self._relying):
             client.refuse("clickhouse.extensions")
 
+    def is_known_to(self, client: ClientConnection) -> bool:
+        return client in self._relying
+
     def remove(self, client: ClientConnection) -> None:
         self._relying.discard(client)
 

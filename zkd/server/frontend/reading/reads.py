@@ -509,7 +509,10 @@ class Reads:
                 code = refusal.code
                 if code == Err.OPERATION_TIMEOUT:
                     raise  # clients retry a request, not one of its results
-                parts.append(_MULTI.pack(-1, False, code) + int_(code))
+                if self.clickhouse is not None and self.clickhouse.is_known_to(client):
+                    parts.append(_MULTI.pack(op, False, code))  # ClickHouse needs Keeper's form
+                else:
+                    parts.append(_MULTI.pack(-1, False, code) + int_(code))
             if code == Err.NO_AUTH:
                 self._report_denied(client, op, path)
             elif audit is not None and audit.reads:
