@@ -50,9 +50,10 @@ class ClickHouseVoters:
         if core is not None:
             lacking = self._find_lacking(voters_of(core.state.verifiers), now)
             if lacking != self._lacking:
+                write = self._log.warning if self._lacking == [] else self._log.info
                 self._lacking, self._informed = lacking, set()
                 names = ",".join(map(str, lacking))
-                self._log.info("clickhouse.extensions", offered=not lacking, lacking=names)
+                write("clickhouse.extensions", offered=not lacking, lacking=names)
         for launch in links.keys() - self._informed:
             links[launch].outbox.send(OfferMessage(self._lacking == []))
         self._informed = set(links)
