@@ -34,7 +34,7 @@ from tests.integration.clickhouse.keeper import (
 SETTINGS = {"enforceQuota": True, "flush.interval": "50ms"}
 PATHS = ["/t/" + "/".join(names) for depth in (1, 2, 3) for names in product("ab", repeat=depth)]
 READ, CREATE, DELETE = 1, 4, 8
-PERMISSIONS = [31] * 12 + [31 - READ, 31 - READ, 31 - CREATE, 31 - DELETE]
+PERMISSIONS = [31] * 12 + [31 - READ, 31 - DELETE] * 2 + [31 - CREATE]
 """What a znode allows the client under test. The model's reader may do everything."""
 STEPS = 150
 
@@ -67,6 +67,8 @@ class Model:
     def __init__(self, port):
         self.client, self.reader = keeper.Client(port), keeper.Client(port)
         self.reader.ask(wire.AUTH, wire.auth(*READER))
+        self.removals = set()
+        """The sizes of the subtrees that were asked for, up to 3, with their errors."""
 
     def trial(self, earlier, op, body):
         """The error of a plain operation behind the operations `earlier`, or 0."""
@@ -96,6 +98,7 @@ class Model:
             guards = [path.rpartition("/")[0], *found] if found else []
             allowed = [self.permissions(one, made) & DELETE for one in guards]
             codes = [NO_AUTH] * (not all(allowed)) + [NOT_EMPTY] * (len(found) > number)
+            self.removals.add((min(len(found), 3), *codes))
             if codes:
                 raise Refused(*codes)
             return [(wire.DELETE, wire.versioned(one, -1)) for one in reversed(found)]
@@ -222,7 +225,7 @@ def test_a_follower_agrees_with_the_model_through_elections(seed):
             until(client.is_read)
             members.kill(leader)
 
-        for step in range(1, 4 * STEPS):
+        for step in range(1, 6 * STEPS):
             between = in_an_election if step == STEPS else lambda send: send()
             compare_writes(dice, client, model, seen, between)
             assert sorted(client.events) == sorted(model.client.events)
@@ -235,6 +238,7 @@ def test_a_follower_agrees_with_the_model_through_elections(seed):
         members.start(leader)
         members.all_serve()
         assert [tree(member) for member in members.servers.values()] == [tree(reference)] * 3
+    assert model.removals >= {(0,), (1,), (3,), (1, NO_AUTH), (3, NO_AUTH), (3, NOT_EMPTY)}
     assert seen >= {
         *product([CHECK_NOT_EXISTS], ["done", 0, INCONSISTENCY, NO_AUTH, NODE_EXISTS]),
         *product([CREATE_IF_NOT_EXISTS], ["done", 0, NO_NODE, NO_AUTH, keeper.QUOTA]),

@@ -211,7 +211,8 @@ def test_deleteall_needs_one_transaction(server, client, run_zkd):
     assert deletions() == 1
     assert deletions("-b", "1000") == 3
     client.make("/all")
-    client.make("/all/leaf", acl=[(1, "world", "anyone")])  # only Keeper's removal minds this ACL
+    client.make("/all/leaf", acl=[(1, "world", "anyone")])
+    assert client.do(*removal("/all")) == keeper.NO_AUTH, "a single delete ignores that ACL"
     assert run_zkd("shell", "--server", server.hosts, "deleteall", "/all")[0] == 0
     status, text = run_zkd("shell", "--server", server.hosts, "deleteall", "/all")
     assert (status, text.strip()) == (1, "Node does not exist: /all")

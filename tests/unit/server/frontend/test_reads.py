@@ -195,3 +195,16 @@ def test_the_bytes_of_a_reply_and_of_an_event() -> None:
     assert event[4:] == (
         wire.int_(-1) + wire.long(9) + wire.int_(0) + wire.int_(2) + wire.int_(3) + wire.text("/a")
     )
+
+
+def test_a_filtered_listing_in_steps_shows_the_tree_at_its_beginning(begin: Begin) -> None:
+    front = begin(**{"clickhouse.extensions": "true"})
+    client = front.client()
+    for path, flags in (("/a", 0), ("/a/kept", 0), ("/a/gone", 0), ("/a/mine", wire.EPHEMERAL)):
+        assert client.ask(wire.CREATE, wire.create(path, b"", wire.OPEN, flags))[0] == 0
+    (connection,) = front.frontend.clients.connections.values()
+    steps = front.frontend.reads.clickhouse.filtered(connection, "/a", 1, 1, in_steps=True)
+    names = next(steps)
+    assert client.ask(wire.DELETE, wire.versioned("/a/gone", -1))[0] == 0
+    assert client.ask(wire.SET_ACL, wire.set_acl("/a/kept", MINE, -1))[0] == 0
+    assert sorted(names + [name for part in steps for name in part]) == ["gone", "kept"]
