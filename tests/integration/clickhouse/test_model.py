@@ -34,7 +34,7 @@ from tests.integration.clickhouse.keeper import (
 SETTINGS = {"enforceQuota": True, "flush.interval": "50ms"}
 PATHS = ["/t/" + "/".join(names) for depth in (1, 2, 3) for names in product("ab", repeat=depth)]
 READ, CREATE, DELETE = 1, 4, 8
-PERMISSIONS = [31] * 12 + [31 - READ, 31 - DELETE] * 2 + [31 - CREATE]
+PERMISSIONS = [31] * 12 + [31 - READ] * 2 + [31 - DELETE] * 3 + [31 - CREATE]
 """What a znode allows the client under test. The model's reader may do everything."""
 STEPS = 150
 
@@ -145,18 +145,18 @@ class Model:
 
 
 def random_write(dice):
-    creates = [CREATE_IF_NOT_EXISTS] * 7 + [wire.CREATE, wire.CREATE2]
-    others = [CHECK_NOT_EXISTS, REMOVE_RECURSIVE] * 2 + [wire.SET_DATA, wire.DELETE, wire.CHECK]
+    creates = [CREATE_IF_NOT_EXISTS] * 12 + [wire.CREATE, wire.CREATE2]
+    others = [CHECK_NOT_EXISTS, REMOVE_RECURSIVE] * 3 + [wire.SET_DATA, wire.DELETE, wire.CHECK]
     op = dice.choice(creates + others)
     if op in creates:
         number = dice.choice([wire.PERSISTENT] * 5 + [wire.EPHEMERAL])
     else:
-        number = dice.choice([0, 1, 2, 3, 7, 7] if op == REMOVE_RECURSIVE else [-1, -1, 0, 1])
-    return op, dice.choice(PATHS[:6] + PATHS), number, dice.choice(PERMISSIONS)
+        number = dice.choice([0, 1, 2, 7, 7, 7] if op == REMOVE_RECURSIVE else [-1, -1, 0, 1])
+    return op, dice.choice(PATHS[:2] * 2 + PATHS[:6] + PATHS), number, dice.choice(PERMISSIONS)
 
 
 def compare_writes(dice, client, model, seen, between):
-    requests = [random_write(dice) for _ in range(dice.choice([1, 1, 2, 3, 4]))]
+    requests = [random_write(dice) for _ in range(dice.choice([1, 1, 1, 2, 2, 3, 4]))]
     parts = [(request[0], encode(*request)) for request in requests]
     is_alone = len(parts) == 1 and parts[0][0] >= CHECK_NOT_EXISTS
     op, body = parts[0] if is_alone else (wire.MULTI, wire.multi(parts))
@@ -206,7 +206,7 @@ def clear(client):
         client.call(wire.DELETE, wire.versioned(path, -1))
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.slow("ensembles"))])
 def test_a_follower_agrees_with_the_model_through_elections(seed):
     dice, seen = random.Random(seed), set()
     with Ensemble("ZZZ", **SETTINGS, **keeper.ON) as members, Server(SETTINGS) as reference:
