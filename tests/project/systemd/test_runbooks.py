@@ -58,7 +58,9 @@ def session_expiry(booted: Machine) -> None:
 
 def disk_full(booted: Machine) -> None:
     booted.run("zkd snapshot /etc/zkd/zoo.cfg")
-    booted.run("cat /dev/zero > /var/lib/zkd/snapshots/old || true")
+    replaced = "/var/lib/zkd/replaced-20260101-000000"
+    booted.run(f"install -d -m 700 -o zkd -g zkd {replaced}")
+    booted.run(f"cat /dev/zero > {replaced}/old || true")
     client(booted, "for n in range(300): zk.retry(zk.create, '/n', bytes(9000), sequence=True)")
     booted.until("journalctl -u zkd", "log.full")
 
@@ -137,12 +139,7 @@ def test_every_page_has_its_state() -> None:
 SECTIONS = {
     "quorum-loss": {
         "If the others and their disks are lost": (
-            "ssh zk2 systemctl stop zkd; cp -a /var/lib/zkd /srv/zk1-before"
-        ),
-        "Verify": (
-            "systemctl stop zkd; cp -a /srv/zk1-before/. /var/lib/zkd"
-            "; mv /etc/zkd/zoo.cfg.before-recovery /etc/zkd/zoo.cfg"
-            "; systemctl start zkd; ssh zk2 systemctl start zkd"
+            "ssh zk2 systemctl stop zkd; ssh zk3 systemctl stop zkd"
         ),
     }
 }
