@@ -96,7 +96,7 @@ def test_hooks_have_the_same_parameters(promised: Surface) -> None:
 
 def test_every_earlier_version_has_a_record() -> None:
     """The first section of the changelog is the version that is being written."""
-    headings = re.findall(r"^## (\S+?),?(?: |$)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    headings = re.findall(r"^## (\d\S*)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
     assert len(headings) > 1
     assert set(headings[1:]) - set(RELEASES) == set(), "see Releases in CONTRIBUTING.md"
     assert [version for version in RELEASES if not record_file(version).exists()] == []
