@@ -54,7 +54,7 @@ _PROTECTIONS: dict[str, frozenset[str] | None] = {
 
 _SECTIONS: tuple[tuple[Any, str], ...] = (
     (BasicSettings, "Ports, directories, transaction log and snapshots"),
-    (BehaviorSettings, "Behaviour"),
+    (BehaviorSettings, "Behavior"),
     (LimitSettings, "Limits and throttles"),
     (AdminSettings, "Four-letter commands, admin server, metrics, audit"),
     (SecuritySettings, "TLS and client authentication"),

@@ -217,7 +217,7 @@ class AdminSettings:
         "default",
         "Metrics exporter to run in addition to the admin server.",
         action=KeyAction.MAP,
-        note="Apache ZooKeeper's class names are recognised. Other classes are rejected: see "
+        note="Apache ZooKeeper's class names are recognized. Other classes are rejected: see "
         "metrics.exporters.",
     )
     metrics_exporters: tuple[str, ...] = own(

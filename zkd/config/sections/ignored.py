@@ -44,7 +44,7 @@ INTERNALS: tuple[Key, ...] = tuple(
         ("leader.closeSocketAsync", _ASYNC),
         ("learner.closeSocketAsync", _ASYNC),
         ("learner.asyncSending", _ASYNC),
-        ("leader.ackLoggingFrequency", "acknowledgements are counted in metrics."),
+        ("leader.ackLoggingFrequency", "acknowledgments are counted in metrics."),
         ("forward_learner_requests_to_commit_processor_disabled", _THREADS),
         ("follower.skipLearnerRequestToNextProcessor", _THREADS),
         ("watchManagerName", _WATCHES),

@@ -81,7 +81,7 @@ prep_processor_request_queued p | requests that were validated
 stale_replies f | writes that were completed after their client had disconnected
 response_bytes f | bytes of replies sent
 ensemble_auth_fail f | failed authentications with the ensemble scheme
-diff_count p | learners synchronised from the transaction log
+diff_count p | learners synchronized from the transaction log
 connection_revalidate_count p | clients that reconnected to this learner with an existing session
 quit_leading_due_to_disloyal_voter p | leaderships ended because a voter started an election
 unrecoverable_error_count p | processes of this server that crashed and were restarted
@@ -106,7 +106,7 @@ learner_commit_received_count p | commits received
 snapshot_error_count a | failed snapshots on the admin server
 connection_request_count f | connect requests
 response_packet_get_children_cache_misses f | getChildren not answered from the response cache
-snap_count p | learners synchronised with a snapshot
+snap_count p | learners synchronized with a snapshot
 stale_sessions_expired p | sessions that expired
 restore_rate_limited_count a | restores refused by the admin server's rate limit
 response_packet_get_children_cache_hits f | getChildren answered from the response cache
@@ -163,7 +163,7 @@ sync_processor_queue_size s | transactions waiting when a log commit started
 follower_sync_time p | time to synchronise as a follower, in ms
 prep_processor_queue_size p | requests validated in one batch
 fsynctime s | duration of a log commit, including its fsync, in ms
-inflight_snap_count p | snapshot synchronisations in progress when another one started
+inflight_snap_count p | snapshot synchronizations in progress when another one started
 reads_issued_from_session_queue f | requests answered from one socket read; sampled
 restore_time a | duration of a restore on the admin server, in ms
 learner_request_processor_queue_size p | requests forwarded to the leader in one batch
@@ -178,7 +178,7 @@ pending_session_queue_size f | sessions with unanswered requests, sampled 4 time
 time_waiting_empty_pool_in_commit_processor_read_ms - | unused: there is no thread pool
 commit_process_time f | time to apply one batch of commits and reply, in ms; sampled
 dbinittime p | time to load the state at startup, in ms
-inflight_diff_count p | log synchronisations in progress when another one started
+inflight_diff_count p | log synchronizations in progress when another one started
 netty_queued_buffer_capacity f | size of partially received requests, in bytes
 election_time p | duration of an election, in ms
 commit_commit_proc_req_queued f | transactions in one batch of commits; sampled
@@ -227,5 +227,5 @@ write_per_namespace s | bytes written, by top-level znode
 
 ADVANCED_SETS: Final = """
 learner_handler_qp_time_ms p | how long the oldest packet has waited for a learner to read it
-ack_latency p | time from a proposal to the learner's acknowledgement; sampled
+ack_latency p | time from a proposal to the learner's acknowledgment; sampled
 """
