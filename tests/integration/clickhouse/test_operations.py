@@ -46,7 +46,7 @@ def server():
     with Server(SETTINGS) as server:
         until(lambda: "tenant.counted" in server.log.read_text())
         yield server
-        assert " ERROR " not in server.log.read_text()
+        assert [line for line in server.log.read_text().splitlines() if " ERROR " in line] == []
 
 
 @pytest.fixture
