@@ -172,15 +172,19 @@ def test_tenants_and_default_acls_apply(client):
 
 
 def test_the_audit_log_and_the_history_have_plain_changes(server, client, run_zkd):
-    creates = [(CREATE_IF_NOT_EXISTS, create(path)) for path in ("/told", "/told", "/told/a")]
-    client.ask(wire.MULTI, wire.multi([(CHECK_NOT_EXISTS, wire.versioned("/told", -1)), *creates]))
-    assert client.do(*removal("/told", 1)) == NOT_EMPTY
-    client.ask(*removal("/told"))
+    creates = [
+        (CREATE_IF_NOT_EXISTS, create(path)) for path in ("/audited", "/audited", "/audited/a")
+    ]
+    client.ask(
+        wire.MULTI, wire.multi([(CHECK_NOT_EXISTS, wire.versioned("/audited", -1)), *creates])
+    )
+    assert client.do(*removal("/audited", 1)) == NOT_EMPTY
+    client.ask(*removal("/audited"))
     changes = [
-        ("create", "/told"),
-        ("create", "/told/a"),
-        ("delete", "/told/a"),
-        ("delete", "/told"),
+        ("create", "/audited"),
+        ("create", "/audited/a"),
+        ("delete", "/audited/a"),
+        ("delete", "/audited"),
     ]
 
     def audited():
@@ -191,9 +195,9 @@ def test_the_audit_log_and_the_history_have_plain_changes(server, client, run_zk
     def session(line):
         return int(line.get("session") or "0", 16)
 
-    expected = [*changes[:2], ("delete", "/told"), *changes[2:]]
+    expected = [*changes[:2], ("delete", "/audited"), *changes[2:]]
     until(lambda: audited() == expected, why=audited)
-    status, text = run_zkd("history", "-R", "/told", "--json", "--server", server.config)
+    status, text = run_zkd("history", "-R", "/audited", "--json", "--server", server.config)
     assert status == 0, text
     assert sorted((row["op"], row["path"]) for row in map(json.loads, text.splitlines())) == sorted(
         changes

@@ -1,8 +1,8 @@
 """Decides whether a member offers ClickHouse Keeper's operations (`clickhouse.extensions`).
 
 Any voter may become the leader, so the last notification of each voter must have stated the key.
-A voter with other software or settings has restarted, and then notifies all voters. It does not
-notify observers, so an observer stays connected to each voter, and asks on each new connection.
+A voter's software and settings change only at a restart, after which it notifies the other voters.
+Observers are not notified, so an observer connects to each voter and asks on each new connection.
 """
 
 from __future__ import annotations
@@ -41,6 +41,7 @@ class ClickHouseVoters:
         self._lacking: list[int] | None = None
         """The voters that have not stated the key; None before the first `update`."""
         self._patient_until = 0.0
+        """The monotonic time until which a voter that has not been heard does not end the offer."""
         self._informed: set[int] = set()
         """The launches of the front-ends that know the present state."""
 
