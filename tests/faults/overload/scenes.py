@@ -19,7 +19,7 @@ from tests.performance.bench import generator
 SMALL, LARGE = 100, 1_000_000
 FLOOD_S, UNREAD_S = 15, 20
 BUSY_CONNECTION_MB, UNREAD_MB, LARGE_WRITES_MB = 4, 128, 75 + 128
-"""The buffers of docs/development/overload.md."""
+"""The buffers of docs/limits.md."""
 RECURSIVE_WATCH = 1
 
 

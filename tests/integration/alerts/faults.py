@@ -1,6 +1,6 @@
 """The faults. Each function starts its servers and the monitoring, and leaves the fault in place.
 
-Its docstring is the fault's text in the table of docs/development/tests.md.
+Its docstring says what the fault is.
 """
 
 from __future__ import annotations

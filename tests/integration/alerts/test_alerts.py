@@ -226,15 +226,9 @@ def test_every_alert_has_a_page_that_there_is(name: str) -> None:
     assert f"[`{name}`]({page.removeprefix('docs/')})" in section
 
 
-def test_every_alert_has_a_real_fault_and_the_manual_lists_it() -> None:
+def test_every_alert_has_a_real_fault() -> None:
     provoked = {name for fault in FAULTS.values() for name in fault.sent | fault.held}
     assert provoked == set(ALERTS)
-    manual = (ROOT / "docs" / "development" / "tests.md").read_text()
-    for name, fault in FAULTS.items():
-        sent, held = (
-            ", ".join(f"`{x}`" for x in sorted(xs)) or "none" for xs in (fault.sent, fault.held)
-        )
-        assert f"| `{name}` | {fault.cause.__doc__} | {sent} | {held} |" in manual
 
 
 def test_the_sample_for_prometheus_is_valid() -> None:
