@@ -1,3 +1,3 @@
 """zkd, a coordination server that every ZooKeeper client can use."""
 
-__version__ = "1.0.0"
+__version__ = "1.1.0"
