@@ -1,4 +1,4 @@
-"""Apache ZooKeeper as a `Server`: `Apache` is 3.8.0 from Debian's package, `Reference` is 3.9.5.
+"""Apache ZooKeeper as a `Server`: `Apache` is 3.8.0 from Debian's package, `Reference` is 3.9.6.
 
 The fixture `apache_zookeeper` is one server for the whole run, so a test keeps to paths of its own.
 Import the fixture by name. `missing()` says why a machine has no such server.
@@ -203,7 +203,7 @@ def apache_zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Apach
         yield server
 
 
-VERSION = "3.9.5"
+VERSION = "3.9.6"
 JARS = Jars(
     "zookeeper-3.9",
     (

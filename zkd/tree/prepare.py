@@ -8,10 +8,10 @@ A request that exposes a bug in zkd (`DEFECTS`) also gets MARSHALLINGERROR, as i
 if the tree is unchanged or a multi can be rolled back. Otherwise, and always for createSession and
 closeSession, the bug's exception reaches the caller.
 
-Differences from Apache ZooKeeper: clients may not send deleteContainer (NOAUTH), which ignores
-ACLs; createTTL without TTL flags is always refused (a negative TTL would stop Apache's server);
-quotas count uncommitted writes too; create or create2 with the container flag (4) makes a
-persistent node, which the digest also treats as persistent.
+Differences from Apache ZooKeeper: a client's deleteContainer, which ignores ACLs and which older
+members forward, is refused (NOAUTH); createTTL without TTL flags is always refused (a negative TTL
+would stop Apache's server); quotas count uncommitted writes too; create or create2 with the
+container flag (4) makes a persistent node, which the digest also treats as persistent.
 
 Source: `PrepRequestProcessor.java`; docs/development/client-protocol.md 8.
 """

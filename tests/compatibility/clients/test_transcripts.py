@@ -11,7 +11,7 @@ from tests.harness.ensemble import APACHE, ZKD
 from tests.harness.variants import slow
 
 pytestmark = pytest.mark.apache
-NEWEST = "java-3.9.5"
+NEWEST = "java-3.9.6"
 
 
 @pytest.fixture(scope="module")

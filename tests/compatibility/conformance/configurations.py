@@ -3,7 +3,7 @@
     python -m tests.compatibility.conformance.configurations zoo.cfg other/zoo.cfg
 
 Apache ZooKeeper's side is its own `QuorumPeerConfig` and the classes that read system properties,
-asked by ParsedConfigurations.java with the jars of 3.9.5, or the jars of APACHE_ZK_CLASSPATH. The
+asked by ParsedConfigurations.java with the jars of 3.9.6, or the jars of APACHE_ZK_CLASSPATH. The
 files are copied: `dataDir` becomes an empty folder with the id of the first server line, and host
 names mean 127.0.0.1, so nothing outside the machine is asked.
 

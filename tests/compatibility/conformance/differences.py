@@ -167,11 +167,6 @@ def _null_watch(difference: Difference, _context: Context) -> bool:
     return watch_op and null and _errors(difference) == (0, -121)
 
 
-def _delete_container(difference: Difference, _context: Context) -> bool:
-    errors = _errors(difference)
-    return difference.op == wire.DELETE_CONTAINER and errors is not None and errors[1] == -102
-
-
 def _multi_flags(difference: Difference, _context: Context) -> bool:
     a, b = difference.a, difference.b
     if difference.op != wire.MULTI or not isinstance(a, Reply) or not isinstance(b, Reply):
@@ -237,12 +232,6 @@ REPLY_RULES: tuple[ReplyRule, ...] = (
         "3.9", "3.9 zkd", _null_watch,
     ),
     ReplyRule(
-        "delete-container",
-        "deleteContainer is the server's own request. Apache ZooKeeper also carries it out for a "
-        "client, without a look at ACLs and for nodes that are no containers; zkd refuses (-102)",
-        "3.9", "3.9 zkd", _delete_container,
-    ),
-    ReplyRule(
         "multi-create-flags",
         "flags that are no CreateMode in a multi's create: 3.9 refuses the whole body (-5), 3.8 "
         "that operation",
@@ -297,9 +286,8 @@ def _tainted_events(
 EVENT_RULES: tuple[EventRule, ...] = (
     EventRule(
         "set-watches-needs-read",
-        "setWatches reports a node only to clients that may read it, as every other event "
-        "(ZOOKEEPER-4799); Apache ZooKeeper leaves that way open",
-        "", "3.9 zkd", _unread_synthetic,
+        "setWatches reports a node only to clients that may read it since 3.9.6, before to all",
+        "3.8", "3.9", _unread_synthetic,
     ),
     EventRule(
         "event-zxid",

@@ -3,7 +3,7 @@
     python -m tests.compatibility.conformance.differential --seed 1 --requests 5000 --a apache39 --b
     zkd
 
-`--a apache39`, the default, is 3.9.5; `--a apache` is 3.8.0 from Debian's package.
+`--a apache39`, the default, is 3.9.6; `--a apache` is 3.8.0 from Debian's package.
 Each seed gets two fresh servers. The first difference that nothing allows ends its seed: the
 script is shortened and printed, to be played again with --replay FILE. A run of 100,000 requests
 or more, which is the default, also fails if an entry of the table of differences was never used.

@@ -2,14 +2,13 @@
 
 `Generator.next` looks at the shadow to hit existing nodes; what it returns is plain bytes, so a
 script of a run can be played again without the generator. The same seed and the same replies give
-the same script. Left out: xid -1, because its reply looks like an event, and a deleteContainer that
-Apache ZooKeeper would carry out for a client, because zkd refuses it and the trees would differ.
+the same script. Left out: xid -1, because its reply looks like an event.
 
 `newer` adds what Apache ZooKeeper 3.8 does otherwise than 3.9 and in a way that the rest of a run
 would suffer from:
 
 - IPv6 ACLs (3.8 refuses them),
-- deleteContainer (3.8 takes the whole body for the path),
+- deleteContainer (3.8 carries it out),
 - ACLs with a null scheme or id (in a multi, different zxids),
 - check as a request of its own (3.8 gives no answer at all to one that holds),
 - in a multi: null ACLs and null paths (different zxids), TTL flags in a create without TTL (3.8
@@ -330,10 +329,8 @@ class Generator:
         return b"".join(map(wire.text, texts)) + wire.long(self.rng.choice((-1, 0, 1 << 62)))
 
     def delete_container(self, slot: int) -> Step:
-        """One that Apache ZooKeeper refuses: nothing is there, or it has children."""
-        nodes = self.shadow.nodes
-        paths = [path for path, node in nodes.items() if node.children]
-        path = self.rng.choice((None, b"", b"a", b"/none", b"/none/none", b"/a\0", *paths))
+        """It ends the connection, so it is sent by itself: earlier replies could be lost."""
+        path = self.rng.choice((None, b"", b"a", b"/none", b"/a\0", *self.shadow.nodes))
         body = wire.text(path)
         if self.rng.random() < 0.1:
             body = body[: self.rng.randrange(len(body))]

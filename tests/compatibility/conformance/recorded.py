@@ -1,4 +1,4 @@
-"""Conversations with Apache ZooKeeper 3.9.5, written down, to hold zkd to without a JVM.
+"""Conversations with Apache ZooKeeper, written down, to hold zkd to without a JVM.
 
     python -m tests.compatibility.conformance.recorded record --kind apache39 --scenarios --seed 1
     --seed 2 python -m tests.compatibility.conformance.recorded replay --kind zkd
@@ -24,6 +24,7 @@ from tests.compatibility.conformance.normal import Event, Reply, Value
 from tests.compatibility.conformance.player import Observation, Player, Seen
 from tests.compatibility.conformance.scenarios import SCENARIOS
 from tests.compatibility.conformance.steps import Step, dumps, loads
+from tests.harness import apache
 from tests.runner import CommandLine, run_program
 
 FOLDER = Path(__file__).with_name("recorded")
@@ -117,7 +118,7 @@ def replay(path: Path, kind: str, timeout_s: float = 10.0) -> Outcome:
     """Play a recording to a fresh server until its answer is another one."""
     with servers.running(kind, settings_of(path)) as server:
         player = Player(server.port, server.version, timeout_s)
-        judge = Judge("3.9.5", server.version)
+        judge = Judge(apache.VERSION, server.version)
         try:
             for step, expected in read(path):
                 if judge.judge(step, expected, player.play(step)):

@@ -1,7 +1,7 @@
 """Conversations written by hand: what a random run would hardly do, one short script each.
 
-Each is a list of steps as in `steps`; run on fresh servers, so zxids count from one. What 3.9.5
-answers to them is in `recorded`.
+Each is a list of steps as in `steps`; run on fresh servers, so zxids count from one. What Apache
+ZooKeeper answers to them is in `recorded`.
 """
 
 from __future__ import annotations
@@ -325,17 +325,18 @@ def every_mode_in_a_multi() -> list[Step]:
 
 @scenario
 def delete_container_from_a_client() -> list[Step]:
-    """zkd refuses all that can be read. Nothing here is what Apache ZooKeeper would carry out."""
-    paths = ("/c", "/none", "/", "", "a", "/zookeeper", "/e", None)
-    return [
+    """It ends the connection, whatever its body. The session and the tree stay, and what is behind
+    it is not done."""
+    bodies = [*map(wire.text, ("/c", "/none", "/e", None)), b""]
+    steps: list[Step] = [
         opened(0, 1),
-        sent(0, (wire.CREATE_CONTAINER, wire.create("/c", b"", wire.OPEN, 4)), create("/c/x")),
-        sent(0, create("/e", 1)),
-        *(sent(0, (wire.DELETE_CONTAINER, wire.text(path))) for path in paths),
-        sent(0, (wire.DELETE_CONTAINER, b""), (wire.DELETE_CONTAINER, wire.int_(9) + b"/none")),
-        sent(0, (wire.MULTI, wire.multi(((wire.DELETE_CONTAINER, wire.text("/none")),)))),
-        sent(0, listed("/")),
+        sent(0, (wire.CREATE_CONTAINER, wire.create("/c", b"", wire.OPEN, 4)), create("/e", 1)),
+        sent(0, (wire.MULTI, wire.multi(((wire.DELETE_CONTAINER, wire.text("/c")),)))),
     ]
+    for number, body in enumerate(bodies, 2):
+        steps.append(sent(0, (wire.DELETE_CONTAINER, body), create("/behind")))
+        steps += [opened(0, number, resume=1), sent(0, listed("/"))]
+    return steps
 
 
 @scenario
@@ -417,6 +418,21 @@ def set_watches_tells_what_was_missed() -> list[Step]:
             ),
         ),
         sent(0, written("/b", b"2"), create("/b/d"), written("/a", b"2"), create("/zz")),
+    ]
+
+
+@scenario
+def set_watches_needs_read() -> list[Step]:
+    """What a client may not read is not reported, and that watch is used up. A deletion is."""
+    admin_only: tuple[wire.Acl, ...] = ((16, "world", "anyone"),)
+    paths = ("/hidden", "/open", "/gone")
+    watches = wire.set_watches(0, (paths, paths, paths))
+    return [
+        opened(0, 1),
+        sent(0, (wire.CREATE, wire.create("/hidden", b"", admin_only, 0)), create("/open")),
+        Send(0, (wire.request(-8, wire.SET_WATCHES, watches),)),
+        sent(0, (wire.SET_ACL, wire.set_acl("/hidden", wire.OPEN, -1))),
+        sent(0, written("/hidden", b"1"), create("/hidden/a"), create("/gone")),
     ]
 
 

@@ -1,4 +1,4 @@
-"""The servers that are compared: zkd, Apache ZooKeeper 3.9.5, and 3.8.0 from Debian's package.
+"""The servers that are compared: zkd, Apache ZooKeeper 3.9.6, and 3.8.0 from Debian's package.
 
 The same zoo.cfg goes to all kinds, so a difference between two servers is never one of
 configuration. `running(kind)` is how a `--a apache39 --b zkd` becomes a server.
@@ -39,7 +39,7 @@ class DebiansApache(apache.Apache):
 
 
 class NewerApache(apache.Reference):
-    """Apache ZooKeeper 3.9.5, or the release whose jars APACHE_ZK_CLASSPATH names."""
+    """Apache ZooKeeper 3.9.6, or the release whose jars APACHE_ZK_CLASSPATH names."""
 
     flags = (*DebiansApache.flags, *os.environ.get("APACHE_ZK_JVMFLAGS", "").split())
 

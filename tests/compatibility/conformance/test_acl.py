@@ -1,6 +1,6 @@
 """Every operation under every ACL: zkd, the tables of acl_matrix.py and Apache ZooKeeper agree.
 
-The reference is 3.9.5; with `ACL_REFERENCE=apache` it is Debian's 3.8.0, which has no IPv6 ACLs.
+The reference is 3.9.6; with `ACL_REFERENCE=apache` it is Debian's 3.8.0, which has no IPv6 ACLs.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""zkd against what Apache ZooKeeper 3.9.5 answered: see recorded.py."""
+"""zkd against what Apache ZooKeeper answered: see recorded.py."""
 
 from __future__ import annotations
 
@@ -24,6 +24,6 @@ def test_there_are_recordings() -> None:
     ids=lambda path: path.stem,
 )
 def test_zkd_answers_as_recorded(path: Path) -> None:
-    """The same requests give the same replies and events as from 3.9.5."""
+    """The same requests give the same replies and events as in the recording."""
     outcome = recorded.replay(path, "zkd")
     assert not outcome.found, report(outcome)

@@ -69,7 +69,6 @@ OPS: dict[str, tuple[int, bytes, int]] = {
     "check": (wire.CHECK, wire.versioned("/a", -1), Err.NOT_READONLY),
     "sync": (wire.SYNC, wire.text("/"), Err.NOT_READONLY),
     "reconfig": (wire.RECONFIG, wire.text("") * 3 + wire.long(-1), Err.NOT_READONLY),
-    "deleteContainer": (wire.DELETE_CONTAINER, wire.text("/a"), Err.NOT_READONLY),
 }
 """Operation, body, and the error that a server in read-only mode answers with."""
 

@@ -15,7 +15,6 @@ from tests.harness.waiting import quickest, until
 from tests.harness.wire import RAW_STAT
 from zkd import testing
 from zkd.base.bus.places import TRANSPORTS
-from zkd.base.jute.protocol import Err
 
 TICK_MS = 500
 """Where the time of sessions is measured. The ticks of the shared server are longer, so that its
@@ -199,13 +198,23 @@ def test_what_one_client_was_told_another_reads_at_once(
         other.close()
 
 
-def test_a_container_is_not_removed_for_a_client(client: wire.Client) -> None:
-    """A hand-made packet with the opcode of the container manager."""
-    err, _ = client.call(wire.CREATE_CONTAINER, wire.create("/container", b"", wire.OPEN, 4))
-    assert err == 0
-    err, _ = client.call(wire.DELETE_CONTAINER, wire.text("/container"))
-    assert err == Err.NO_AUTH
+def test_a_container_is_not_removed_for_a_client(
+    client: wire.Client, server: testing.Server
+) -> None:
+    """The opcode of the container manager ends the connection, also behind a write that waits."""
+    sender = wire.Wire(server.port)
+    sender.send(wire.connect_request())
+    assert sender.receive() is not None
+    sender.send(
+        wire.request(1, wire.CREATE_CONTAINER, wire.create("/container", b"", wire.OPEN, 4)),
+        wire.request(2, wire.DELETE_CONTAINER, wire.text("/container")),
+        wire.request(3, wire.CREATE, wire.create("/container/behind", b"", wire.OPEN, 0)),
+    )
+    sender.wait_closed()
+    sender.drop()
+    assert client.call(wire.SYNC, wire.text("/"))[0] == 0
     assert stat(client, "/container") is not None
+    assert stat(client, "/container/behind") is None
 
 
 def test_an_event_carries_the_zxid_of_its_change(

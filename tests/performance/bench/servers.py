@@ -1,7 +1,7 @@
 """Servers for the benchmark: Apache ZooKeeper and zkd, alone or three of a kind, on free ports.
 
 All force every write to the disk before they acknowledge it, as they do by default; a comparison
-with one that does not would be of promises, not of servers. Apache ZooKeeper is 3.9.5, with the
+with one that does not would be of promises, not of servers. Apache ZooKeeper is 3.9.6, with the
 heap limit that its own start script sets. APACHE_ZK_CLASSPATH chooses another release (see
 tests/harness/apache.py), and APACHE_ZK_JVMFLAGS adds flags.
 """

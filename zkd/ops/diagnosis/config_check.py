@@ -131,7 +131,7 @@ def strictness_findings(config: Config) -> Iterator[Finding]:
 
 
 def _names(config: Config, tls_set: Set) -> Iterator[Finding]:
-    """Apache ZooKeeper 3.9 compares no host names between servers unless `fips-mode` is false."""
+    """Apache ZooKeeper 3.9 before 3.9.6 compares no host names between servers by default."""
     from zkd.config.tls import examine, stores  # cryptography is slow to import
 
     store = stores.key_store(tls_set.settings, tls_set.prefix)

@@ -21,7 +21,7 @@ from pathlib import Path
 from zkd import __version__
 from zkd.base.system.known_names import Known
 
-COMPATIBLE_WITH = "3.9.5"
+COMPATIBLE_WITH = "3.9.6"
 """The Apache ZooKeeper that zkd behaves as; clients read it as the server's version."""
 
 NOT_AVAILABLE = "<NA>"

@@ -373,6 +373,9 @@ class Pipeline:
             self._writes.submit(client, xid, op, frame[4:])
         elif client.trusted and op == Op.AUTH:
             self._act_for(client, frame[4:])
+        elif op == Op.DELETE_CONTAINER:  # the leader's own; no later request may be done
+            client.flush()
+            client.refuse("opcode.unknown", opcode=op)
         elif client.pending and not (op == Op.PING and self._may_wait_for_leader(client)):
             self._defer(client, xid, op, frame)
         else:

@@ -53,15 +53,15 @@ HOT_MAX: Final = 64 << 10
 """The size in bytes from which a reply is not cached."""
 WRITES: Final = frozenset(
     {
-        Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL, Op.DELETE, Op.DELETE_CONTAINER,
-        Op.SET_DATA, Op.SET_ACL, Op.MULTI, Op.SYNC, Op.RECONFIG, Op.CLOSE_SESSION,
+        Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL, Op.DELETE, Op.SET_DATA,
+        Op.SET_ACL, Op.MULTI, Op.SYNC, Op.RECONFIG, Op.CLOSE_SESSION,
     }
 )  # fmt: skip
 """The operations that go to the peer, in the client's order. A sync has no transaction."""
 NOT_READ_ONLY: Final = frozenset(
     {
         Op.SYNC, Op.CREATE, Op.CREATE2, Op.CREATE_TTL, Op.CREATE_CONTAINER, Op.DELETE,
-        Op.DELETE_CONTAINER, Op.SET_DATA, Op.RECONFIG, Op.SET_ACL, Op.MULTI, Op.CHECK,
+        Op.SET_DATA, Op.RECONFIG, Op.SET_ACL, Op.MULTI, Op.CHECK,
     }
 )  # fmt: skip
 """The operations that a server in read-only mode refuses (`ReadOnlyRequestProcessor.java`)."""
