@@ -1,3 +1,25 @@
 """zkd, a coordination server that every ZooKeeper client can use."""
 
+import os
+import sys
+from importlib import machinery
+
 __version__ = "1.1.0"
+
+COMPILED = os.access(f"{__path__[0]}__mypyc{machinery.EXTENSION_SUFFIXES[0]}", os.F_OK)
+"""Whether this process uses the compiled modules. hatch_build.py puts their library there last."""
+
+
+def _sources_only(folder: str) -> machinery.FileFinder:
+    """A process that starts as plain Python stays so, and so do its forks.
+
+    `make` may add compiled modules under a running server, whose children import late. Compiled
+    modules do not work beside the plain ones that are loaded by then.
+    """
+    if not f"{folder}/".startswith(f"{__path__[0]}/"):
+        raise ImportError("not a directory of zkd")
+    return machinery.FileFinder(folder, (machinery.SourceFileLoader, machinery.SOURCE_SUFFIXES))
+
+
+if not COMPILED:
+    sys.path_hooks.insert(0, _sources_only)

@@ -1,7 +1,8 @@
 """Information about this installation: its files, whether it is compiled, and how to compile it.
 
 The modules that serve requests are compiled at installation if possible (hatch_build.py). Otherwise
-zkd runs as plain Python, and zkd/not_compiled.txt contains the reason.
+zkd runs as plain Python, and zkd/not_compiled.txt contains the reason. In a checkout that file is
+in .venv/compile.
 """
 
 from __future__ import annotations
@@ -11,10 +12,9 @@ import shlex
 import sys
 from dataclasses import dataclass
 from functools import cache
-from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 
-from zkd import __version__
+from zkd import COMPILED, __version__
 
 DISTRIBUTION = "zkd-server"
 """The name of zkd for pip. Another project has the name `zkd` on PyPI."""
@@ -45,19 +45,22 @@ class Plain:
 
 @cache
 def plain() -> Plain | None:
-    """None if zkd is compiled."""
-    compiled = PACKAGE / "tree" / "state"  # one of the modules stands for all
-    if any(compiled.with_suffix(suffix).exists() for suffix in EXTENSION_SUFFIXES):
+    """None if this process is compiled."""
+    if COMPILED:
         return None
     checkout = PACKAGE.parent
     if (checkout / "hatch_build.py").exists():
+        reason = _reason(checkout / ".venv" / "compile")
         mend = f"make -C {shlex.quote(str(checkout))} compile"
-        return Plain("the modules of this checkout are not compiled", mend)
+        return Plain(reason or "the modules of this checkout are not compiled", mend)
+    return Plain(_reason(PACKAGE) or "it was installed without compiled modules", _install_again())
+
+
+def _reason(folder: Path) -> str:
     try:
-        reason = (PACKAGE / "not_compiled.txt").read_text().strip()
+        return (folder / "not_compiled.txt").read_text().strip()
     except OSError:
-        reason = "it was installed without compiled modules"
-    return Plain(reason, _install_again())
+        return ""
 
 
 def _install_again() -> str:

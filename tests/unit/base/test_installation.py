@@ -42,18 +42,19 @@ def test_plain_python_names_the_reason_and_the_command_that_compiles(
         (info / "direct_url.json").write_text(json.dumps(origin))
     monkeypatch.syspath_prepend(str(tmp_path))
     monkeypatch.setattr(installation, "PACKAGE", package)
+    monkeypatch.setattr(installation, "COMPILED", False)
     plain = installation.plain.__wrapped__()
     assert plain is not None
     assert plain.reason == "there was no C compiler"
     assert plain.mend.partition(" --no-deps ")[2] == argument
-    (package / "tree").mkdir()
-    (package / "tree" / "state.abi3.so").touch()
+    monkeypatch.setattr(installation, "COMPILED", True)
     assert installation.plain.__wrapped__() is None
 
 
 def test_a_checkout_is_compiled_by_make(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "hatch_build.py").touch()
     monkeypatch.setattr(installation, "PACKAGE", tmp_path / "zkd")
+    monkeypatch.setattr(installation, "COMPILED", False)
     plain = installation.plain.__wrapped__()
     assert plain is not None
     assert plain.mend == f"make -C {tmp_path} compile"
