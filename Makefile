@@ -42,8 +42,11 @@ SUITES := $(shell $(PYTHON) -m tests.suites --names)
 
 # $(call outdated,FILE,SOURCES): a shell condition, true if FILE is missing or older than a source.
 outdated = { [ ! -e $(1) ] || [ -n "$$(find $(2) -newer $(1))" ]; }
+UNCOMPILED = $(call outdated,$(VENV)/.compiled,hatch_build.py $(COMPILED))
+# $(call compile,OPTION): zkd may stay plain Python (status 3); then the next `make` asks again.
+compile = $(BIN)/python hatch_build.py $(1) && touch $(VENV)/.compiled || [ $$? = 3 ]
 
-.PHONY: help run quick check test suite bench docs deb setup compile clean
+.PHONY: help run quick check test suite bench docs dist deb setup compile clean
 .PHONY: announce system downloads bytecode site $(SUITES)
 
 help:  ## this list
@@ -51,7 +54,8 @@ help:  ## this list
 	    while read -r target text; do printf 'make %-8s %s\n' "$$target" "$$text"; done
 	@echo "ARGS='...' passes arguments to quick, test, suite and bench."
 
-run: $(VENV)/.run $(VENV)/.compiled  ## a standalone server on 127.0.0.1:2181, with data in ./zkd-data (ZKD_PORT, ZKD_DATA)
+run: $(VENV)/.run $(VENV)/.headers  ## a standalone server on 127.0.0.1:2181, with data in ./zkd-data (ZKD_PORT, ZKD_DATA)
+	@! $(UNCOMPILED) || { $(call compile,--no-wait); }
 	exec $(BIN)/zkd serve --set clientPort=$(ZKD_PORT) --set clientPortAddress=127.0.0.1 \
 	    --set dataDir=$(ZKD_DATA)
 
@@ -96,6 +100,15 @@ docs: site $(VENV)/.dev  ## the manual as a site, in build/docs; a broken link f
 	@./.ci/system-packages chromium
 	$(BIN)/python -m pytest --suite=search tests/project/test_search.py
 
+# Both are built from the checkout, so the wheel takes its compiled modules. auditwheel chooses the
+# manylinux tag by the symbols that they use.
+dist: $(VENV)/.dist $(VENV)/.compiled  ## the sdist and a compiled wheel, in dist/
+	@! $(UNCOMPILED) || { echo "make dist needs the compiled modules" >&2; exit 1; }
+	@rm -rf build/dist
+	$(BIN)/python -m build --quiet --sdist --wheel --outdir build/dist
+	$(BIN)/auditwheel repair --patcher none --wheel-dir dist build/dist/*.whl
+	@mv build/dist/*.tar.gz dist && rm -r build/dist
+
 deb:  ## the Debian package, in dist/
 	@./.ci/system-packages build-essential debhelper python3-dev python3-venv
 	conf/debian/build dist
@@ -105,7 +118,9 @@ setup: $(VENV)/.ldap $(VENV)/.compiled downloads  ## installs, compiles and down
 compile: $(VENV)/.compiled  ## compiles the modules that serve requests, after a change to them
 
 clean:  ## removes .venv, the compiled modules and the caches
-	find zkd zkd__mypyc*.so -name '*.so' -delete
+	@$(PYTHON) hatch_build.py --stop
+	rm -f zkd__mypyc*.so
+	find zkd -name '*.so' -delete
 	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis
 
 # ---- The steps of the set-up
@@ -118,7 +133,7 @@ announce:
 	    [ -z "$$missing" ] || echo "- installs Debian packages with apt-get, as root: $$missing"
 	@! $(call outdated,$(VENV)/.kerberos,pyproject.toml constraints.txt) && [ -e $(VENV)/.ldap ] || \
 	    echo "- installs Python packages into $(VENV): 1 to 2 minutes"
-	@[ "$$ZKD_COMPILE" = 0 ] || ! $(call outdated,$(VENV)/.compiled,hatch_build.py $(COMPILED)) || \
+	@[ "$$ZKD_COMPILE" = 0 ] || ! $(UNCOMPILED) || \
 	    echo "- compiles the modules that serve requests: about 3 minutes"
 	@[ -e $(DOWNLOADED) ] || \
 	    echo "- downloads jars and Go modules into $(dir $(DOWNLOADED)): 1 to 2 minutes"
@@ -142,9 +157,8 @@ site: $(VENV)/.docs
 	@cp build/docs/README.html build/docs/index.html
 	@echo "open build/docs/index.html in a browser"
 
-# Without a compiler zkd stays plain Python, until `make` finds one (status 3 of hatch_build.py).
 $(VENV)/.compiled: hatch_build.py $(COMPILED) | $(VENV)/.run $(VENV)/.headers
-	@$(BIN)/python hatch_build.py && touch $@ || [ $$? = 3 ]
+	@$(call compile)
 
 $(VENV)/bin/python:
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || ./.ci/system-packages python3-venv
@@ -168,6 +182,10 @@ $(VENV)/.dev: $(VENV)/.run
 
 $(VENV)/.docs: $(VENV)/.run
 	$(PIP) -e '.[compile,docs]'
+	@touch $@
+
+$(VENV)/.dist: $(VENV)/.run
+	$(PIP) -e '.[compile,dist]'
 	@touch $@
 
 # Built for tests alone, so not for speed: that would take three times as long.

@@ -1,8 +1,9 @@
 """Compiles the modules that serve requests to machine code (mypyc), where that is possible.
 
 As hatchling's build hook for the wheel, and as a program for a checkout: `python hatch_build.py`
-puts the compiled modules beside their sources, `--check` only says whether they are up to date,
-`--list` prints their names.
+puts the compiled modules beside their sources. `--no-wait` does so if they are ready, and otherwise
+has them compiled in the background for the next call; `--stop` ends that. `--check` only says
+whether they are up to date, `--list` prints their names.
 It needs mypyc (which comes with mypy), setuptools, a C compiler and Python's headers. Where one of
 them is missing, and where compiling fails for any other reason, the modules stay plain Python:
 slower, otherwise the same. The wheel then carries the reason, which `zkd version` shows.
@@ -14,17 +15,20 @@ does, and tests/conftest.py refuses to run with older ones.
 
 from __future__ import annotations
 
+import fcntl
+import hashlib
 import os
 import platform
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import sysconfig
 import tempfile
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 if sys.version_info < (3, 11):  # noqa: UP036  here pip says so before it fetches anything more
     sys.exit(f"zkd needs Python 3.11 or later; this is {platform.python_version()}")
@@ -189,6 +193,12 @@ PLAIN = 3
 """The exit status of this program when the modules stay plain Python."""
 REASON_FILE = "zkd/not_compiled.txt"
 """Where a wheel of plain Python keeps the reason."""
+STAGE = ROOT / ".venv" / "compile"
+"""Where a checkout's modules wait, compiled, until `make` puts them beside their sources."""
+WHY_PLAIN = STAGE / "not_compiled.txt"
+"""Where a checkout keeps the reason. A server logs it at its start."""
+LOG = STAGE / "log"
+NOT_YET = "not compiled yet: that takes about 3 minutes in the background; a later make run uses it"
 STALE = """\
 {} is older than its source (outdated compiled modules: {}).
   to compile again: make compile
@@ -238,7 +248,7 @@ def cause(output: str) -> str:
 
 
 def compiled(root: Path) -> list[Path]:
-    """The compiled modules that are there."""
+    """The compiled modules that are there, their shared library first."""
     return [*root.glob(f"{GROUP}__mypyc.*.so"), *root.glob("zkd/**/*.so")]
 
 
@@ -395,6 +405,106 @@ class CustomBuildHook(BuildHookInterface):  # type: ignore[misc]
             self._folder.cleanup()
 
 
+def staged() -> Path:
+    """The folder for what today's sources compile to. It appears when it is complete."""
+    digest = hashlib.sha256(sys.version.encode())
+    for source in ("hatch_build.py", *MODULES):
+        digest.update((ROOT / source).read_bytes())
+    return STAGE / f"result-{digest.hexdigest()[:16]}"
+
+
+def lock(name: str, flags: int = 0) -> IO[str]:
+    """Wait for a lock. It is held until the file is closed."""
+    file = (STAGE / f"{name}.lock").open("a")
+    fcntl.flock(file, fcntl.LOCK_EX | flags)
+    file.truncate(0)
+    return file
+
+
+def try_lock(name: str) -> IO[str] | None:
+    try:
+        return lock(name, fcntl.LOCK_NB)
+    except BlockingIOError:
+        return None
+
+
+def stage() -> None:
+    """Compile until the result is that of today's sources. The caller holds the compiler's lock."""
+    while not (result := staged()).exists():
+        for old in STAGE.glob("result-*"):
+            shutil.rmtree(old) if old.is_dir() else old.unlink()
+        try:
+            if reason := missing():
+                raise CannotCompile(reason)
+            compile_into(result.with_suffix(".part"))
+        except (CannotCompile, OSError) as error:
+            result.with_suffix(".failed").write_text(str(error))
+            raise
+        result.with_suffix(".part").rename(result)
+
+
+def adopt() -> bool:
+    """Put the staged modules beside their sources. If none are current, leave plain Python.
+
+    The shared library goes first and comes last: zkd/__init__.py takes it for the sign of all.
+    """
+    with lock("checkout"):
+        result = staged()
+        made = [] if obstacle() else [path.relative_to(result) for path in compiled(result)]
+        for path in compiled(ROOT):
+            if path.relative_to(ROOT) not in made:
+                path.unlink()
+        for path in reversed(made):  # by renaming, because a process may have the old file mapped
+            Path(shutil.copy(result / path, ROOT / "zkd" / "copied.so")).replace(ROOT / path)
+    return bool(made)
+
+
+def compile_in_background() -> None:
+    """Unless a compiler runs. It outlives Ctrl-C, and holds the lock as its standard input."""
+    if held := try_lock("compiler"):
+        command = ["nice", "-n", "19", sys.executable, __file__, "--stage"]
+        with held, LOG.open("w") as log:
+            # Not a session of its own: Linux shares the CPU equally between those, nice or not.
+            worker = subprocess.Popen(command, stdin=held, stdout=log, stderr=log, process_group=0)
+            held.write(str(worker.pid))
+
+
+def stop() -> None:
+    """End the compiler in the background, and wait until no compiler runs."""
+    if STAGE.exists() and not try_lock("compiler"):
+        if group := (STAGE / "compiler.lock").read_text():
+            os.killpg(int(group), signal.SIGTERM)
+        lock("compiler")
+
+
+def compile_checkout(*, wait: bool) -> bool:
+    """Whether the checkout is compiled now. Only who waits tries again after a failure."""
+    STAGE.mkdir(parents=True, exist_ok=True)
+    try:
+        while not adopt():
+            if reason := obstacle():
+                raise CannotCompile(reason)
+            if not wait:
+                if (failed := staged().with_suffix(".failed")).exists():
+                    raise CannotCompile(failed.read_text())
+                WHY_PLAIN.write_text(NOT_YET)
+                compile_in_background()
+                return False
+            if not (held := try_lock("compiler")):
+                say(f"waiting for the compiler that is already running; its progress: {LOG}")
+            with held or lock("compiler"):
+                stage()
+    except (CannotCompile, OSError) as error:
+        for path in compiled(ROOT):
+            path.unlink()
+        if wait:
+            say(f"this checkout stays plain Python, which is slower: {error}")
+        WHY_PLAIN.write_text(str(error))
+        return False
+    WHY_PLAIN.unlink(missing_ok=True)
+    return True
+
+
 def main(arguments: list[str]) -> int:
     """Compile this checkout in place; 0, or PLAIN if it stays plain Python."""
     if arguments == ["--in-this-folder"]:
@@ -407,21 +517,21 @@ def main(arguments: list[str]) -> int:
         if older := stale(ROOT):
             print(STALE.format(older[0].relative_to(ROOT), len(older)), file=sys.stderr)
         return 1 if older else 0
-    if arguments:
-        print("usage: python hatch_build.py [--list | --check]", file=sys.stderr)
-        return 0 if arguments[0] in ("-h", "--help") else 2
-    for path in compiled(ROOT):
-        path.unlink()
-    try:
-        if reason := missing():
-            raise CannotCompile(reason)
-        compile_into(ROOT)
-    except (CannotCompile, OSError) as error:
-        for path in compiled(ROOT):
-            path.unlink()
-        say(f"this checkout stays plain Python, which is slower: {error}")
-        return PLAIN
-    return 0
+    if arguments == ["--stage"]:
+        signal.signal(signal.SIGTERM, signal.default_int_handler)  # removes the temporary folder
+        try:
+            stage()
+        except (CannotCompile, OSError) as error:
+            WHY_PLAIN.write_text(str(error))
+            return PLAIN
+        return 0
+    if arguments == ["--stop"]:
+        stop()
+        return 0
+    if arguments in ([], ["--no-wait"]):
+        return 0 if compile_checkout(wait=not arguments) else PLAIN
+    print("usage: python hatch_build.py [--no-wait | --stop | --list | --check]", file=sys.stderr)
+    return 0 if arguments[0] in ("-h", "--help") else 2
 
 
 if __name__ == "__main__":

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import sysconfig
+import time
 import tomllib
 import venv
 import zipfile
+from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -179,3 +184,155 @@ def test_an_outdated_compiled_module_is_named_with_both_remedies(tmp_path: Path)
     assert (done.returncode, done.stderr.split()[0]) == (1, "zkd/moved.abi3.so")
     assert ": make compile\n" in done.stderr
     assert ": ZKD_COMPILE=0 make compile\n" in done.stderr
+
+
+# ---- `make run` does not wait for the compiler
+
+FAKE_COMPILER = """
+MODULES = ["zkd/late.py"]
+sysconfig.get_config_vars()
+sysconfig.get_paths = lambda: {"include": ROOT}
+missing = obstacle
+
+def compile_into(target):
+    import time
+    source = (ROOT / MODULES[0]).read_text()
+    with open("compiled", "a") as record:
+        print(source, file=record)
+    while os.path.exists("hold"):
+        time.sleep(0.01)
+    if source == "wrong":
+        raise CannotCompile("compiling failed: wrong")
+    (target / "zkd").mkdir(parents=True)
+    for name in ("zkd/late", "zkd__mypyc"):
+        (target / (name + sysconfig.get_config_var("EXT_SUFFIX"))).write_text(source)
+
+if __name__ =="""
+SERVER = "from zkd.base.installation import plain; print(plain().reason if plain() else 'compiled')"
+SUFFIX = sysconfig.get_config_var("EXT_SUFFIX")
+
+
+class Checkout:
+    """The real Makefile and hatch_build.py, with a compiler that copies one module's text, and
+    waits while the file `hold` exists. Its server only says whether it is compiled."""
+
+    def __init__(self, root: Path) -> None:
+        self.root, self.hold, self.source = root, root / "hold", root / "zkd" / "late.py"
+        for folder in ("zkd/base", ".venv/bin", "tests"):
+            (root / folder).mkdir(parents=True)
+        for name in ("Makefile", "zkd/__init__.py", "zkd/base/installation.py"):
+            shutil.copy(ROOT / name, root / name)
+        program = (ROOT / "hatch_build.py").read_text()
+        (root / "hatch_build.py").write_text(program.replace("if __name__ ==", FAKE_COMPILER))
+        for name in ("Python.h", "pyproject.toml", "constraints.txt", "compiled"):
+            (root / name).touch()
+        for name in ("tests/suites.py", ".venv/.run", ".venv/.headers"):
+            (root / name).touch()
+        for name, arguments in (("python", '"$@"'), ("zkd", f'-c "{SERVER}"')):
+            (root / ".venv/bin" / name).write_text(f"#!/bin/sh\n{sys.executable} -S {arguments}")
+            (root / ".venv/bin" / name).chmod(0o755)
+        self.source.write_text("1")
+
+    def start(self, target: str, **settings: str) -> subprocess.Popen[str]:
+        return subprocess.Popen(
+            ["make", "-s", "PYTHON=.venv/bin/python", target],
+            cwd=self.root,
+            env={"PATH": os.environ["PATH"], "CC": "true", **settings},
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            process_group=0,
+        )
+
+    def make(self, target: str, **settings: str) -> str:
+        """What it prints. Then Ctrl-C goes to whatever it has left in its process group."""
+        with self.start(target, **settings) as process:
+            printed = process.communicate(timeout=60)[0]
+        assert process.returncode == 0, printed
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGINT)
+        return printed.strip()
+
+    def compiled(self, at_least: int = 0) -> list[str]:
+        """What the compiler has begun with."""
+        deadline = time.monotonic() + 60
+        while len(texts := (self.root / "compiled").read_text().split()) < at_least:
+            assert time.monotonic() < deadline
+            time.sleep(0.01)
+        return texts
+
+    def finish(self) -> None:
+        self.hold.unlink(missing_ok=True)
+        with (
+            suppress(FileNotFoundError),
+            (self.root / ".venv/compile/compiler.lock").open() as lock,
+        ):
+            fcntl.flock(lock, fcntl.LOCK_EX)
+
+    def libraries(self) -> list[str]:
+        return [path.read_text() for path in self.root.glob("zkd/*.so")]
+
+
+@pytest.fixture
+def checkout(tmp_path: Path) -> Iterator[Checkout]:
+    made = Checkout(tmp_path)
+    yield made
+    made.finish()
+
+
+def test_make_run_serves_at_once_and_is_compiled_later(checkout: Checkout) -> None:
+    checkout.hold.touch()
+    (line,) = checkout.make("run").splitlines()
+    assert line.startswith("not compiled yet")
+    checkout.compiled(1)
+    worker = (checkout.root / ".venv/compile/compiler.lock").read_text()
+    assert checkout.make("run") == line
+    assert (checkout.root / ".venv/compile/compiler.lock").read_text() == worker
+    checkout.source.write_text("2")
+    checkout.finish()
+    assert checkout.make("run") == "compiled"
+    assert (checkout.compiled(), checkout.libraries()) == (["1", "2"], ["2"])
+
+
+def test_outdated_modules_go_and_make_compile_waits_for_the_new_ones(checkout: Checkout) -> None:
+    for name in ("zkd/late", "zkd__mypyc"):
+        (checkout.root / (name + SUFFIX)).write_text("0")
+    checkout.hold.touch()
+    assert checkout.make("run").startswith("not compiled yet")
+    assert checkout.libraries() == []
+    with checkout.start("compile") as waiting:
+        assert waiting.stdout is not None
+        said = waiting.stdout.readline()
+        checkout.finish()
+    assert "waiting for the compiler" in said
+    assert (checkout.compiled(), checkout.libraries()) == (["1"], ["1"])
+
+
+def test_make_run_names_a_failure_and_does_not_repeat_it(checkout: Checkout) -> None:
+    checkout.source.write_text("wrong")
+    assert checkout.make("run", ZKD_COMPILE="0") == "ZKD_COMPILE=0 was set"
+    checkout.make("run")
+    checkout.finish()
+    assert checkout.make("run") == "compiling failed: wrong"
+    checkout.finish()
+    assert checkout.compiled() == ["wrong"]
+
+
+def test_make_clean_ends_the_compiler(checkout: Checkout) -> None:
+    checkout.hold.touch()
+    checkout.make("run")
+    checkout.compiled(1)
+    with (checkout.root / ".venv/compile/compiler.lock").open() as lock:
+        checkout.make("clean")
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def test_a_plain_process_ignores_compiled_modules_that_appear(checkout: Checkout) -> None:
+    program = f"""if True:
+        import zkd
+        for name in ("zkd/late", "zkd__mypyc"):
+            open(name + {SUFFIX!r}, "w").close()
+        import zkd.late
+        {SERVER}"""
+    command = [sys.executable, "-ES", "-c", program]
+    assert "not compiled" in subprocess.check_output(command, cwd=checkout.root, text=True)

@@ -2,7 +2,9 @@
 
 On each Debian first without a C compiler, then with one; from the sdist, from a git URL and from a
 wheel, each into a new environment, with the newest versions of all that zkd needs. What was
-installed without a compiler is compiled by the command that `zkd version` shows.
+installed without a compiler is compiled by the command that `zkd version` shows. In a fresh clone
+`make run` must answer within a minute, and be compiled later. The wheel of `make dist` must install
+within 30 seconds after the compiler is gone.
 
 Needs root, debootstrap and git, 2 GB below TMPDIR, and half an hour. The Debians are removed at the
 end; --keep FOLDER leaves them for the next time. Committed sources are installed, not others.
@@ -14,6 +16,7 @@ import json
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -27,11 +30,13 @@ ROOT = Path(__file__).resolve().parents[3]
 DEBIANS = {"bookworm": "3.11", "trixie": "3.13"}
 """Debian's release, and its Python."""
 PACKAGES = "python3-venv,ca-certificates,git"
-COMPILER = "gcc python3-dev"
+GCC = "gcc make"
+COMPILER = f"{GCC} python3-dev"
 OTLP = "opentelemetry-exporter-otlp-proto-http"
 """What the plugin metrics.otlp needs besides zkd."""
 SDIST = "/srv/zkd_server-*.tar.gz"
 SOURCES = {"sdist": SDIST, "git": "git+file:///srv/zkd.git", "wheel": "/srv/wheel/*.whl"}
+RUN_WITHIN_S, WHEEL_WITHIN_S = 60, 30
 
 _PIP = ("index-url", "trusted-host", "proxy", "cert", "timeout")
 _PASSED_ON = re.compile(r"SSL_CERT_FILE|(https?|no)_proxy", re.IGNORECASE)
@@ -40,6 +45,30 @@ mount -t proc proc "$1/proc"
 mount -t tmpfs tmpfs "$1/dev/shm"
 exec chroot "$@"
 """
+_MAKE = """
+set -m  # make gets a process group of its own, as in a terminal
+serve() {
+    make run >$1 2>&1 &
+    until grep -q server.ready $1; do kill -0 $! || { cat $1; exit 1; }; sleep 0.2; done
+    .venv/bin/zkd shell --server 127.0.0.1:$ZKD_PORT create /$1 >&2
+    seconds=$SECONDS
+    kill -INT -$!
+    wait $! || true
+    cat $1 >&2
+}
+cd /srv/checkout
+rm -rf ~/.cache
+SECONDS=0
+serve first.log
+echo $seconds
+[ "$(grep -c 'not compiled yet' first.log)" = 1 ]
+flock .venv/compile/compiler.lock true
+serve later.log
+[ "$(grep -c 'not.compiled' later.log)" = 0 ]
+rm *.log
+CC=false make dist >&2  # it must not compile again
+"""
+"""One command, because what runs in the background ends with it. Prints the first run's seconds."""
 
 
 def network() -> dict[str, str]:
@@ -117,6 +146,29 @@ class Debian:
                      f"$pip wheel --no-deps --wheel-dir /srv/wheel {SDIST}")  # fmt: skip
         self.run(f"/opt/{source}/bin/pip install {SOURCES[source]} {OTLP}")
 
+    def make_run_and_dist(self) -> None:
+        """In a fresh clone, with gcc but without Python's headers."""
+        self.run(f"apt-get update -qq; apt-get install -qq --no-install-recommends {GCC}")
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            port = free.getsockname()[1]
+        seconds = int(self.run(f"export ZKD_PORT={port}\n{_MAKE}"))
+        self._check_time("make run answered", seconds, RUN_WITHIN_S)
+
+    def install_dist(self) -> None:
+        """The wheel of `make dist` into /opt/dist, without the compiler and the checkout."""
+        self.run("mv /srv/checkout/dist/*.{whl,gz} /srv; rm -rf /srv/checkout ~/.cache")
+        self.run(f"apt-get purge -qq --autoremove {COMPILER}; [ ! -e /usr/bin/cc ]")
+        began = time.monotonic()
+        self.run("python3 -m venv /opt/dist; /opt/dist/bin/pip install /srv/*manylinux*.whl")
+        self._check_time("the wheel installed", round(time.monotonic() - began), WHEEL_WITHIN_S)
+        self.run(f"/opt/dist/bin/pip install {OTLP}")
+
+    def _check_time(self, what: str, seconds: int, limit: int) -> None:
+        line = f"{what} in {seconds} s (at most {limit})"
+        if seconds > limit:
+            raise Failed(line)
+        print(f"{self.folder.name:9} {line}", flush=True)
+
     def serve(self, source: str) -> dict[str, object]:
         """What `zkd version` says after zkd has served."""
         printed = self.run(f"cd /; /opt/{source}/bin/python /srv/serving.py")
@@ -130,13 +182,14 @@ def steps(debian: Debian) -> Iterator[tuple[str, bool]]:
     for source in SOURCES:
         debian.install(source)
         yield source, False
-    debian.run(f"apt-get update -qq; apt-get install -qq --no-install-recommends {COMPILER}")
+    debian.make_run_and_dist()  # leaves the compiler installed
     debian.run(str(debian.serve("git")["to_compile"]))
     yield "git", True
     debian.run("rm -r ~/.cache")  # pip's, with the wheel of plain Python
-    for source in ("sdist", "wheel"):
-        debian.install(source)
-        yield source, True
+    debian.install("sdist")
+    yield "sdist", True
+    debian.install_dist()
+    yield "dist", True
 
 
 def attempt(debian: Debian) -> bool:
