@@ -14,7 +14,9 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from tests.compatibility.contract.record import RELEASES
 from tests.faults.chaos.load import Shape
+from tests.harness import wire
 from tests.harness.async_ensemble import AsyncEnsemble
 from tests.harness.commands import by, operator
 from tests.harness.releases import FIRST_RELEASE, lacks_history, unpack_sources
@@ -26,6 +28,7 @@ from tests.integration.ensembles.scenes import same_trees
 from zkd import cli
 from zkd.cli.ensemble.command import ensemble as command
 from zkd.storage import identity
+from zkd.storage.files import value_files
 
 PREVIOUS = "b080f3f"
 """The last release without ensemble IDs. It has the present storage format."""
@@ -101,6 +104,46 @@ async def test_members_get_this_version_one_by_one_and_go_back(
             print(f"longest wait of a writer: {there:.2f} s, on the way back {back:.2f} s")
             await load.come_to_rest()
             await same_trees(members)
+
+
+async def test_members_of_1_0_are_upgraded_and_rolled_back_with_their_data(tmp_path: Path) -> None:
+    """The steps are those of docs/operations.md. A large value gives each log a value file."""
+    old = unpack_sources(RELEASES["1.0.0"], tmp_path / "old")
+    value = os.urandom(200_000)
+    async with AsyncEnsemble("ZZZ") as members:
+        members.sources = dict.fromkeys(members.places, old)
+        await members.start()
+
+        def have_value_files() -> list[bool]:
+            return [bool(value_files(members.member_folder(s) / "data")) for s in members.places]
+
+        async def upgrade(sid: int) -> None:
+            await members.stop(sid)
+            members.sources.pop(sid, None)
+            await members.start(sid)
+
+        async def go_back(sid: int) -> None:
+            await members.stop(sid)
+            members.sources[sid] = old
+            await members.start(sid)
+
+        async with clients(members, shape=Shape(clients=16, pace_s=0.08, crowd=100)) as load:
+            await rolling(
+                members, load, tmp_path / "there", upgrade, "upgrade", "--install", "echo {id}"
+            )
+            host, port = members.address(1)
+            with wire.Client(port, 30.0, host) as client:
+                client.ask(wire.CREATE, wire.create("/large", value, wire.OPEN, 0))
+            await until_async(lambda: all(have_value_files()))
+
+            members.settings["log.values.threshold"] = "0"
+            await rolling(members, load, tmp_path / "prepare", upgrade, "restart")
+            assert not any(have_value_files())
+            del members.settings["log.values.threshold"]
+            await rolling(members, load, tmp_path / "back", go_back, "restart")
+
+            await load.come_to_rest()
+            assert (await same_trees(members))["/large"].data == value
 
 
 def test_commands_tell_a_server_of_the_previous_release_from_its_copy(tmp_path: Path) -> None:
