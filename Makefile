@@ -44,7 +44,12 @@ SUITES := $(shell $(PYTHON) -m tests.suites --names)
 outdated = { [ ! -e $(1) ] || [ -n "$$(find $(2) -newer $(1))" ]; }
 UNCOMPILED = $(call outdated,$(VENV)/.compiled,hatch_build.py $(COMPILED))
 # $(call compile,OPTION): zkd may stay plain Python (status 3); then the next `make` asks again.
-compile = $(BIN)/python hatch_build.py $(1) && touch $(VENV)/.compiled || [ $$? = 3 ]
+compile = rm -f $(VENV)/.compiled; \
+    $(BIN)/python hatch_build.py $(1) && touch $(VENV)/.compiled || [ $$? = 3 ]
+ifeq ($(ZKD_COMPILE),0)
+UNCOMPILED = true
+.PHONY: $(VENV)/.compiled
+endif
 
 .PHONY: help run quick check test suite bench docs dist deb setup compile clean
 .PHONY: announce system downloads bytecode site $(SUITES)
@@ -104,7 +109,7 @@ docs: site $(VENV)/.dev  ## the manual as a site, in build/docs; a broken link f
 # manylinux tag by the symbols that they use.
 dist: $(VENV)/.dist $(VENV)/.compiled  ## the sdist and a compiled wheel, in dist/
 	@! $(UNCOMPILED) || { echo "make dist needs the compiled modules" >&2; exit 1; }
-	@rm -rf build/dist
+	@rm -rf build/dist dist/zkd_server-*
 	$(BIN)/python -m build --quiet --sdist --wheel --outdir build/dist
 	$(BIN)/auditwheel repair --patcher none --wheel-dir dist build/dist/*.whl
 	@mv build/dist/*.tar.gz dist && rm -r build/dist

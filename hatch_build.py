@@ -198,6 +198,7 @@ STAGE = ROOT / ".venv" / "compile"
 WHY_PLAIN = STAGE / "not_compiled.txt"
 """Where a checkout keeps the reason. A server logs it at its start."""
 LOG = STAGE / "log"
+SOURCES = "zkd/**/*.py"
 NOT_YET = "not compiled yet: that takes about 3 minutes in the background; a later make run uses it"
 STALE = """\
 {} is older than its source (outdated compiled modules: {}).
@@ -406,10 +407,14 @@ class CustomBuildHook(BuildHookInterface):  # type: ignore[misc]
 
 
 def staged() -> Path:
-    """The folder for what today's sources compile to. It appears when it is complete."""
+    """The folder for what the present sources compile to. It appears when it is complete.
+
+    All of zkd counts, because mypyc copies the constants of plain modules. Times count instead of
+    contents, because the compiler may have read an edit that was undone since.
+    """
     digest = hashlib.sha256(sys.version.encode())
-    for source in ("hatch_build.py", *MODULES):
-        digest.update((ROOT / source).read_bytes())
+    for source in (ROOT / "hatch_build.py", ROOT / "constraints.txt", *sorted(ROOT.glob(SOURCES))):
+        digest.update(f"{source.relative_to(ROOT)} {source.stat().st_mtime_ns}".encode())
     return STAGE / f"result-{digest.hexdigest()[:16]}"
 
 
@@ -429,7 +434,7 @@ def try_lock(name: str) -> IO[str] | None:
 
 
 def stage() -> None:
-    """Compile until the result is that of today's sources. The caller holds the compiler's lock."""
+    """Compile until the result matches the sources. The caller holds the compiler's lock."""
     while not (result := staged()).exists():
         for old in STAGE.glob("result-*"):
             shutil.rmtree(old) if old.is_dir() else old.unlink()

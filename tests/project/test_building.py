@@ -308,6 +308,24 @@ def test_outdated_modules_go_and_make_compile_waits_for_the_new_ones(checkout: C
     assert (checkout.compiled(), checkout.libraries()) == (["1"], ["1"])
 
 
+def test_an_edit_that_is_undone_meanwhile_is_compiled_again(checkout: Checkout) -> None:
+    """So is an edit of a plain module, because mypyc copies the constants of those."""
+    checkout.hold.touch()
+    checkout.make("run")
+    checkout.compiled(1)
+    (checkout.root / "zkd/base/installation.py").touch()
+    checkout.finish()
+    assert checkout.compiled() == ["1", "1"]
+
+
+def test_zkd_compile_0_makes_a_compiled_checkout_plain(checkout: Checkout) -> None:
+    checkout.make("compile")
+    assert checkout.make("run", ZKD_COMPILE="0") == "ZKD_COMPILE=0 was set"
+    assert checkout.make("run") == "compiled"
+    checkout.make("compile", ZKD_COMPILE="0")
+    assert (checkout.compiled(), checkout.libraries()) == (["1"], [])
+
+
 def test_make_run_names_a_failure_and_does_not_repeat_it(checkout: Checkout) -> None:
     checkout.source.write_text("wrong")
     assert checkout.make("run", ZKD_COMPILE="0") == "ZKD_COMPILE=0 was set"
