@@ -80,10 +80,13 @@ class RollCall:
         doublings = min(max(0, self._failures - 1), DOUBLINGS)
         return min(settings.heartbeat_timeout_ms << doublings, settings.sync_ms)
 
-    def role_over(self, *, silent: bool) -> None:
+    def role_over(self, role: Leader | Learner, *, silent: bool) -> None:
         """Reset the checks at the end of a role. Repeated failures lengthen the timeout, because
-        the servers may merely be slow. `silent`: the role's leader had stopped answering."""
-        if silent or any(called.absent for called in self._called.values()):
+        the servers may merely be slow. A role that has worked, however briefly, ends the series.
+        `silent`: the role's leader had stopped answering."""
+        if (role.heartbeats if isinstance(role, Learner) else role.appointed) is not None:
+            self._failures = 0
+        elif silent or any(called.absent for called in self._called.values()):
             self._failures += 1
         self._called = {}
 

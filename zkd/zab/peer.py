@@ -457,7 +457,7 @@ class QuorumPeer:
         state.out.append(Warned(f"{self.server_state.name} no more: {reason}", reason))
         self.role = None
         silent = isinstance(role, Learner) and self._roll_call.silence() is not None
-        self._roll_call.role_over(silent=silent)
+        self._roll_call.role_over(role, silent=silent)
         if isinstance(role, Leader):
             leader = state.sid
             if role.halt is not None:

@@ -266,6 +266,35 @@ def test_leaders_that_all_stand_still_at_first_get_more_time():
     assert group.run(SETTINGS.init_ms, serves)
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_a_short_role_with_heartbeats_ends_the_longer_timeouts(seed):
+    """Each successor stands still for just over one timeout, and the next handover follows as soon
+    as all servers have heartbeats, often before their next tick."""
+    group = started(seed=seed)
+
+    def is_beating(node):
+        return node.serving and (node is group.leader() or node.peer.role.heartbeats)
+
+    for _ in range(12):
+        leader = group.leader()
+        successor = group.nodes[leader.sid % 3 + 1]
+        leader.feed(i.HandOver(successor.sid))
+        assert group.run(1000, lambda node=successor: node.role is ServerState.LEADING)
+        successor.stall(1300)
+        group.run(1300)
+        assert group.run(BOUND_MS, lambda: all(map(is_beating, group.nodes.values())))
+        assert group.leader() is not successor
+
+
+def test_a_handover_ends_the_longer_timeouts_of_the_leader():
+    group = started()
+    leader = group.leader()
+    leader.peer._roll_call._failures = 3
+    leader.feed(i.HandOver(1))
+    assert group.run(100, lambda: leader.role is not ServerState.LEADING)
+    assert leader.peer._roll_call._failures == 0
+
+
 @pytest.mark.parametrize("older", [(1,), (2,), (1, 3)], ids=str)
 def test_a_server_without_a_roll_call_is_awaited(older):
     group = started()
