@@ -26,7 +26,6 @@ SYNC_CONNECTED: Final = 3
 CREATES_WITH_STAT: Final = frozenset({Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL})
 LAST_OPERATIONS: Final[dict[int, str]] = OP_LABELS | {
     Op.CREATE2: "CREA", Op.CREATE_TTL: "CREA", Op.CREATE_CONTAINER: "CREA",
-    Op.DELETE_CONTAINER: "DELE",
 }  # fmt: skip
 """The names of operations in `cons`, as in Apache ZooKeeper's FinalRequestProcessor.java."""
 

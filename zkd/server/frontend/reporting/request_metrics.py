@@ -67,7 +67,7 @@ WITH_PATH: Final = PREPARED | {
 """The operations whose requests begin with a path."""
 NAMES: Final[dict[int, str]] = {
     Op.CREATE: "create", Op.CREATE2: "create", Op.CREATE_CONTAINER: "create",
-    Op.CREATE_TTL: "create", Op.DELETE: "delete", Op.DELETE_CONTAINER: "delete",
+    Op.CREATE_TTL: "create", Op.DELETE: "delete",
     Op.EXISTS: "exists", Op.GET_DATA: "get_data", Op.SET_DATA: "set_data", Op.GET_ACL: "get_acl",
     Op.SET_ACL: "set_acl", Op.GET_CHILDREN: "get_children", Op.GET_CHILDREN2: "get_children",
     Op.SYNC: "sync", Op.PING: "ping", Op.CHECK: "check", Op.MULTI: "multi",
