@@ -185,7 +185,7 @@ def steps(debian: Debian) -> Iterator[tuple[str, bool]]:
     debian.make_run_and_dist()  # leaves the compiler installed
     debian.run(str(debian.serve("git")["to_compile"]))
     yield "git", True
-    debian.run("rm -r ~/.cache")  # pip's, with the wheel of plain Python
+    debian.run("rm -rf ~/.cache")  # pip's, which may have the wheel of plain Python
     debian.install("sdist")
     yield "sdist", True
     debian.install_dist()
