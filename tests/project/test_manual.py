@@ -25,15 +25,10 @@ WORDS_MAX = 55_000
 GENERATED = re.compile(r"^<!-- [^\n]* -->$.*?^<!-- (\w+: )?end -->$", re.MULTILINE | re.DOTALL)
 HEADLINE_CASES = {
     "Reads, 64 clients": "get 64x1",
-    "Writes, 1 client": "set 1x1",
-    "Writes, 8 clients": "set 8x1",
     "Writes, 64 clients": "set 64x1",
     "Multis, 64 clients": "multi 64x1",
-    "Pipelined writes, 8 clients": "set 8x100",
-    "Synthetic load with Kafka's request mix": "Kafka",
-    "Writes of 10 kB": "set 64x1, 10 kB",
-    "Writes of 200 kB": "set 16x1, 200 kB, 200 znodes",
-    "Writes all over a million znodes": "set 64x1, 1,000,000 znodes",
+    "Writes, 1 client": "set 1x1",
+    "Writes of 10 kB, 64 clients (the worst case)": "set 64x1, 10 kB",
 }
 
 
@@ -54,13 +49,15 @@ def test_the_pages_for_users_stay_short():
     assert words <= WORDS_MAX
 
 
-def test_the_readme_has_the_ratios_of_the_performance_page():
-    one, three = (table(section("docs/performance.md", h)) for h in ("One server", "Three servers"))
-    shown = table(section("README.md", "Performance"))
-    assert shown == {name: [one[case][0], three[case][0]] for name, case in HEADLINE_CASES.items()}
-    for column, measured in enumerate((one, three)):
-        slowest = min(float(ratio) for ratio, *_ in measured.values())
-        assert min(float(row[column]) for row in shown.values()) == slowest
+def test_the_readme_has_the_figures_of_the_performance_page():
+    measured = table(section("docs/performance.md", "Three servers"))
+    shown = table(section("README.md", "Beside Apache ZooKeeper"))
+    ratio, rate = 0, 3
+    assert shown == {
+        name: [measured[case][rate], measured[case][ratio]] for name, case in HEADLINE_CASES.items()
+    }
+    (worst,) = (row[1] for name, row in shown.items() if "worst case" in name)
+    assert float(worst) == min(float(row[ratio]) for row in measured.values())
 
 
 # ---- Each link leads to a file and a heading; `make docs` checks that too, but slowly
