@@ -82,11 +82,15 @@ def _of_modes(
 
 
 _ALL = (
-    Kind("kill-process", "One process is killed", Aim.ONE, (PROCESSES,), Needs.ZKD, weight=4),
+    Kind(
+        "kill-process", "A member's process is killed", Aim.ONE, (PROCESSES,), Needs.ZKD, weight=4
+    ),
     Kind("kill", "A member is killed", Aim.ONE, (PROCESSES,), weight=2),
     Kind("kill-some", "Several members are killed", Aim.SOME, (PROCESSES,)),
     Kind("kill-all", "All members are killed", Aim.ALL, (PROCESSES,)),
-    Kind("freeze-process", "One process is frozen", Aim.ONE, (PROCESSES,), Needs.ZKD, weight=3),
+    Kind(
+        "freeze-process", "A member's process is frozen", Aim.ONE, (PROCESSES,), Needs.ZKD, weight=3
+    ),
     Kind("freeze", "A member is frozen", Aim.ONE, (PROCESSES,), weight=2),
     Kind("freeze-all", "All members are frozen", Aim.ALL, (PROCESSES,)),
     Kind("isolate", "Partition: a member is cut off", Aim.ONE, (LINKS,), weight=2),
@@ -106,7 +110,7 @@ _ALL = (
     Kind("power-all", "All members lose power", Aim.ALL, _VOLUME, weight=2),
     Kind("clock", "A wall clock jumps", Aim.ONE, (CLOCK,), Needs.CLOCKS, _JUMPS_S, weight=2),
     Kind("wipe", "A volume is wiped", Aim.ONE, (*_VOLUME, MEMBERSHIP)),
-    Kind("foreign", "A foreign volume is mounted", Aim.ONE, (*_VOLUME, MEMBERSHIP), Needs.ONLY_ZKD),
+    Kind("foreign", "The wrong volume is mounted", Aim.ONE, (*_VOLUME, MEMBERSHIP), Needs.ONLY_ZKD),
     Kind("change-role", "Reconfiguration: a role changes", Aim.ONE, (MEMBERSHIP,), Needs.NO_GROUPS),
     Kind(
         "remove",

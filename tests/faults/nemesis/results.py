@@ -76,7 +76,7 @@ def table(results: Iterable[Result]) -> str:
         beside = ("left out", "", "", "") if name in NOT_FOR_APACHE else _of_kind(apache, name)
         if any(name in episode.faults for episode in zkd):
             rows.append((kind.title, *_of_kind(zkd, name), *beside))
-    rows.append(("Episodes with several of these", *_of_several(zkd), *_of_several(apache)))
+    rows.append(("Several of these at once", *_of_several(zkd), *_of_several(apache)))
     lines = [f"| {' | '.join(row if theirs else row[: 1 + len(columns)])} |" for row in rows]
     totals = [_totals("zkd", ours), *([_totals("Apache ZooKeeper", theirs)] if theirs else [])]
     return "\n".join([*lines, "", *totals])
@@ -114,5 +114,5 @@ def _totals(server: str, runs: Sequence[Result]) -> str:
         f"{sum(run.writes for run in runs):,} acknowledged writes, "
         f"{sum(len(run.violations) for run in runs):,} violations"
         + (f" (seeds {', '.join(map(str, failed))})" if failed else "")
-        + f". The slowest recovery took {max(healed, default=0):.1f} s."
+        + f". After a fault, recovery took at most {max(healed, default=0):.1f} s."
     )
