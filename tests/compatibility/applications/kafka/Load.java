@@ -20,6 +20,7 @@ import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.ControllerMovedException;
 import org.apache.kafka.common.errors.TopicExistsException;
 import org.apache.kafka.common.quota.ClientQuotaAlteration;
 import org.apache.kafka.common.quota.ClientQuotaEntity;
@@ -173,7 +174,15 @@ public class Load implements Commands {
         long number = numbers.incrementAndGet();
         var client = new ClientQuotaEntity(Map.of(ClientQuotaEntity.CLIENT_ID, "client-" + number));
         var rate = new ClientQuotaAlteration.Op(RATE, (double) number);
-        admin.alterClientQuotas(List.of(new ClientQuotaAlteration(client, List.of(rate)))).all().get();
+        try {
+            admin.alterClientQuotas(List.of(new ClientQuotaAlteration(client, List.of(rate)))).all().get();
+        } catch (ExecutionException error) {
+            // A broker refuses quotas while /controller does not exist. The run checks the controllers.
+            if (error.getCause() instanceof ControllerMovedException) {
+                return null;
+            }
+            throw error;
+        }
         return quotas.put(client, rate.value());
     }
 
