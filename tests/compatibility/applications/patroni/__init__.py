@@ -66,6 +66,9 @@ def play(stage: Stage) -> None:
     cluster = Cluster(stage)
     driver, client = cluster.driver, stage.client()
     primary = cluster.with_role("primary")
+    # Patroni never applies a parameter that changes while it starts a new replica's PostgreSQL.
+    replicas = [node for node in cluster.nodes if node is not primary]
+    driver.until(lambda: all(node.has_role("replica") for node in replicas), "the replicas run")
     cluster.progress()
 
     def tenure() -> tuple[int, str]:
