@@ -107,7 +107,7 @@ async def test_members_get_this_version_one_by_one_and_go_back(
 
 
 async def test_members_of_1_0_are_upgraded_and_rolled_back_with_their_data(tmp_path: Path) -> None:
-    """The steps are those of docs/operations.md. A large value gives each log a value file."""
+    """The steps follow docs/operations.md. A large value gives each log a value file."""
     old = unpack_sources(RELEASES["1.0.0"], tmp_path / "old")
     value = os.urandom(200_000)
     async with AsyncEnsemble("ZZZ") as members:
