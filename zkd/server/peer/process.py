@@ -7,6 +7,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.bus import messages
+from zkd.base.bus.polling import PollingReceiver, has_spare_core
 from zkd.base.bus.queries import Orders, Reply, Reset, Statistics, reply
 from zkd.server.peer.parts import Parts
 from zkd.server.peer.primary import SUBMIT_AT
@@ -69,7 +70,7 @@ class PeerProcess:
         """Run the main loop until the supervisor stops this process."""
         child, sessions, metrics = self.child, self.sessions, self.metrics
         validator, role = self.validator, self.role
-        recv = self.inbox.recv
+        recv = PollingReceiver(self.inbox.recv).recv if has_spare_core() else self.inbox.recv
         child.read_control()
         child.ready()
         woke = tick_at = monotonic()

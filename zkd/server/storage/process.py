@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus import messages
+from zkd.base.bus.polling import PollingReceiver, has_spare_core
 from zkd.base.bus.queries import Flush, Query, Reply, Reset, Statistics, reply
 from zkd.base.bus.txns import of_message, rows_of
 from zkd.base.errors import OperatorError
@@ -199,11 +200,13 @@ class StorageProcess:
         child = self.child
         work_at = upkeep_at = 0.0
         more_work = True
+        polls = not child.config.distributed and has_spare_core()
+        recv = PollingReceiver(self.inbox.recv).recv if polls else self.inbox.recv
         child.ready()
         now = monotonic()
         while not child.stopping:
             wait_s = PAUSE_S if more_work else IDLE_S
-            frame = self.inbox.recv(wait_s)
+            frame = recv(wait_s)
             quiet = not frame
             if not quiet:
                 self._receive(frame)
