@@ -40,7 +40,7 @@ from zkd.storage.treefile import stored_settings
 from zkd.storage.treefile.generation import remove_tree
 from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.keeper import LogKeeper
-from zkd.storage.txnlog.log import MAX_ZXID, count_between
+from zkd.storage.txnlog.log import MAX_ZXID, count_between, mean_row_bytes
 from zkd.storage.txnlog.mark import MarkClaims
 from zkd.storage.txnlog.replay import EffectsOf, FoldQueue
 
@@ -49,9 +49,11 @@ ROOM_BYTES = 1 << 20
 MARK_SYNC_S = 2.0
 """How long a member's committed zxid may be durable neither in the tree file nor in the mark."""
 LONG_REPLAY_TXNS = 10_000
+LONG_REPLAY_BYTES = 16 << 20
 REPLAY_DELAY_S = 4.0
 """How long a member postpones a long replay for the tree file, unless a flush is requested. The
-peer and the front-ends replay the same transactions meanwhile, and clients wait only for them."""
+peer and the front-ends replay the same transactions meanwhile, and clients wait only for them.
+Transactions that arrive during the delay join the replay, so that they take no memory."""
 
 
 class Engine:
@@ -178,8 +180,13 @@ class Engine:
         """The committed zxid at startup. The age of the changes up to that zxid is unknown."""
         self._replay_at = 0.0
         """The monotonic time before which `work` passes nothing to the tree file's writer."""
-        if pending_upto and count_between(self.tree.taken, pending_upto) >= LONG_REPLAY_TXNS:
+        if pending_upto and self._is_long_replay(pending_upto):
             self._replay_at = time.monotonic() + min(REPLAY_DELAY_S, settings.flush_interval_s)
+
+    def _is_long_replay(self, upto: int) -> bool:
+        count = count_between(self.tree.taken, upto)
+        size = count * mean_row_bytes(self.log.db, self.tree.taken, upto)
+        return count >= LONG_REPLAY_TXNS or size >= LONG_REPLAY_BYTES
 
     def _recover(self, opened: Opened, progress: Progress | None) -> None:
         renew_digest(opened.tree, self.settings)
@@ -330,7 +337,9 @@ class Engine:
         """Queue the next transactions for the tree, except those whose append has failed."""
         if txns and txns[-1][ZXID] > self.durable:
             txns = [txn for txn in txns if txn[ZXID] <= self.durable]
-        if txns:
+        if txns and time.monotonic() < self._replay_at:
+            self._queue.add_pending(txns[-1][ZXID])
+        elif txns:
             self._queue.add(txns)
             self._queue.commit(self.committed)
 

@@ -100,8 +100,11 @@ def test_a_restart_after_kill_9_under_full_load_serves_within_5_s(load, tmp_path
 @pytest.mark.slow("large")
 @pytest.mark.parametrize("load", LOADS)
 @pytest.mark.parametrize("role", ["follower", "leader"])
-def test_a_member_loses_nothing_by_kill_9_under_full_load(role, load, tmp_path: Path) -> None:
+def test_a_member_serves_within_5_s_after_kill_9_under_full_load(
+    role, load, tmp_path: Path
+) -> None:
     with Ensemble("ZZZ", initLimit=10, syncLimit=5, **SETTINGS) as ensemble:
         sid = next(sid for sid in ensemble.servers if ensemble.role(sid) == role)
         servers = list(ensemble.servers.values())
-        restart(ensemble.servers[sid], servers, LOADS[load], tmp_path / "acked")
+        took_s = restart(ensemble.servers[sid], servers, LOADS[load], tmp_path / "acked")
+        assert took_s <= SERVES_WITHIN_S

@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 from storage_model import SMALL, Model, dump, expected, feed, open_engine, random_txns, work_until
 
-from zkd.storage.engine import LONG_REPLAY_TXNS
+from zkd.base.bus.txns import EFFECTS
+from zkd.storage.engine import LONG_REPLAY_BYTES, LONG_REPLAY_TXNS
 from zkd.storage.files import END_SESSIONS_NAME
 from zkd.storage.txnlog.log import LogReader
 from zkd.storage.txnlog.mark import SLOT, read_mark
@@ -175,20 +176,26 @@ def test_a_new_epoch_may_leave_a_gap_and_nothing_else(tmp_path: Path) -> None:
     log.close()
 
 
-def test_a_long_replay_waits_until_a_flush_is_requested(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("count", "size"), [(LONG_REPLAY_TXNS, 0), (200, LONG_REPLAY_BYTES // 100)]
+)
+def test_a_long_replay_waits_until_a_flush_is_requested(count, size, tmp_path: Path) -> None:
     """The processes that clients wait for have the CPU first."""
     engine, model = open_engine(tmp_path, MEMBER), Model()
     engine.open_incarnation()
-    feed(
-        engine, [model.create("/a"), *(model.set("/a", b"") for _ in range(LONG_REPLAY_TXNS))], 500
-    )
+    feed(engine, [model.create("/a"), *(model.set("/a", bytes(size)) for _ in range(count))], 500)
     engine.close()
     engine = open_engine(tmp_path, replace(MEMBER, flush_interval_s=30.0))
+    engine.open_incarnation()
+    meanwhile = model.set("/a", b"meanwhile")
+    engine.append([(*meanwhile[:EFFECTS], [], None)])  # the log alone must do for these
     engine.commit(engine.durable)
     assert not engine.work(0.01)
     assert engine.tree.taken == 0
     engine.request_flush(0.0)
     assert engine.work(0.0)
     assert engine.tree.taken > 0
+    engine.append([model.create("/later")])
+    engine.commit(engine.durable)
     engine.close()
     assert dump(tmp_path) == expected(model)

@@ -139,6 +139,16 @@ def count_between(after: int, last: int) -> int:
     return last & 0xFFFF_FFFF if after < last else 0
 
 
+def mean_row_bytes(db: apsw.Connection, after: int, upto: int) -> int:
+    """Estimate the mean size of the rows in (after, upto] from both ends; 0 without rows."""
+    sizes = [
+        size if reference is None else length_of(reference)
+        for order in ("", "DESC")
+        for size, reference in db.execute(SIZES.format(order), (after, upto, SIZES_READ))
+    ]
+    return sum(sizes) // len(sizes) if sizes else 0
+
+
 def chained(rows: Sequence[tuple[Any, ...]], end: int, crc: int) -> list[Any]:
     """Return zxid, body and chained CRC of each new log row, in one flat list. Each of `rows` is
     (zxid, body). The log now ends at zxid `end`, with CRC `crc`."""
@@ -608,13 +618,7 @@ class LogReader:
         return None if row is None else int(row[0])
 
     def row_bytes(self, after: int, upto: int) -> int:
-        """Estimate the mean size of the rows in (after, upto] from both ends; 0 without rows."""
-        sizes = [
-            size if reference is None else length_of(reference)
-            for order in ("", "DESC")
-            for size, reference in self.db.execute(SIZES.format(order), (after, upto, SIZES_READ))
-        ]
-        return sum(sizes) // len(sizes) if sizes else 0
+        return mean_row_bytes(self.db, after, upto)
 
     def read(self, after: int, upto: int = MAX_ZXID) -> Iterator[tuple[int, bytes]]:
         """Yield the verified (zxid, body) of every row in (after, upto]. Raises LogCorrupt if a row

@@ -76,6 +76,12 @@ class FoldQueue:
     def add(self, txns: list[Txn]) -> None:
         self._uncommitted.append(txns)
 
+    def add_pending(self, upto: int) -> None:
+        """Queue the rows up to zxid `upto` without their effects. No `add` may precede this."""
+        assert not self._committed
+        assert not self._uncommitted
+        self._pending_upto = upto
+
     def commit(self, zxid: int) -> None:
         """Mark the queued transactions up to `zxid` as committed."""
         waiting = self._uncommitted

@@ -200,6 +200,14 @@ class Member:
         self.bus.take("frontend 1")
         return learner
 
+    def synchronize(self) -> None:
+        """Server 3 leads, and has begun a DIFF."""
+        self.hand.learn(3)
+        self.hand.packets(1, leader_info(1))
+        self.hand.disk()
+        self.hand.packets(1, bare(Kind.DIFF, 0))
+        self._begin()
+
     def read_only(self) -> ReadOnlyRole:
         """There is no leader."""
         self._begin()

@@ -10,11 +10,11 @@ import pytest
 from member_support import EPHEMERAL, NODE, Member
 from peer_support import FRONT_END, answers, transactions
 
-from tests.faults.zab.hand import ack_epoch
+from tests.faults.zab.hand import ack_epoch, bare, new_leader
 from tests.harness import wire
 from tests.unit.server.peer.peer_support import Exactly
 from zkd.base.bus import messages as bus
-from zkd.base.bus.txns import CONN, EFFECTS, ERR, RESULTS, XID, ZXID
+from zkd.base.bus.txns import BODY, CONN, EFFECTS, ERR, RESULTS, XID, ZXID
 from zkd.base.jute import codec, quorum
 from zkd.base.jute.protocol import Err, Op
 from zkd.base.jute.quorum import Kind
@@ -25,6 +25,7 @@ from zkd.telemetry import logs
 from zkd.tree.prepare import LONG_CHANGES
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
+from zkd.zab.electing.votes import ServerState
 from zkd.zab.heartbeats import OPENING
 
 EPOCH = 1 << 32
@@ -378,6 +379,34 @@ def test_a_server_without_a_leader_serves_sessions_of_its_own(member: Member) ->
     member.asks((6, 1, Op.CLOSE_SESSION, b""))
     assert answers(member.bus.take("frontend 1"))[0][3] == bus.SESSION_CLOSED
     assert not member.sessions.owners
+
+
+# -- a synchronization -------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("clients_wait", [False, True])
+def test_a_diff_is_freed_as_it_becomes_durable(clients_wait, tmp_path: Path) -> None:
+    """The front-ends read the committed part from the log, also if their clients turn up later."""
+    for name in ("leader", "learner"):
+        (tmp_path / name).mkdir()
+    leader, member = Member(tmp_path / "leader"), Member(tmp_path / "learner")
+    leader.lead()
+    leader.asks(*[(conn, 0, bus.NEW_SESSION, (10000, [])) for conn in (5, 6, 7)])
+    proposals = [(Kind.PROPOSAL, txn[ZXID], txn[BODY], None) for txn in leader.stores()]
+    member.synchronize()
+    member.packets(*proposals, bare(Kind.COMMIT, EPOCH + 1), bare(Kind.COMMIT, EPOCH + 2))
+    assert len(member.service.held) == 3
+    member.stores()
+    assert len(member.service.held) == 1
+    if clients_wait:
+        member.service.join("frontend 1", FRONT_END, [(5, 1, [])])
+    member.packets(new_leader(1))
+    member.saves()
+    member.packets(bare(Kind.UP_TO_DATE))
+    member.service.take(member.roles.learner(), o.Serving(ServerState.FOLLOWING, 1))
+    sent = {type(message): message for message in member.bus.take("frontend 1")}
+    assert sent[bus.TermMessage][-1] == sent[bus.BeginMessage].committed == EPOCH + 2
+    assert [txn[ZXID] for txn in sent[bus.BeginMessage].pending] == [EPOCH + 3]
 
 
 # -- a role's end ------------------------------------------------------------------------------

@@ -208,6 +208,8 @@ class Disk:
             self.logged = zxid
             self._metrics.latencies.durable(zxid)
             self._driver.feed(Appended(zxid))
+            if self._service.role is None:
+                self._service.release_synchronized(zxid)
         if tree_version != self._storage.tree_version:
             self._storage.tree_version = tree_version
             if self._validator.tree is not None:

@@ -24,6 +24,7 @@ from zkd.server.peer.sessions import FrontEndLink
 from zkd.server.peer.storage_link import HeldTxns
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.inputs import Propose
+from zkd.zab.learning.learner import Learner
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -82,6 +83,8 @@ class ClientService:
         self.committed = 0
         """The last zxid that the Zab core has committed; front-ends may not know it yet."""
         self.held = HeldTxns()
+        self._has_released = False
+        """Whether `held` lacks transactions above `announced`, which only the log has now."""
         self.prepared: list[messages.Txn] = []
         """This leader's transactions, with effects, that are proposed but not sent to storage."""
         self._pacing = Pacing()
@@ -125,8 +128,9 @@ class ClientService:
         serves = not role.leads or self._config.leader_serves
         if not serves or role.read_only:
             self.dismiss()
-        if not self.awaited or self.held.size() > BEGIN_BYTES:
+        if not self.awaited or self._has_released or self.held.size() > BEGIN_BYTES:
             self.flush()  # front-ends read from the disk what is committed
+        self._has_released = False
         if serves:
             self.begun = True
             self._awaited_until = 0.0
@@ -134,6 +138,14 @@ class ClientService:
             self._begin(list(self._frontends.links.values()))
             self.flush()
         role.resume()
+
+    def release_synchronized(self, durable: int) -> None:
+        """During a synchronization, free the durable transactions for which COMMIT has arrived.
+        Any role commits them before it begins, and the front-ends then read them from the log."""
+        core = self._driver.core
+        if core is not None and isinstance(core.role, Learner) and not self.awaited:
+            self.held.drop(min(durable, core.role.committed))
+            self._has_released = True
 
     def end(self, *, keep: bool) -> None:
         """End the role. `keep`: the clients' connections may wait for the next role."""
