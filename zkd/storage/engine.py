@@ -177,9 +177,9 @@ class Engine:
             self._close_files()
             raise
         self._recovered = self.committed
-        """The committed zxid at startup. The age of the changes up to that zxid is unknown."""
+        """The committed zxid when the replay began. The age of the changes up to it is unknown."""
         self._replay_at = 0.0
-        """The monotonic time before which `work` passes nothing to the tree file's writer."""
+        """The monotonic time until which the replay is postponed; 0 once the replay may run."""
         if pending_upto and self._is_long_replay(pending_upto):
             self._replay_at = time.monotonic() + min(REPLAY_DELAY_S, settings.flush_interval_s)
 
@@ -337,7 +337,7 @@ class Engine:
         """Queue the next transactions for the tree, except those whose append has failed."""
         if txns and txns[-1][ZXID] > self.durable:
             txns = [txn for txn in txns if txn[ZXID] <= self.durable]
-        if txns and time.monotonic() < self._replay_at:
+        if txns and self._replay_at:
             self._queue.add_pending(txns[-1][ZXID])
         elif txns:
             self._queue.add(txns)
@@ -487,7 +487,9 @@ class Engine:
         try:
             self.keeper.weigh(self.needed_above)
             self.keeper.purge(self._purgeable(), quiet=False)
-            more = deadline >= self._replay_at and self._fold(deadline)
+            if deadline >= self._replay_at:
+                self._begin_replay()
+            more = not self._replay_at and self._fold(deadline)
             synced, refusals = self.tree.synced, self.tree.refusals
             more |= self.tree.work(deadline)
             if self.tree.synced != synced:
@@ -514,8 +516,14 @@ class Engine:
     def request_flush(self, age_s: float) -> int:
         """Make a flush due if the tree file lacks a change older than `age_s`, or one from before
         the start. Returns the zxid at which the file has all such changes."""
-        self._replay_at = 0.0
+        self._begin_replay()
         return self.tree.request_flush(age_s, self._recovered)
+
+    def _begin_replay(self) -> None:
+        """End the delay of a postponed replay. No row may join it afterward, because a finished
+        replay cannot be resumed."""
+        if self._replay_at:
+            self._replay_at, self._recovered = 0.0, self.committed
 
     def _purgeable(self) -> int:
         """Return the last zxid that may be purged from the log. Rows that the history archive or a

@@ -179,7 +179,8 @@ def test_a_new_epoch_may_leave_a_gap_and_nothing_else(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("count", "size"), [(LONG_REPLAY_TXNS, 0), (200, LONG_REPLAY_BYTES // 100)]
 )
-def test_a_long_replay_waits_until_a_flush_is_requested(count, size, tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_requested", [False, True])
+def test_a_long_replay_is_postponed(is_requested, count, size, tmp_path: Path) -> None:
     """The processes that clients wait for have the CPU first."""
     engine, model = open_engine(tmp_path, MEMBER), Model()
     engine.open_incarnation()
@@ -192,10 +193,11 @@ def test_a_long_replay_waits_until_a_flush_is_requested(count, size, tmp_path: P
     engine.commit(engine.durable)
     assert not engine.work(0.01)
     assert engine.tree.taken == 0
-    engine.request_flush(0.0)
-    assert engine.work(0.0)
-    assert engine.tree.taken > 0
-    engine.append([model.create("/later")])
+    if is_requested:
+        assert engine.request_flush(2.0) == engine.durable
+    engine.work(2.0 if is_requested else 30.0)  # the larger budget reaches past the delay
+    assert engine.tree.taken == engine.durable
+    engine.append([model.set("/a", b"later")])
     engine.commit(engine.durable)
     engine.close()
     assert dump(tmp_path) == expected(model)

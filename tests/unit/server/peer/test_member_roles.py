@@ -399,6 +399,8 @@ def test_a_diff_is_freed_as_it_becomes_durable(clients_wait, tmp_path: Path) -> 
     member.stores()
     assert len(member.service.held) == 1
     if clients_wait:
+        member.service.take(member.roles.read_only())  # this role commits nothing
+        member.service.end(keep=False)
         member.service.join("frontend 1", FRONT_END, [(5, 1, [])])
     member.packets(new_leader(1))
     member.saves()

@@ -83,8 +83,8 @@ class ClientService:
         self.committed = 0
         """The last zxid that the Zab core has committed; front-ends may not know it yet."""
         self.held = HeldTxns()
-        self._has_released = False
-        """Whether `held` lacks transactions above `announced`, which only the log has now."""
+        self._released = 0
+        """The zxid up to which `held` may lack transactions, even those above `announced`."""
         self.prepared: list[messages.Txn] = []
         """This leader's transactions, with effects, that are proposed but not sent to storage."""
         self._pacing = Pacing()
@@ -104,7 +104,7 @@ class ClientService:
 
     def snapshot_installed(self, zxid: int, end: int) -> None:
         """Reset the last committed zxid after a snapshot at `zxid`. The log ends at `end`."""
-        self.announced = self._storage_knows = zxid
+        self.announced = self._storage_knows = self._released = zxid
         # The ensemble may have continued from less than was committed here.
         self.committed = max(zxid, min(self.committed, end))
 
@@ -128,9 +128,8 @@ class ClientService:
         serves = not role.leads or self._config.leader_serves
         if not serves or role.read_only:
             self.dismiss()
-        if not self.awaited or self._has_released or self.held.size() > BEGIN_BYTES:
+        if not self.awaited or self._released > self.announced or self.held.size() > BEGIN_BYTES:
             self.flush()  # front-ends read from the disk what is committed
-        self._has_released = False
         if serves:
             self.begun = True
             self._awaited_until = 0.0
@@ -141,11 +140,12 @@ class ClientService:
 
     def release_synchronized(self, durable: int) -> None:
         """During a synchronization, free the durable transactions for which COMMIT has arrived.
-        Any role commits them before it begins, and the front-ends then read them from the log."""
+        A leader or learner commits them before it serves, and front-ends read them from the log."""
         core = self._driver.core
         if core is not None and isinstance(core.role, Learner) and not self.awaited:
-            self.held.drop(min(durable, core.role.committed))
-            self._has_released = True
+            upto = min(durable, core.role.committed)
+            self.held.drop(upto)
+            self._released = max(self._released, upto)
 
     def end(self, *, keep: bool) -> None:
         """End the role. `keep`: the clients' connections may wait for the next role."""
