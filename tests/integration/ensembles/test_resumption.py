@@ -419,6 +419,7 @@ def test_an_observer_reads_on_through_a_cut_that_outlasts_the_session(sync_limit
             with pytest.raises((ConnectionError, wire.ServerSilent)):
                 wire.Client(port, 2.0, session=had.session, password=password, timeout_ms=4000)
             had = reader.session
+            reader.ask(wire.EXISTS, wire.watched("/"))  # two waits would exceed its timeout
         for line in lines.values():
             line.heal()
         read_until(reader, lambda: mode(port) and metric(port, RESUMED))
