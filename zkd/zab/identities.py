@@ -17,7 +17,7 @@ from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.zab.electing.votes import Notification, ServerState
 from zkd.zab.faults import PeerFault
 from zkd.zab.quorum import Verifier
-from zkd.zab.zxid import LOWEST
+from zkd.zab.zxid import LOWEST, epoch_of, is_new_epoch
 
 NO_SHARED_ZXID: Final = -1
 """The zxid in an IDENTITY packet if the leader's log begins after the learner's log ends."""
@@ -27,6 +27,7 @@ ID from a learner."""
 
 _MARK: Final = "#ensemble "
 _ROLL_CALL: Final = "roll_call"
+_COMMITTED: Final = "committed"
 _CLICKHOUSE: Final = "clickhouse"
 _NONE: Final = EnsembleIdentity()
 
@@ -163,6 +164,22 @@ class Abstention:
 
 
 # ---- on the wire
+
+
+def statement(identity: EnsembleIdentity, committed: int, last: int) -> bytes:
+    """Encode a learner's identity for FOLLOWERINFO. It names the last committed zxid if the log
+    ends in a later epoch. An old volume can let two leaders use that epoch, so a zxid of it in
+    the leader's log does not prove that the leader has the committed transactions."""
+    fields = identity.fields()
+    if epoch_of(committed) < epoch_of(last) and not is_new_epoch(committed):
+        fields[_COMMITTED] = committed
+    return json.dumps(fields, separators=(",", ":")).encode()
+
+
+def read_committed(stated: bytes) -> int:
+    """Return the committed zxid in a statement that `read_identity` has accepted; 0 if none."""
+    zxid = json.loads(stated).get(_COMMITTED)
+    return zxid if isinstance(zxid, int) and 0 < zxid < 1 << 63 else 0
 
 
 def read_identity(data: bytes | None) -> EnsembleIdentity:

@@ -228,6 +228,12 @@ def test_observers_stay_out_of_an_epoch_that_an_old_volume_has_repeated(seed: in
     assert (result.failure, result.counts["emptied observers"]) == (None, 2)
 
 
+def test_committed_data_is_put_aside_although_two_leaders_have_used_the_last_epoch() -> None:
+    result = run(55866)
+    assert not result.failure
+    assert result.counts["put aside"]
+
+
 def test_a_configuration_whose_transaction_never_came_is_not_activated() -> None:
     """A learner had it from NEWLEADER, and was elected."""
     assert run(43057).failure is None

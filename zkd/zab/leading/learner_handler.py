@@ -21,7 +21,7 @@ from zkd.base.jute.quorum import PROTOCOL_VERSION, Kind, Packet
 from zkd.zab.faults import PeerFault
 from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.history import LoggedHistory
-from zkd.zab.identities import NO_SHARED_ZXID, read_identity
+from zkd.zab.identities import NO_SHARED_ZXID, read_committed, read_identity
 from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.leading.synchronize import Decision, decide
 from zkd.zab.outputs import SendHistory, SendPackets, SendSnapshot, Stranger, Warned
@@ -85,6 +85,8 @@ class LearnerHandler:
         """The learner's ensemble identity; None unless both servers use ensemble IDs."""
         self.last_zxid = 0
         """The end of the learner's log, from its ACKEPOCH."""
+        self._committed = 0
+        """The learner's last committed zxid, if it has stated one."""
 
         # Synchronization.
         self.sync: int | None = None
@@ -146,6 +148,7 @@ class LearnerHandler:
         """Store the ensemble ID that learner `sid` sent, and pass it to `check_identity`."""
         if self._state.identity is not None and stated:
             self.identity = read_identity(stated)
+            self._committed = read_committed(stated)
             self.check_identity(sid, named=named)
 
     def check_identity(self, sid: int, *, named: bool) -> None:
@@ -213,6 +216,8 @@ class LearnerHandler:
         zxid that both logs may share, or the marker `unshared` if the logs do not overlap."""
         if self.identity is not None:
             shared = history.floor(self.last_zxid)
+            if self._committed and not history.has(self._committed):
+                shared = history.floor(self._committed) or shared
             self.send_identity(unshared if shared is None else shared)
         self.send((Kind.NEW_LEADER, start_of(epoch), self._state.list_to_send().encode(), None))
         self.enter(HandlerPhase.SYNC)

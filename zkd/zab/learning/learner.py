@@ -40,6 +40,7 @@ from zkd.config.servers import OBSERVER, ServerLine
 from zkd.zab.electing.votes import ServerState, Vote
 from zkd.zab.faults import Diverged, DriverFault, PeerFault
 from zkd.zab.heartbeats import Heartbeats
+from zkd.zab.identities import statement
 from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.leading.observer_master import ObserverMaster
 from zkd.zab.learning.catch_up import CatchUp
@@ -230,7 +231,9 @@ class Learner:
     def _introduce(self, conn: int) -> None:
         state = self.state
         self.conn = conn
-        identity = b"" if state.identity is None else state.identity.text().encode()
+        identity = b""
+        if state.identity is not None:
+            identity = statement(state.identity, state.positions.committed, state.last_zxid)
         version = PROTOCOL_VERSION if self.relay is None else RELAYED_VERSION
         info = LearnerInfo(state.sid, version, state.committed.version, identity).encode()
         kind = Kind.OBSERVER_INFO if self.observer else Kind.FOLLOWER_INFO
