@@ -3,7 +3,7 @@
     python -m tests.compatibility.contract.record
 
 The commit of a release is checked out in a temporary directory and imported from there as plain
-Python. A group that a record already has is never replaced: a record does not follow a change.
+Python. A record that exists is never replaced: a record does not follow a change.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ RELEASES = {
     "0.7.0": "c7a182e9",
     "0.8.0": "0711b76a",
     "1.0.0": "a44c60ba",
+    "1.1.0": "37c82a26",
 }
 """The commit of each release. A new release is one more line."""
 ROOT = Path(__file__).parents[3]
@@ -55,5 +56,5 @@ def record(commit: str) -> str:
 if __name__ == "__main__":
     for version, commit in RELEASES.items():
         file = record_file(version)
-        kept = json.loads(file.read_text()) if file.exists() else {}
-        file.write_text(text(json.loads(record(commit)) | kept))
+        if not file.exists():
+            file.write_text(text(json.loads(record(commit))))
