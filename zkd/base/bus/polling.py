@@ -12,8 +12,6 @@ from collections.abc import Callable
 from time import monotonic
 from typing import Any, Final
 
-from zkd.base.system.cgroup import available
-
 POLL_S: Final = 0.0005
 """The longest time for which a process polls before it sleeps."""
 CREDIT_MAX: Final = 16
@@ -21,11 +19,6 @@ MISS_COST: Final = 2
 """A poll that finds a message earns one credit, so two of three polls must find one."""
 TRIAL_EVERY: Final = 64
 """Without credit, a process polls before only one of this many waits."""
-
-
-def has_spare_core() -> bool:
-    """Whether a poll leaves a core to the sender, and does not spend a cgroup's CPU quota."""
-    return available().cores == len(os.sched_getaffinity(0)) > 1
 
 
 class PollingReceiver:

@@ -110,6 +110,11 @@ def available() -> Resources:
     return ControlGroup().restrict(Resources(len(os.sched_getaffinity(0)), memory))
 
 
+def has_spare_core() -> bool:
+    """Whether busy polling leaves a core to other processes, and spends no CPU quota."""
+    return available().cores == len(os.sched_getaffinity(0)) > 1
+
+
 def _cores(folder: Path) -> int | None:
     """The CPU quota of one group in whole cores, at least one."""
     names = ("cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us")  # cgroup v2 has the first only

@@ -20,10 +20,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus import messages
-from zkd.base.bus.polling import PollingReceiver, has_spare_core
+from zkd.base.bus.polling import PollingReceiver
 from zkd.base.bus.queries import Flush, Query, Reply, Reset, Statistics, reply
 from zkd.base.bus.txns import of_message, rows_of
 from zkd.base.errors import OperatorError
+from zkd.base.system.cgroup import has_spare_core
 from zkd.base.units import WAIT_MAX_S
 from zkd.config.derived import storage_settings
 from zkd.server.storage import maintenance

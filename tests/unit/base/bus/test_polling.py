@@ -6,8 +6,8 @@ import itertools
 
 import pytest
 
-from zkd.base.bus import polling
 from zkd.base.bus.polling import TRIAL_EVERY, PollingReceiver
+from zkd.base.system import cgroup
 from zkd.base.system.cgroup import Resources
 
 
@@ -55,6 +55,6 @@ def test_polling_stops_when_most_polls_find_nothing(gaps):
     ("affinity", "quota", "polls"), [(2, 2, True), (1, 1, False), (8, 2, False)]
 )
 def test_only_a_spare_core_without_a_quota_is_used(affinity, quota, polls, monkeypatch):
-    monkeypatch.setattr(polling.os, "sched_getaffinity", lambda _: set(range(affinity)))
-    monkeypatch.setattr(polling, "available", lambda: Resources(quota, 1 << 30))
-    assert polling.has_spare_core() is polls
+    monkeypatch.setattr(cgroup.os, "sched_getaffinity", lambda _: set(range(affinity)))
+    monkeypatch.setattr(cgroup, "available", lambda: Resources(quota, 1 << 30))
+    assert cgroup.has_spare_core() is polls
