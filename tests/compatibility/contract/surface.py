@@ -251,7 +251,8 @@ def _described(value: object) -> Any:
         }
         made = parameters(value) if "__init__" in vars(value) else None
         return {"made": made, "members": members, "abstract": sorted(_abstract(value))}
-    return parameters(value) if inspect.isfunction(value) else None
+    is_function = inspect.isfunction(value) or inspect.isbuiltin(value)  # the latter if compiled
+    return parameters(value) if is_function else None
 
 
 def _abstract(value: type) -> frozenset[str]:
