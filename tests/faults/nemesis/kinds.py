@@ -83,20 +83,30 @@ def _of_modes(
 
 _ALL = (
     Kind(
-        "kill-process", "A member's process is killed", Aim.ONE, (PROCESSES,), Needs.ZKD, weight=4
+        "kill-process",
+        "One process of a member is killed",
+        Aim.ONE,
+        (PROCESSES,),
+        Needs.ZKD,
+        weight=4,
     ),
     Kind("kill", "A member is killed", Aim.ONE, (PROCESSES,), weight=2),
     Kind("kill-some", "Several members are killed", Aim.SOME, (PROCESSES,)),
     Kind("kill-all", "All members are killed", Aim.ALL, (PROCESSES,)),
     Kind(
-        "freeze-process", "A member's process is frozen", Aim.ONE, (PROCESSES,), Needs.ZKD, weight=3
+        "freeze-process",
+        "One process of a member is frozen",
+        Aim.ONE,
+        (PROCESSES,),
+        Needs.ZKD,
+        weight=3,
     ),
     Kind("freeze", "A member is frozen", Aim.ONE, (PROCESSES,), weight=2),
     Kind("freeze-all", "All members are frozen", Aim.ALL, (PROCESSES,)),
     Kind("isolate", "Partition: a member is cut off", Aim.ONE, (LINKS,), weight=2),
     Kind("halves", "Partition: two halves", Aim.ALL, (LINKS,)),
-    Kind("bridge", "Partition: two sides, one member reaches both", Aim.ALL, (LINKS,)),
-    Kind("hub", "Partition: all reach only one member", Aim.ALL, (LINKS,)),
+    Kind("bridge", "Partition: one member bridges two sides", Aim.ALL, (LINKS,)),
+    Kind("hub", "Partition: only one member is reachable", Aim.ALL, (LINKS,)),
     Kind("one-way", "Partition: a member only sends or only receives", Aim.ONE, (LINKS,)),
     Kind("random-links", "Partition: random links fail in one direction", Aim.ALL, (LINKS,)),
     Kind("flapping", "Partition: a link flaps", Aim.ONE, (LINKS,), amounts=(150, 400, 1100)),
@@ -122,8 +132,8 @@ _ALL = (
     Kind("move-leader", "The leader is moved", Aim.FOLLOWER, (MEMBERSHIP,), Needs.ONLY_ZKD),
     Kind("rolling-restart", "Rolling restart", Aim.ALL, (PROCESSES,)),
     Kind("change-release", "Upgrade or downgrade", Aim.ONE, (PROCESSES,), Needs.TWO_RELEASES),
-    Kind("backup", "Backup, restored elsewhere", Aim.ONE, (FILES, BACKUP), Needs.ZKD),
-    Kind("restore", "Restore of a subtree", Aim.ONE, (FILES, SUBTREE), Needs.ONLY_ZKD),
+    Kind("backup", "A backup is taken and restored", Aim.ONE, (FILES, BACKUP), Needs.ZKD),
+    Kind("restore", "A subtree is restored", Aim.ONE, (FILES, SUBTREE), Needs.ONLY_ZKD),
     _of_modes("long-cut", "Long partition: a member", Aim.ONE, LINKS, lasts_s=_LONG_S),
     _of_modes(
         "cut-observers", "Long partition: all observers", Aim.OBSERVERS, LINKS, lasts_s=_LONG_S
@@ -136,7 +146,7 @@ _ALL = (
     _of_modes("reset-clients", "Connections of clients are reset", Aim.ONE),
     Kind(
         "bypass",
-        "An observer leaves a frozen relay or master",
+        "An observer's upstream member is frozen",
         Aim.ALL,
         (PROCESSES,),
         Needs.RELAYED,

@@ -114,5 +114,5 @@ def _totals(server: str, runs: Sequence[Result]) -> str:
         f"{sum(run.writes for run in runs):,} acknowledged writes, "
         f"{sum(len(run.violations) for run in runs):,} violations"
         + (f" (seeds {', '.join(map(str, failed))})" if failed else "")
-        + f". After a fault, recovery took at most {max(healed, default=0):.1f} s."
+        + f". All members served again within {max(healed, default=0):.1f} s of a fault's end."
     )

@@ -25,7 +25,7 @@ def test_the_table_is_made_from_the_appended_runs(tmp_path: Path) -> None:
         "| The leader is moved | 1 | 1 failed |  |  | left out |  |  |  |",
         "| Several of these at once | 1 | 1 failed | 5.00 | 5.00 | 0 |  |  |  |",
         "- zkd: 2 runs in 2 minutes, 7 faults, 1,500 acknowledged writes, 1 violations (seeds 2). "
-        "After a fault, recovery took at most 1.0 s.",
+        "All members served again within 1.0 s of a fault's end.",
     }
     assert table(runs[:1]).splitlines()[2:4] == [
         "| A member is killed | 3 | passed | 0.20 | 0.90 |",

@@ -26,7 +26,7 @@ DEFAULTS = {"tickTime": 2000, "initLimit": 10, "syncLimit": 5, "maxClientCnxns":
 """In place of the harness's settings for quick tests."""
 SERVER_MB = 80 + 256
 CLIENT_MB, TLS_MB = 4 / 1024, 30 / 1024
-"""An idle server with full caches, and an idle client: docs/performance.md."""
+"""An idle server with full caches, and an idle client: a little below docs/performance.md."""
 NORMAL_S = 0.25
 """Service is normal when each bystander's write takes less than this."""
 RECOVER_WITHIN_S = 60

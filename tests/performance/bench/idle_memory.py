@@ -2,15 +2,16 @@
 
 Prints the memory of zkd and of Apache ZooKeeper, each with an empty tree, before clients connect
 and while all of them have a session and are silent. It is the proportional set size of all
-processes of a server: a page that several share counts once.
+processes of a server: a page that several share counts once. With `--tls`, the clients use TLS.
 """
 
 from __future__ import annotations
 
 import socket
+import ssl
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager, nullcontext
 from typing import Final
 
 from tests.harness import process_tree, wire
@@ -31,7 +32,7 @@ def server_bytes(root: int) -> int:
 
 
 @contextmanager
-def idle(address: tuple[str, int], sessions: int) -> Iterator[None]:
+def idle(address: tuple[str, int], sessions: int, tls: ssl.SSLContext | None) -> Iterator[None]:
     """So many clients with a session, until the context ends."""
     hello = wire.frame(wire.connect_request(timeout_ms=TIMEOUT_MS))
     with ExitStack() as stack:
@@ -39,33 +40,46 @@ def idle(address: tuple[str, int], sessions: int) -> Iterator[None]:
             fresh = []
             for _ in range(min(AT_ONCE, sessions - begin)):
                 client = stack.enter_context(socket.create_connection(address))
+                if tls is not None:
+                    client = stack.enter_context(
+                        tls.wrap_socket(client, server_hostname=address[0])
+                    )
                 client.sendall(hello)
                 fresh.append(client)
             for client in fresh:
-                size = int.from_bytes(client.recv(4, socket.MSG_WAITALL), "big")
-                answer = client.recv(size, socket.MSG_WAITALL)
+                with client.makefile("rb") as replies:
+                    answer = replies.read(int.from_bytes(replies.read(4), "big"))
                 assert answer[8:16] != bytes(8), "the server has refused a session"
         yield
 
 
-def weigh(contender: Contender, sessions: int) -> tuple[int, int]:
+def weigh(
+    contender: Contender, sessions: int, tls: ssl.SSLContext | None = None
+) -> tuple[int, int]:
     """Bytes of a server's memory before these clients connect, and with them."""
     host, port = contender.servers.split(":")
     pid = int(contender.pids)
     before = server_bytes(pid)
-    with idle((host, int(port)), sessions):
+    with idle((host, int(port)), sessions, tls):
         time.sleep(QUIET_S)
         return before, server_bytes(pid)
 
 
-def report(sessions: int) -> str:
+def client_context(stores: Mapping[str, str]) -> ssl.SSLContext:
+    """The TLS context of clients, which show the server's own certificate."""
+    context = ssl.create_default_context(cafile=stores["ssl.trustStore.location"])
+    context.load_cert_chain(stores["ssl.keyStore.location"])
+    return context
+
+
+def report(sessions: int, stores: Mapping[str, str] | None = None) -> str:
     """Both servers as a markdown table."""
     lines = []
     commands = {"Apache": servers.apache_command(), "zkd": servers.zkd_command()}
     for name, command in commands.items():
         settings = {"frontends": "1"} if name == "zkd" else {}
-        with servers.running(name, command, settings) as contender:
-            before, full = weigh(contender, sessions)
+        with servers.ensemble(name, [command], settings, tls=stores) as contender:
+            before, full = weigh(contender, sessions, client_context(stores) if stores else None)
         each = (full - before) / sessions
         lines.append([name, f"{before / 1e6:.0f}", f"{full / 1e6:.0f}", f"{each:.0f}"])
     return markdown(["server", "MB before", f"MB with {sessions:,}", "bytes a session"], lines)
@@ -73,8 +87,11 @@ def report(sessions: int) -> str:
 
 def main(command: CommandLine) -> bool:
     command.option("--sessions", 10_000, "idle clients")
+    command.option("--tls", False, "all clients use TLS, each side with a certificate")
+    options = command.parse_args()
     raise_open_file_limit()
-    print(report(command.parse_args().sessions))
+    with servers.tls_stores() if options.tls else nullcontext() as stores:
+        print(report(options.sessions, stores))
     return True
 
 
