@@ -106,7 +106,7 @@ _ALL = (
     Kind("isolate", "Partition: a member is cut off", Aim.ONE, (LINKS,), weight=2),
     Kind("halves", "Partition: two halves", Aim.ALL, (LINKS,)),
     Kind("bridge", "Partition: one member bridges two sides", Aim.ALL, (LINKS,)),
-    Kind("hub", "Partition: only one member is reachable", Aim.ALL, (LINKS,)),
+    Kind("hub", "Partition: all links fail except those to one member", Aim.ALL, (LINKS,)),
     Kind("one-way", "Partition: a member only sends or only receives", Aim.ONE, (LINKS,)),
     Kind("random-links", "Partition: random links fail in one direction", Aim.ALL, (LINKS,)),
     Kind("flapping", "Partition: a link flaps", Aim.ONE, (LINKS,), amounts=(150, 400, 1100)),
