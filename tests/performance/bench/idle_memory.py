@@ -49,7 +49,7 @@ def idle(address: tuple[str, int], sessions: int, tls: ssl.SSLContext | None) ->
             for client in fresh:
                 with client.makefile("rb") as replies:
                     answer = replies.read(int.from_bytes(replies.read(4), "big"))
-                assert answer[8:16] != bytes(8), "the server has refused a session"
+                assert any(answer[8:16]), "the server has refused a session"
         yield
 
 
