@@ -76,7 +76,6 @@ def table(results: Iterable[Result]) -> str:
         beside = ("left out", "", "", "") if name in NOT_FOR_APACHE else _of_kind(apache, name)
         if any(name in episode.faults for episode in zkd):
             rows.append((kind.title, *_of_kind(zkd, name), *beside))
-    rows.append(("Several of these at once", *_of_several(zkd), *_of_several(apache)))
     lines = [f"| {' | '.join(row if theirs else row[: 1 + len(columns)])} |" for row in rows]
     totals = [_totals("zkd", ours), *([_totals("Apache ZooKeeper", theirs)] if theirs else [])]
     return "\n".join([*lines, "", *totals])
@@ -85,21 +84,11 @@ def table(results: Iterable[Result]) -> str:
 def _of_kind(episodes: Sequence[EpisodeResult], name: str) -> tuple[str, ...]:
     struck = [episode for episode in episodes if name in episode.faults]
     count = sum(episode.faults.count(name) for episode in struck)
-    return _cells(count, struck, [episode for episode in struck if len(episode.faults) == 1])
-
-
-def _of_several(episodes: Sequence[EpisodeResult]) -> tuple[str, ...]:
-    several = [episode for episode in episodes if len(episode.faults) > 1]
-    return _cells(len(several), several, several)
-
-
-def _cells(
-    count: int, judged: Sequence[EpisodeResult], timed: Sequence[EpisodeResult]
-) -> tuple[str, ...]:
-    failed = sum(bool(episode.violations) for episode in judged)
+    failed = sum(bool(episode.violations) for episode in struck)
     result = f"{failed} failed" if failed else "passed" if count else ""
-    seconds = [episode.without_writes_s for episode in timed]
-    times = (f"{statistics.median(seconds):.2f}", f"{max(seconds):.2f}") if seconds else ("", "")
+    seconds = [episode.without_writes_s for episode in struck if len(episode.faults) == 1]
+    untimed = ("never occurred alone" if count else "", "")
+    times = (f"{statistics.median(seconds):.2f}", f"{max(seconds):.2f}") if seconds else untimed
     return f"{count:,}", result, *times
 
 
@@ -108,6 +97,7 @@ def _totals(server: str, runs: Sequence[Result]) -> str:
         return f"- {server}: no runs."
     failed = sorted({run.seed for run in runs if run.violations})
     healed = [e.healed_s for run in runs for e in run.episodes if e.healed_s is not None]
+    overlaps = [e.without_writes_s for run in runs for e in run.episodes if len(e.faults) > 1]
     return (
         f"- {server}: {len(runs):,} runs in {sum(run.seconds for run in runs) / 60:.0f} minutes, "
         f"{sum(run.faults for run in runs):,} faults, "
@@ -115,4 +105,5 @@ def _totals(server: str, runs: Sequence[Result]) -> str:
         f"{sum(len(run.violations) for run in runs):,} violations"
         + (f" (seeds {', '.join(map(str, failed))})" if failed else "")
         + f". All members served again within {max(healed, default=0):.1f} s of a fault's end."
+        + (f" Overlaps stopped writes for up to {max(overlaps):.1f} s." if overlaps else "")
     )

@@ -21,14 +21,14 @@ def test_the_table_is_made_from_the_appended_runs(tmp_path: Path) -> None:
     assert read(tmp_path / "results.jsonl") == runs
     assert set(table(runs).splitlines()) >= {
         "| A member is killed | 4 | 1 failed | 0.20 | 0.90 | 1 | passed | 2.00 | 2.00 |",
-        "| Packets are lost | 2 | 1 failed |  |  | 0 |  |  |  |",
-        "| The leader is moved | 1 | 1 failed |  |  | left out |  |  |  |",
-        "| Several of these at once | 1 | 1 failed | 5.00 | 5.00 | 0 |  |  |  |",
+        "| Packets are lost | 2 | 1 failed | never occurred alone |  | 0 |  |  |  |",
+        "| The leader is moved | 1 | 1 failed | never occurred alone |  | left out |  |  |  |",
         "- zkd: 2 runs in 2 minutes, 7 faults, 1,500 acknowledged writes, 1 violations (seeds 2). "
-        "All members served again within 1.0 s of a fault's end.",
+        "All members served again within 1.0 s of a fault's end. "
+        "Overlaps stopped writes for up to 5.0 s.",
     }
     assert table(runs[:1]).splitlines()[2:4] == [
         "| A member is killed | 3 | passed | 0.20 | 0.90 |",
-        "| Several of these at once | 0 |  |  |  |",
+        "",
     ]
     assert "Apache" not in table(runs[:1])
