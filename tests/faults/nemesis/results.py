@@ -98,6 +98,10 @@ def _totals(server: str, runs: Sequence[Result]) -> str:
     failed = sorted({run.seed for run in runs if run.violations})
     healed = [e.healed_s for run in runs for e in run.episodes if e.healed_s is not None]
     overlaps = [e.without_writes_s for run in runs for e in run.episodes if len(e.faults) > 1]
+    overlapping = (
+        "\n- When several faults overlapped, writes stopped for up to "
+        f"{max(overlaps, default=0):.1f} s, including the time that the faults lasted."
+    )
     return (
         f"- {server}: {len(runs):,} runs in {sum(run.seconds for run in runs) / 60:.0f} minutes, "
         f"{sum(run.faults for run in runs):,} faults, "
@@ -105,5 +109,5 @@ def _totals(server: str, runs: Sequence[Result]) -> str:
         f"{sum(len(run.violations) for run in runs):,} violations"
         + (f" (seeds {', '.join(map(str, failed))})" if failed else "")
         + f". All members served again within {max(healed, default=0):.1f} s of a fault's end."
-        + (f" Overlaps stopped writes for up to {max(overlaps):.1f} s." if overlaps else "")
+        + (overlapping if overlaps else "")
     )

@@ -24,8 +24,9 @@ def test_the_table_is_made_from_the_appended_runs(tmp_path: Path) -> None:
         "| Packets are lost | 2 | 1 failed | never occurred alone |  | 0 |  |  |  |",
         "| The leader is moved | 1 | 1 failed | never occurred alone |  | left out |  |  |  |",
         "- zkd: 2 runs in 2 minutes, 7 faults, 1,500 acknowledged writes, 1 violations (seeds 2). "
-        "All members served again within 1.0 s of a fault's end. "
-        "Overlaps stopped writes for up to 5.0 s.",
+        "All members served again within 1.0 s of a fault's end.",
+        "- When several faults overlapped, writes stopped for up to 5.0 s, "
+        "including the time that the faults lasted.",
     }
     assert table(runs[:1]).splitlines()[2:4] == [
         "| A member is killed | 3 | passed | 0.20 | 0.90 |",
