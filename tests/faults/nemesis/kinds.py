@@ -134,9 +134,13 @@ _ALL = (
     Kind("change-release", "Upgrade or downgrade", Aim.ONE, (PROCESSES,), Needs.TWO_RELEASES),
     Kind("backup", "A backup is taken and restored", Aim.ONE, (FILES, BACKUP), Needs.ZKD),
     Kind("restore", "A subtree is restored", Aim.ONE, (FILES, SUBTREE), Needs.ONLY_ZKD),
-    _of_modes("long-cut", "Long partition: a member", Aim.ONE, LINKS, lasts_s=_LONG_S),
+    _of_modes("long-cut", "Long partition: a member is cut off", Aim.ONE, LINKS, lasts_s=_LONG_S),
     _of_modes(
-        "cut-observers", "Long partition: all observers", Aim.OBSERVERS, LINKS, lasts_s=_LONG_S
+        "cut-observers",
+        "Long partition: all observers are cut off",
+        Aim.OBSERVERS,
+        LINKS,
+        lasts_s=_LONG_S,
     ),
     _of_modes(
         "strand", "A member is cut off, then frozen", Aim.ONE, LINKS, PROCESSES, lasts_s=_LONG_S
