@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+import threading
 import time
 from collections.abc import Callable, Coroutine
 from pathlib import Path
@@ -46,12 +47,25 @@ def run(kind: str, work: Coroutine[Any, Any, T]) -> T:
     async def watched() -> T:
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(lambda _, context: failures.append(context))
-        return await work
+        result = await work
+        await _exits_reported()
+        return result
 
     with asyncio.Runner(loop_factory=LOOPS[kind]) as runner:
         found = runner.run(watched())
     assert not failures, failures
     return found
+
+
+async def _exits_reported() -> None:
+    """Wait until the loop has learned that its child processes have exited.
+
+    A thread of asyncio reports each exit. If the loop closes first, the child's transport warns
+    when it is collected, and so fails a later test.
+    """
+    await until(lambda: not any("waitpid-" in thread.name for thread in threading.enumerate()))
+    for _ in range(3):  # the report passes through this many callbacks
+        await asyncio.sleep(0)
 
 
 async def until(condition: Callable[[], object], within_s: float = WITHIN_S) -> None:
