@@ -9,6 +9,7 @@ workload `open` has no depth: it sends on a schedule (open_loop.h).
 
 from __future__ import annotations
 
+import fcntl
 import json
 import re
 import subprocess
@@ -122,10 +123,14 @@ def parse_case(text: str, *, size: int = 100, keys: int = KEYS) -> Case:
 
 
 def build() -> Path:
-    """Compile the generator if it is missing or older than its source."""
-    done = subprocess.run(
-        ["make", "-s", "-C", str(FOLDER), "zkbench"], capture_output=True, text=True, check=False
-    )
+    """Compile the generator if it is missing or older than its source.
+
+    Callers take turns, because the program cannot be executed while a linker writes it.
+    """
+    command = ["make", "-s", "-C", str(FOLDER), "zkbench"]
+    with (FOLDER / "Makefile").open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         raise BenchError(f"cannot build zkbench (make and a C compiler are needed):\n{done.stderr}")
     return BINARY

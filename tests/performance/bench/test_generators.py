@@ -55,6 +55,20 @@ def zkbench(port: int, workload: str, seconds: float = SECONDS[0], size: int = 1
 
 
 @needs_compiler
+def test_concurrent_builds_link_zkbench_once(tmp_path, monkeypatch) -> None:
+    """A second linker would replace the program while the first caller runs it."""
+    for source in (generator.FOLDER / "Makefile", *generator.FOLDER.glob("*.[ch]")):
+        shutil.copy(source, tmp_path)
+    (tmp_path / "counting-cc").write_text('echo "$*" >> calls; exec "$@"')
+    monkeypatch.setenv("CC", f"sh counting-cc {os.environ.get('CC', 'cc')}")
+    monkeypatch.delenv("MAKEFLAGS", raising=False)  # `make test CC=...` would override CC
+    monkeypatch.setattr(generator, "FOLDER", tmp_path)
+    with ThreadPoolExecutor(3) as workers:
+        list(workers.map(lambda _: generator.build(), range(3)))
+    assert (tmp_path / "calls").read_text().count("-o zkbench") == 1
+
+
+@needs_compiler
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_zkbench_counts_right_answers(workload: str) -> None:
     for server, seconds in attempts():
