@@ -142,8 +142,8 @@ def test_lost_machines_are_replaced(hosts: Hosts) -> None:
 
 def test_ensembles_are_changed_by_their_files(hosts: Hosts) -> None:
     anew(hosts)
-    sections = ["Multiple data centers", "Show the members", "Replace a member"]
-    sections += ["Change members without reconfig"]
+    on_zk1(hosts, "regions.md", page("regions.md", "Multiple data centers"))
+    sections = ["Show the members", "Replace a member", "Change members without reconfig"]
     states = {
         "Replace a member": lambda: prepare(hosts, "zk3"),
         "Change members without reconfig": lambda: prepare(hosts, "zk4"),
@@ -219,6 +219,12 @@ WantedBy=multi-user.target
 END
 systemctl enable --now zookeeper
 """
+REAL_ADDRESS = r"""
+cp /etc/hosts /root/hosts
+sed "s/^127\.0\.1\.1/$(hostname -I | cut -d' ' -f1)/" /root/hosts > /etc/hosts
+"""
+"""Apache ZooKeeper 3.8.0 tells other members to connect back to the address of its own name. If
+that address is 127.0.1.1, a member that starts late cannot join a leader with a greater ID."""
 
 
 def test_migration_from_apache_zookeeper_with_tls(hosts: Hosts, newer: Path) -> None:
@@ -229,9 +235,10 @@ def test_migration_from_apache_zookeeper_with_tls(hosts: Hosts, newer: Path) -> 
     shell(desk, f"zkd tls init main {servers} --client operator")
     for name in MEMBERS:
         shell(desk, f"scp -q main/{{ca,operator,{name}}}.pem {name}:")
-    everywhere(members, f"CLASSPATH={apache.classpath()}\n{APACHE}")
+    everywhere(members, f"CLASSPATH={apache.classpath()}\n{REAL_ADDRESS}{APACHE}")
     access = "-s zk1:2281,zk2:2281,zk3:2281 --ca main/ca.pem --cert main/operator.pem"
     assert modes(desk, access) == ["follower", "follower", "leader"]
+    everywhere(members, "cp /root/hosts /etc/hosts")  # the migration must work with 127.0.1.1
     shell(desk, f"zkd shell {access} create /app hello")
     everywhere(members, f"{APT} install /tmp/{newer.name}; ! systemctl is-active zkd")
     everywhere(members, "install -m 600 /root/ca.pem /root/operator.pem /etc/zkd/")
