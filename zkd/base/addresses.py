@@ -24,6 +24,12 @@ def parse_ip(text: str) -> IPv4Address | IPv6Address | None:
     return getattr(found, "ipv4_mapped", None) or found
 
 
+def is_loopback(host: str) -> bool:
+    """Return whether a host is the local machine on every machine. No name is looked up."""
+    address = parse_ip(host)
+    return host == "localhost" or (address is not None and address.is_loopback)
+
+
 def is_within(text: str, networks: Iterable[IPv4Network | IPv6Network]) -> bool:
     """Return whether a text is a numeric address in one of the networks. A zone is ignored."""
     address = parse_ip(text.partition("%")[0])

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-from zkd.base.addresses import WILDCARDS, parse_ip
+from zkd.base.addresses import WILDCARDS, is_loopback
 from zkd.base.bus.queries import Statistics
 from zkd.config import Config
 from zkd.config.derived import reachable
@@ -117,7 +117,7 @@ def console_url(config: Config, port: int) -> str | None:
     if not (config.admin_enable_server and config.console_enabled and port):
         return None
     host = _host(config, config.admin_server_address)
-    if config.distributed and _is_loopback(host) and not _is_loopback(_host(config, "")):
+    if config.distributed and is_loopback(host) and not is_loopback(_host(config, "")):
         return None
     return f"{'https' if config.admin_force_https else 'http'}://{Endpoint(host, port)}/console/"
 
@@ -133,11 +133,6 @@ def _host(config: Config, listened: str | None) -> str:
     line = reachable(config).servers.get(config.my_id or 0) if config.distributed else None
     hosts = (listened, line.addresses[0].host if line is not None else "")
     return next((host for host in hosts if host and host not in WILDCARDS), socket.gethostname())
-
-
-def _is_loopback(host: str) -> bool:
-    address = parse_ip(host)
-    return host == "localhost" or (address is not None and address.is_loopback)
 
 
 def _symptoms(state: MemberState) -> Symptoms:

@@ -19,6 +19,7 @@ import ssl
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Protocol
 
+from zkd.base.addresses import is_loopback
 from zkd.base.errors import OperatorError
 from zkd.base.jute import election
 from zkd.base.system.network import show
@@ -344,6 +345,11 @@ class ElectionNet:
         peer.failures, peer.not_before = 0, 0.0
         if peer.sid < self.settings.my_id and initial.sid != election.ANONYMOUS:
             peer.announced, peer.expected = initial.addresses, True
+            if peer.announced and not is_loopback(connection.remote[0]):
+                # Another machine's loopback address would lead back to this machine.
+                peer.announced = tuple(one for one in peer.announced if not is_loopback(one[0]))
+                if not peer.announced and peer.sid not in self._members:
+                    peer.announced = (connection.address,)
             if peer.connection is not None:
                 peer.connection.abort("the peer has restarted")
             connection.abort("the server with the higher ID must open the connection")

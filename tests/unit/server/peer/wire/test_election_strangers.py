@@ -10,7 +10,7 @@ from election_ports import Group, Password, Raw
 from net_support import LOCAL, OnLoop, until
 
 from zkd.base.jute.election import ANONYMOUS, encode_initial, frame
-from zkd.server.peer.wire import election_port, sockets
+from zkd.server.peer.wire import election_connection, election_port, sockets
 
 BAD = {
     "random": b"GET / HTTP/1.1\r\n\r\n" * 3,
@@ -161,6 +161,41 @@ def test_a_server_of_no_configuration_is_answered(on_loop: OnLoop) -> None:
             await server.wait_closed()
 
     on_loop(work())
+
+
+@pytest.mark.parametrize(
+    ("sid", "source", "announced", "dialed"),
+    [
+        (1, "192.0.2.1", "127.0.1.1", LOCAL),
+        (1, "192.0.2.1", "localhost", LOCAL),
+        (1, "2001:db8::1", "0:0:0:0:0:0:0:1", LOCAL),
+        (1, "192.0.2.1", "192.0.2.7", "192.0.2.7"),  # the member has moved
+        (1, LOCAL, "127.0.1.1", "127.0.1.1"),  # the member runs on this machine
+        (0, "192.0.2.1", "127.0.1.1", "192.0.2.1"),  # the server is not a member yet
+    ],
+)
+def test_the_loopback_address_of_a_remote_server_is_not_dialed(
+    on_loop, monkeypatch, sid, source, announced, dialed
+):
+    hosts = []
+
+    async def dial(loop, addresses, *_):
+        hosts.extend(host for host, _ in addresses)
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(sockets, "dial", dial)
+    monkeypatch.setattr(election_connection, "_end", lambda *_: (source, 40000))
+
+    async def work():
+        async with Group((1, 2)) as group:
+            port = (await group.start(2)).listening[0][1]
+            smaller = await Raw.connect(port)
+            smaller.writer.write(encode_initial(sid, [(announced, port)], many=False))
+            await until(lambda: hosts)
+            await smaller.close()
+
+    on_loop(work())
+    assert hosts[0] == dialed
 
 
 def test_observers_without_an_id_get_one_each(on_loop: OnLoop) -> None:
