@@ -27,7 +27,7 @@ RELEASES = {
     "0.7.0": "c7a182e9",
     "0.8.0": "0711b76a",
     "1.0.0": "a44c60ba",
-    "1.1.0": "60755b9f",
+    "1.1.0": "ce5277c4",
 }
 """The commit of each release. A new release is one more line."""
 ROOT = Path(__file__).parents[3]
