@@ -220,10 +220,12 @@ END
 systemctl enable --now zookeeper
 """
 REAL_ADDRESS = r"""
-cp /etc/hosts /root/hosts
-sed "s/^127\.0\.1\.1/$(hostname -I | cut -d' ' -f1)/" /root/hosts > /etc/hosts
+cp /etc/hosts hosts.saved
+sed "s/^127\.0\.1\.1/$(hostname -I | cut -d' ' -f1)/" hosts.saved > /etc/hosts
 """
-"""Apache ZooKeeper 3.8.0 tells other members to connect back to the address of its own name. If
+"""A script that maps a test host's name to its network address instead of 127.0.1.1.
+
+Apache ZooKeeper 3.8.0 tells other members to connect back to the address of its own name. If
 that address is 127.0.1.1, a member that starts late cannot join a leader with a greater ID."""
 
 
@@ -238,7 +240,7 @@ def test_migration_from_apache_zookeeper_with_tls(hosts: Hosts, newer: Path) -> 
     everywhere(members, f"CLASSPATH={apache.classpath()}\n{REAL_ADDRESS}{APACHE}")
     access = "-s zk1:2281,zk2:2281,zk3:2281 --ca main/ca.pem --cert main/operator.pem"
     assert modes(desk, access) == ["follower", "follower", "leader"]
-    everywhere(members, "cp /root/hosts /etc/hosts")  # the migration must work with 127.0.1.1
+    everywhere(members, "cp hosts.saved /etc/hosts")  # the migration must work with 127.0.1.1
     shell(desk, f"zkd shell {access} create /app hello")
     everywhere(members, f"{APT} install /tmp/{newer.name}; ! systemctl is-active zkd")
     everywhere(members, "install -m 600 /root/ca.pem /root/operator.pem /etc/zkd/")
