@@ -5,7 +5,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from zkd.base.system.cgroup import Memory, Resources
+from zkd.base import budget
+from zkd.base.system.cgroup import Resources
 from zkd.config.findings import Finding, Level
 from zkd.config.kinds import MIB
 from zkd.config.model import Config
@@ -21,7 +22,6 @@ SERVER_BYTES: Final = 60 * MIB
 FRONTEND_BYTES: Final = 20 * MIB
 """What a server without load needs, and each of its front-ends."""
 CACHE_MIN: Final = 8 * MIB
-CACHE_DEFAULT_MAX: Final = 256 * MIB
 FRONTENDS_DEFAULT_MAX: Final = 8
 """Every front-end applies every write, and gets a share of the caches."""
 MEMORY_PER_FRONTEND: Final = 128 * MIB
@@ -32,21 +32,19 @@ def defaults(resources: Resources) -> dict[str, int]:
     frontends = min(resources.cores // 2, resources.memory // MEMORY_PER_FRONTEND)
     return {
         "frontends": max(1, min(frontends, FRONTENDS_DEFAULT_MAX)),
-        "cache_bytes": max(CACHE_MIN, min(resources.memory // 4, CACHE_DEFAULT_MAX)),
+        "cache_bytes": max(CACHE_MIN, budget.CACHES.of(resources.memory)),
     }
 
 
-def findings(config: Config, memory: Memory | None) -> list[Finding]:
-    """A warning if the server with full caches needs more than ENOUGH of the limit."""
-    if memory is None:
-        return []
+def findings(config: Config) -> list[Finding]:
+    """A warning if the server with full caches needs more than ENOUGH of its budget."""
     base = SERVER_BYTES + FRONTEND_BYTES * config.frontends
-    room = int(memory.limit * ENOUGH) - base
+    room = int(config.memory_budget * ENOUGH) - base
     if config.cache_bytes <= room:
         return []
     what = (
-        f"cache.bytes={config.cache_bytes // MIB}MB does not fit in the cgroup memory limit of "
-        f"{memory.limit // MIB}MB"
+        f"cache.bytes={config.cache_bytes // MIB}MB does not fit in the memory budget of "
+        f"{config.memory_budget // MIB}MB (the least of memory.budget, cgroup and machine)"
     )
     mend = f"raise the limit to {int((base + config.cache_bytes) / ENOUGH) // MIB + 1}MB"
     if room >= CACHE_MIN:

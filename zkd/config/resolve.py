@@ -69,7 +69,10 @@ def fill_in(settings: Settings, source: Path | None, environ: Mapping[str, str])
     values.setdefault("max_write_queue_poll_time", values.get("flush_delay", 0) // 3)
     if "jute_maxbuffer_extrasize" not in values:
         values["jute_maxbuffer_extrasize"] = max(1024, values.get("jute_maxbuffer", 0xFFFFF))
-    for attribute, default in memory.defaults(cgroup.available()).items():
+    machine = cgroup.available()
+    budget = min(values.get("memory_budget", machine.memory), machine.memory)
+    values["memory_budget"] = budget
+    for attribute, default in memory.defaults(cgroup.Resources(machine.cores, budget)).items():
         values.setdefault(attribute, default)
     if needs.met("the Prometheus provider", values):
         values.setdefault("metrics_http_port", METRICS_PORT)

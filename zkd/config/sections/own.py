@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from zkd.base.budget import SMALL_BUDGET
 from zkd.base.bus.places import TRANSPORTS, UNIX
 from zkd.config import kinds
 from zkd.config.key import own, pattern
@@ -33,7 +34,7 @@ class OwnSettings:
         1,
         "Number of front-end processes.",
         default_text="half the cores that affinity and cgroup allow; 1 to 8, and at most one per "
-        "128MB of memory",
+        "128MB of `memory.budget`",
         minimum=1,
         maximum=64,
     )
@@ -44,12 +45,21 @@ class OwnSettings:
         "Transport that carries writes between the server's processes: Unix sockets (faster) or "
         "ZeroMQ.",
     )
+    memory_budget: int = own(
+        "memory.budget",
+        kinds.BYTES,
+        SMALL_BUDGET,
+        "Memory for all processes of the server. The limits of all queues and buffers derive from "
+        "it. A value above the default has no effect.",
+        default_text="the memory that machine and cgroup allow",
+        minimum=256 * kinds.MIB,
+    )
     cache_bytes: int = own(
         "cache.bytes",
         kinds.BYTES,
         256 * kinds.MIB,
         "Total memory for the caches of all processes.",
-        default_text="256MB, and at most a quarter of the memory that machine and cgroup allow",
+        default_text="256MB, and at most a quarter of `memory.budget`",
         minimum=8 * kinds.MIB,
     )
     memory_shed: bool = own(

@@ -13,7 +13,6 @@ from statistics import median
 from zkd.base.addresses import parse_ip
 from zkd.base.errors import OperatorError
 from zkd.base.system import network
-from zkd.base.system.cgroup import ControlGroup
 from zkd.config import Config, Examination, Finding, Level, examine, memory
 from zkd.config.advice import Measured, advise
 from zkd.config.servers import ServerLine
@@ -46,7 +45,7 @@ def examine_here(
         replace(finding, where=finding.where or examined.where.get(finding.key, ""))
         for finding in with_contradictions(config, plugins)
     )
-    findings = [*examined.findings, *placed, *memory.findings(config, ControlGroup().memory())]
+    findings = [*examined.findings, *placed, *memory.findings(config)]
     for shut in closed_files(config, plugins.files):
         findings += [Finding(Level.ERROR, "permissions", shut.what, str(shut.path), shut.command)]
     findings += [*loopback_findings(config), *strictness_findings(config)]

@@ -25,7 +25,6 @@ from zkd import config as configuration
 from zkd.base import failpoints, installation, syscalls
 from zkd.base.errors import OperatorError
 from zkd.base.system import rights
-from zkd.base.system.cgroup import ControlGroup
 from zkd.base.system.heap import (
     keep_freed_memory,
     keep_no_large_blocks,
@@ -652,7 +651,7 @@ def run(
     threading.excepthook = logs.report_thread_failure  # the children inherit both
     logs.setup(config.log_config, "supervisor", server=config.name)
     log = logs.get("supervisor")
-    log_findings(log, (*config.warnings, *memory.findings(config, ControlGroup().memory())))
+    log_findings(log, (*config.warnings, *memory.findings(config)))
     log_findings(log, loader.unclaimed(config.raw))
     title("supervisor", config.name)
     with rights.private():

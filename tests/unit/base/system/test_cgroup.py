@@ -155,7 +155,8 @@ def test_swap_of_all_processes_is_logged_when_it_has_doubled(tmp_path: Path) -> 
 def test_caches_that_do_not_fit_are_found_with_values_that_do(tmp_path: Path) -> None:
     def found(cache: str, limit: int) -> list[str]:
         config = load(None, {"dataDir": str(tmp_path), "frontends": "1", "cache.bytes": cache})
-        mends = [one.mend for one in memory.findings(config, Memory(limit * MIB, 0))]
+        config.take({"memory_budget": limit * MIB})
+        mends = [one.mend for one in memory.findings(config)]
         return [" ".join(re.findall(r"\S+MB|limit", mend)) for mend in mends]
 
     assert found("256MB", 200) == ["cache.bytes=80MB limit 421MB"]
