@@ -11,6 +11,7 @@ and refuses writes. `open_incarnation` ends the refusal once that file fits on t
 
 from __future__ import annotations
 
+import shutil
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -102,6 +103,17 @@ class Engine:
             raise
         self.recovery_s = time.monotonic() - began
         self._files = OpenFiles(self.log, self.tree, self.mark, self._locks)
+        self.room_bytes = 0
+        """The bytes by which the tree may still grow; 0 or less if it has filled the volume."""
+        self._measure_at = 0.0
+        self._measure_room()
+
+    def _measure_room(self) -> None:
+        self._measure_at = time.monotonic() + 0.05
+        with suppress(OSError):  # `check_files` notices a removed directory
+            disk = shutil.disk_usage(self.data_dir)
+            reserve = min(disk.total // 3, 256 << 20)
+            self.room_bytes = disk.free - self.tree.pinned_bytes - reserve
 
     def _lock(self) -> list[DirectoryLock]:
         locks: list[DirectoryLock] = []
@@ -484,6 +496,8 @@ class Engine:
         may run. Returns True if more work is ready. Raises LogFailed."""
         self._require_alive()
         deadline = time.monotonic() + budget_s
+        if deadline >= self._measure_at:
+            self._measure_room()
         try:
             self.keeper.weigh(self.needed_above)
             self.keeper.purge(self._purgeable(), quiet=False)
