@@ -94,6 +94,11 @@ class Err:
     THROTTLED_OP: Final = -127
 
 
+NO_SPACE: Final = Err.SYSTEM_ERROR
+"""The error of a write that would grow a tree that fills its volume. A server sends this code for
+no other reason. Every client knows the code, keeps its session, and does not retry."""
+
+
 class Perm:
     """Permission bits of an ACL entry."""
 
