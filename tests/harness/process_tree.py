@@ -8,13 +8,17 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import itertools
 import os
 import re
 import signal
+import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from subprocess import Popen
 
 from tests.harness.waiting import until
 from zkd.testing.throwaway import Server
@@ -182,6 +186,7 @@ def lives(pid: int) -> bool:
 
 
 _CGROUPS = Path("/sys/fs/cgroup")
+_group_numbers = itertools.count()
 
 
 class Group:
@@ -191,7 +196,7 @@ class Group:
     def __init__(self) -> None:
         lines = (line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines())
         own = {names: path.lstrip("/") for _, names, path in lines}
-        name = f"zkd-test-{os.getpid()}"
+        name = f"zkd-test-{os.getpid()}-{next(_group_numbers)}"
         self._is_v1 = "memory" in own
         if self._is_v1:
             self._homes = [_CGROUPS / "memory" / own["memory"], _CGROUPS / "unified" / own[""]]
@@ -200,8 +205,11 @@ class Group:
             self._homes, self._folders = [_CGROUPS / own[""]], [_CGROUPS / name]
 
     def __enter__(self) -> Group:
-        for folder in self._folders:
-            folder.mkdir()
+        with contextlib.ExitStack() as undo:
+            for folder in self._folders:
+                folder.mkdir()
+                undo.callback(folder.rmdir)
+            undo.pop_all()
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -227,6 +235,86 @@ class Group:
         with suppress(OSError):  # a kernel without swap has no such file
             (self._folders[0] / swap).write_text("0")
         (self._folders[0] / limit).write_text(str(size))
+
+    def prefix(self) -> tuple[str, ...]:
+        """The words before a command that is to run in the group."""
+        enter = 'echo 0 > "$0/cgroup.procs" && exec "$@"'
+        return tuple(word for one in self._folders for word in ("sh", "-c", enter, str(one)))
+
+    def oom_kills(self) -> int:
+        """How many processes of the group the kernel has killed for lack of memory."""
+        name = "memory.oom_control" if self._is_v1 else "memory.events"
+        words = (self._folders[0] / name).read_text().split()
+        return int(words[words.index("oom_kill") + 1])
+
+
+class Budget(contextlib.ExitStack):
+    """The memory of one server, which starts with `prefix` and `settings`. The server gets a
+    control group if the machine allows one, and `memory.budget` otherwise. A thread samples the
+    PSS of the process that `root` returns, and of its descendants."""
+
+    def __init__(self, size: int, root: Callable[[], Popen[bytes] | None]) -> None:
+        super().__init__()
+        self.size, self._root = size, root
+        self.peak = 0
+        self.peaks: dict[str, int] = {}
+        """The peak of each process. The children of the named processes count as `helpers`."""
+        self.prefix: tuple[str, ...] = ()
+        self.settings = {"memory.budget": f"{size >> 20}MB"}
+        self._group: Group | None = None
+        self._oom_kills = self._unjudged_peak = 0
+        with suppress(OSError, KeyError):
+            if not os.environ.get("ZKD_NO_CGROUP"):
+                group = self.enter_context(Group())
+                group.limit(size)
+                self._group, self.prefix, self.settings = group, group.prefix(), {}
+        self._closed = threading.Event()
+        self.callback(self._closed.set)
+        threading.Thread(target=self._watch, daemon=True).start()
+
+    def _watch(self) -> None:
+        while not self._closed.wait(0.5):
+            used = self.used()
+            self.peak = max(self.peak, used.total())
+            self._unjudged_peak = max(self._unjudged_peak, used.total())
+            self.peaks = used | Counter(self.peaks)
+
+    def used(self) -> Counter[str]:
+        """The PSS of each process in bytes."""
+        used: Counter[str] = Counter()
+        if root := self._root():
+            used["supervisor"] = pss_bytes([root.pid])
+            for pid in descendants(root.pid):
+                name = name_of(pid)  # a forked helper has its parent's title
+                used[name if name and name not in used else "helpers"] += pss_bytes([pid])
+        return used
+
+    def excess(self) -> str:
+        """How the server has exceeded the budget since the last call; empty if it has not."""
+        peak, self._unjudged_peak = self._unjudged_peak, 0
+        if self._group and (kills := self._group.oom_kills() - self._oom_kills):
+            self._oom_kills += kills
+            return f"{kills} OOM kills"
+        return f"a peak of {peak >> 20} MiB" if peak > self.size else ""
+
+    def __str__(self) -> str:
+        kind = "cgroup" if self._group else "no cgroup"
+        return f"peak {self.peak >> 20} MiB ({kind}): {in_mib(self.peaks)}"
+
+
+def in_mib(sizes: Mapping[str, int]) -> str:
+    """The sizes of processes, as text."""
+    return ", ".join(f"{name} {size >> 20}" for name, size in sorted(sizes.items()))
+
+
+def pss_bytes(pids: Iterable[int]) -> int:
+    """Proportional set size of processes together."""
+    total = 0
+    for pid in pids:
+        with suppress(OSError):
+            lines = Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines()
+            total += sum(int(line.split()[1]) for line in lines if line[:4] == "Pss:")
+    return total * 1024
 
 
 def frontend_bytes(server: Server) -> int:

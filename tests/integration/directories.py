@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Self
 
 from tests.harness import wire
+from tests.harness.process_tree import pss_bytes
 from tests.harness.wire import Client
 
 GET_PAGE = 0x7A6B0001
@@ -135,18 +136,6 @@ class Witness:
 
 
 # -- memory ------------------------------------------------------------------------------------
-
-
-def pss_bytes(pids: Iterable[int]) -> int:
-    """Proportional set size of processes together."""
-    total = 0
-    for pid in pids:
-        try:
-            text = Path(f"/proc/{pid}/smaps_rollup").read_text()
-        except OSError:
-            continue
-        total += next(int(line.split()[1]) for line in text.splitlines() if line[:4] == "Pss:")
-    return total * 1024
 
 
 class Memory:

@@ -19,6 +19,7 @@ TIMEOUT_S = 30
 LOGIN = "app:secret"
 READ = "/read"
 """The znode of a flood of reads."""
+NOISE = random.randbytes(1_000_000)
 BATCH_BYTES = 32 << 10
 _HEAD = struct.Struct(">iiqi")
 _numbers = itertools.count()
@@ -36,7 +37,7 @@ class Session(asyncio.Protocol):
         self.expired = False
         self.ready = asyncio.Event()
         self.transport: Any = None
-        self._port, self._tls = port, tls
+        self.port, self._tls = port, tls
         self._session, self._password = 0, wire.NO_PASSWORD
         self._zxid = self._xid = 0
         self._heard = 0.0
@@ -68,7 +69,7 @@ class Session(asyncio.Protocol):
     async def _connect(self) -> None:
         loop, sock = asyncio.get_running_loop(), self._socket()
         try:
-            await loop.sock_connect(sock, ("127.0.0.1", self._port))
+            await loop.sock_connect(sock, ("127.0.0.1", self.port))
         except BaseException:
             sock.close()
             raise
@@ -188,7 +189,7 @@ class Flooder(Session):
     async def flood(self, op: int, size: int, rate: float, seconds: float) -> None:
         """Requests that are due wait here while the socket is full, and are dropped at the end."""
         self._writes = op == wire.SET_DATA
-        write = wire.set_data(self.path, random.randbytes(size), -1)
+        write = wire.set_data(self.path, NOISE[:size], -1)
         body = write if self._writes else wire.watched(READ)
         count = max(1, min(BATCH_BYTES // len(body), int(rate / 10)))
         began, sent, batch = monotonic(), 0, b""

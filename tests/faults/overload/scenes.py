@@ -9,17 +9,17 @@ import subprocess
 from functools import partial
 from time import monotonic
 
+from tests.faults.overload import backlogs
 from tests.faults.overload.clients import READ, Flooder, NonReader, Session
 from tests.faults.overload.stage import Stage
 from tests.harness import wire
 from tests.harness.process_tree import die_with_parent
-from tests.harness.waiting import until_async
+from tests.harness.waiting import until, until_async
+from tests.harness.words import four_letters
 from tests.performance.bench import generator
 
 SMALL, LARGE = 100, 1_000_000
 FLOOD_S, UNREAD_S = 15, 20
-BUSY_CONNECTION_MB, UNREAD_MB, LARGE_WRITES_MB = 4, 128, 75 + 128
-"""The buffers of docs/limits.md."""
 RECURSIVE_WATCH = 1
 
 
@@ -46,8 +46,7 @@ async def flood(workload: str, size: int, depth: int, stage: Stage) -> None:
     clients = await stage.connect(Flooder, stage.scaled(150))
     stage.sessions += clients
     op, rate = wire.SET_DATA if workload == "set" else wire.GET_DATA, 10 * row.before / len(clients)
-    writes_mb = LARGE_WRITES_MB if (workload, size) == ("set", LARGE) else 0
-    async with stage.overloaded(writes_mb + len(clients) / 3 * BUSY_CONNECTION_MB):
+    async with stage.overloaded():
         began = monotonic()
         await asyncio.gather(*(one.flood(op, size, rate, stage.scaled(FLOOD_S)) for one in clients))
         served = sum(one.served for one in clients) / (monotonic() - began)
@@ -67,8 +66,9 @@ async def crowd(stage: Stage) -> None:
     async with stage.overloaded():
         for sid in stage.ensemble.servers:
             stage.ensemble.kill(sid)
-        stage.ensemble.start()  # blocks the clients, so that all of them return at once
-        stage.find_processes()
+        stage.ensemble.start()
+        for port in stage.ports:  # blocks the clients, so that all of them return at once
+            until(partial(four_letters, port, "ruok"))
         for one in clients:
             one.drop()
     await clients[0].ask(wire.SET_DATA, wire.set_data(watched, b"", -1))
@@ -89,7 +89,7 @@ async def non_readers(stage: Stage) -> None:
     ]
     clients = await stage.connect(NonReader, stage.scaled(450))
     stage.row.before = await stage.rate()
-    async with stage.overloaded(UNREAD_MB + len(clients) / 3 * BUSY_CONNECTION_MB):
+    async with stage.overloaded():
         for number, one in enumerate(clients):
             one.stop_reading(*requests[number // 3 % 3])
         end = monotonic() + stage.scaled(UNREAD_S)
@@ -131,4 +131,5 @@ SCENES = {
     "crowd": crowd,
     "non-readers": non_readers,
     "busy-machine": busy_machine,
+    **backlogs.SCENES,
 }

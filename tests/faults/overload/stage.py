@@ -6,7 +6,8 @@ import asyncio
 import contextlib
 import ssl
 import threading
-from collections.abc import AsyncIterator, Sequence
+import zlib
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -16,17 +17,17 @@ from typing import TypeVar
 from tests.faults.overload.clients import LOGIN, Session
 from tests.harness import wire
 from tests.harness.certificates import Authority
-from tests.harness.ensemble import Ensemble
-from tests.harness.process_tree import descendants, name_of
+from tests.harness.ensemble import APACHE, ZKD, Ensemble
+from tests.harness.process_tree import Budget, in_mib
 from tests.harness.waiting import until_async
-from tests.harness.words import four_letters, last_zxid
-from tests.integration.directories import pss_bytes
+from tests.harness.words import four_letters, last_zxid, monitor
 
 DEFAULTS = {"tickTime": 2000, "initLimit": 10, "syncLimit": 5, "maxClientCnxns": 60}
 """In place of the harness's settings for quick tests."""
-SERVER_MB = 80 + 256
-CLIENT_MB, TLS_MB = 4 / 1024, 30 / 1024
-"""An idle server with full caches, and an idle client: a little below docs/performance.md."""
+BUDGET = 512 << 20
+CACHES = BUDGET // 4
+GROWTH = 1.2
+"""The factor by which a member may be larger after a scene than before."""
 NORMAL_S = 0.25
 """Service is normal when each bystander's write takes less than this."""
 RECOVER_WITHIN_S = 60
@@ -46,13 +47,12 @@ class Row:
     losses: int = 0
     elections: int = 0
     peak_mb: float = 0
-    bound_mb: float = 0
     recover_s: float = 0
     faults: list[str] = field(default_factory=list)
 
     HEAD = (
         "| Scene | Requests/s before | During | After | Bystander's longest wait "
-        "| Lost connections | Elections | Peak memory (bound) | Recovery | Result |\n"
+        "| Lost connections | Elections | Peak memory | Recovery | Result |\n"
         "|---|---:|---:|---:|---:|---:|---:|---:|---:|---|"
     )
 
@@ -60,7 +60,7 @@ class Row:
         return (
             f"| {self.name} | {self.before:,.0f} | {self.during:,.0f} | {self.after:,.0f} "
             f"| {self.wait_s:.1f} s | {self.losses:,} | {self.elections} "
-            f"| {self.peak_mb:,.0f} MiB ({self.bound_mb:,.0f}) | {self.recover_s:.1f} s "
+            f"| {self.peak_mb:,.0f} MiB | {self.recover_s:.1f} s "
             f"| {'; '.join(self.faults) or 'passed'} |"
         )
 
@@ -104,21 +104,50 @@ class Bystanders(threading.Thread):
 
 class Stage:
     """Three members that are not started yet. With `certificates`, a directory, all connections use
-    TLS and clients must log in."""
+    TLS and clients must log in. Member 3 leads, and runs Apache ZooKeeper if `apache` is true."""
 
-    def __init__(self, row: Row, scale: float, certificates: Path | None) -> None:
+    def __init__(
+        self,
+        row: Row,
+        scale: float,
+        certificates: Path | None,
+        settings: Mapping[str, object],
+        *,
+        apache: bool,
+    ) -> None:
         self.row, self.scale = row, scale
         self.tls: ssl.SSLContext | None = None
         self.generator_options: tuple[str, ...] = ()
-        settings = DEFAULTS | (self._secure(certificates) if certificates else {})
-        self.ensemble = Ensemble(3, **settings)
+        settings = DEFAULTS | dict(settings) | (self._secure(certificates) if certificates else {})
+        self.ensemble = Ensemble(2 * ZKD + (APACHE if apache else ZKD), started=False, **settings)
+        if apache:
+            count = settings.get("commitLogCount", 500)
+            self.ensemble.servers[3].flags = ("-Xmx14g", f"-Dzookeeper.commitLogCount={count}")
         self.ports = [server.port for server in self.ensemble.servers.values()]
         self.bystanders = Bystanders(self.ports, self.tls)
         self.sessions: list[Session] = []
         """The scene's well-behaved clients."""
-        self.peak: list[str] = []
-        """The memory of each process at the peak."""
-        self._supervisors: list[int] = []
+        self.values: dict[str, int] = {}
+        """The checksum of the last acknowledged value of each large znode."""
+        self.budgets: dict[int, Budget] = {}
+        self.notes: list[str] = []
+        self.freezes = False
+        """Whether the supervisor has a reason to replace silent processes."""
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        """Run the members, each member of zkd within its budget."""
+        with contextlib.ExitStack() as stack, self.ensemble as ensemble:
+            for sid, server in ensemble.servers.items():
+                if server.kind == "zkd":
+                    budget = Budget(BUDGET, lambda server=server: server.process)
+                    self.budgets[sid] = stack.enter_context(budget)
+                    server.prefix = budget.prefix
+                    server.configure(budget.settings)
+            for sids in ((2, 3), (1,)):
+                ensemble.start(*sids)
+                ensemble.serving(*sids)
+            yield
 
     def _secure(self, folder: Path) -> dict[str, object]:
         authority = Authority(folder)
@@ -140,25 +169,22 @@ class Stage:
 
     async def begin(self) -> None:
         """Start the bystanders."""
-        self.find_processes()
         first = Session(self.ports[0], self.tls)
         await first.create("/own")
         first.end()
         self.bystanders.start()
-        await self._normal()
+        await self.normal()
 
-    def find_processes(self) -> None:
-        self._supervisors = [one.pids()["supervisor"] for one in self.ensemble.servers.values()]
-
-    async def connect(self, kind: type[Kind], count: int, size: int = 0) -> list[Kind]:
-        """Sessions on all members. Each has an ephemeral znode of `size` bytes."""
+    async def connect(
+        self, kind: type[Kind], count: int, size: int = 0, sids: Sequence[int] = (1, 2, 3)
+    ) -> list[Kind]:
+        """Sessions on the members `sids`. Each has an ephemeral znode of `size` bytes."""
         made: list[Kind] = []
         for start in range(0, count, AT_ONCE):
             numbers = range(start, min(count, start + AT_ONCE))
-            some = [kind(self.ports[number % 3], self.tls) for number in numbers]
+            some = [kind(self.ports[sids[number % len(sids)] - 1], self.tls) for number in numbers]
             await asyncio.gather(*(one.create(one.path, size, wire.EPHEMERAL) for one in some))
             made += some
-        self.row.bound_mb += count / 3 * (CLIENT_MB + TLS_MB * bool(self.tls))
         return made
 
     async def rate(self) -> float:
@@ -168,28 +194,50 @@ class Stage:
         return (self.bystanders.writes() - writes) / (monotonic() - began)
 
     @contextlib.asynccontextmanager
-    async def overloaded(self, buffers_mb: float = 0) -> AsyncIterator[None]:
-        """Measure the overload inside the context, then the recovery. `buffers_mb`: what the limits
-        allow a member to hold for this load."""
+    async def shrinking(self) -> AsyncIterator[None]:
+        """After the context, wait until each member has about its size from before. What the
+        caches have gained meanwhile is added to that size."""
+        bare = {sid: one.used().total() - self._cached(sid) for sid, one in self.budgets.items()}
+        yield
+        ended = monotonic() - self.row.recover_s
+        while bare:
+            await asyncio.sleep(1)
+            for sid in list(bare):
+                before, used = bare[sid] + self._cached(sid), self.budgets[sid].used()
+                if used.total() > GROWTH * before:
+                    if monotonic() < ended + RECOVER_WITHIN_S:
+                        continue
+                    self.row.faults.append(f"member {sid} stays large")
+                del bare[sid]
+                self.notes.append(
+                    f"member {sid}: {before >> 20} MiB before, {used.total() >> 20} MiB "
+                    f"{monotonic() - ended:.0f} s after: {in_mib(used)}"
+                )
+
+    def _cached(self, sid: int) -> int:
+        metrics = monitor(self.ports[sid - 1])
+        sizes = [float(metrics[name]) for name in metrics if "zkd_cache_bytes" in name]
+        assert sizes, f"member {sid} does not report its caches"
+        return min(CACHES, int(sum(sizes)))
+
+    @contextlib.asynccontextmanager
+    async def overloaded(self) -> AsyncIterator[None]:
+        """Measure the overload inside the context, then the recovery."""
         row, bystanders = self.row, self.bystanders
-        row.bound_mb += SERVER_MB + buffers_mb
         epoch = last_zxid(self.ports[0]) >> 32
-        over = threading.Event()
-        threading.Thread(target=self._watch_memory, args=(over,), daemon=True).start()
         began, writes, bystanders.longest_s = monotonic(), bystanders.writes(), 0.0
         try:
             yield
             ended = monotonic()
-            await self._normal()
+            await self.normal()
             row.recover_s = monotonic() - ended
             row.during = (bystanders.writes() - writes) / (monotonic() - began)
         finally:
-            over.set()
             row.wait_s = bystanders.longest_s
             row.losses = sum(one.losses for one in self.sessions + bystanders.sessions)
         row.elections = (last_zxid(self.ports[0]) >> 32) - epoch
 
-    async def _normal(self) -> None:
+    async def normal(self) -> None:
         """Wait until all sessions are connected, and then each member answers in a normal time."""
         await until_async(
             lambda: all(one.ready.is_set() or one.expired for one in self.sessions),
@@ -201,20 +249,22 @@ class Stage:
         since, normal_at = monotonic(), self.bystanders.normal_at
         await until_async(lambda: min(normal_at.values()) > since, RECOVER_WITHIN_S, "quick writes")
 
-    def _watch_memory(self, over: threading.Event) -> None:
-        while not over.wait(0.5):
-            for root in self._supervisors:
-                used = {pid: pss_bytes([pid]) / 2**20 for pid in [root, *descendants(root)]}
-                if sum(used.values()) > self.row.peak_mb:
-                    self.row.peak_mb = sum(used.values())
-                    self.peak = [f"{name_of(pid) or 'other'}: {used[pid]:.0f} MiB" for pid in used]
+    def check_memory(self) -> None:
+        """Add the members' peaks to the row and the notes."""
+        for sid, budget in self.budgets.items():
+            self.row.peak_mb = max(self.row.peak_mb, budget.peak / 2**20)
+            self.notes.append(f"member {sid}: {budget}")
+            if excess := budget.excess():
+                self.row.faults.append(f"member {sid} had {excess}")
 
     async def check(self) -> None:
         """Add to the row what is wrong after a scene."""
         row, sessions = self.row, self.sessions + self.bystanders.sessions
         self.bystanders.pause_s = 1
         for sid, server in self.ensemble.servers.items():
-            if not server.running or "process.died" in server.log.read_text():
+            log = server.log.read_text()
+            replaced = log.count("process.silent") if self.freezes else 0
+            if not server.running or log.count("process.died") > replaced:
                 row.faults.append(f"a process of member {sid} died")
             await until_async(partial(_is_idle, server.port), why="no outstanding requests")
             written = {one.path: one.acknowledged for one in sessions if one.acknowledged}
@@ -226,8 +276,10 @@ class Stage:
             for path, count in written.items():
                 stat = (await reader.ask(wire.EXISTS, wire.watched(path))).stat()
                 assert stat.version >= count, f"member {sid} lacks writes of {path}"
-        if row.peak_mb > row.bound_mb:
-            row.faults.append("too much memory")
+            for path in list(self.values)[:: 1 if sid == 1 else 10]:
+                reply = await reader.ask(wire.GET_DATA, wire.watched(path))
+                checksum = zlib.crc32(reply.data[4 : 4 + reply.int_()])
+                assert checksum == self.values[path], f"member {sid} has wrong data in {path}"
         if row.after < row.before / 3:
             row.faults.append("slow afterwards")
 

@@ -17,10 +17,9 @@ import apsw
 import pytest
 
 from tests.harness.admin import ON, ask, port_of
-from tests.harness.process_tree import title
+from tests.harness.process_tree import pss_bytes, title
 from tests.harness.trees import zxid_on_disk
 from tests.harness.waiting import quickest, until
-from tests.integration.directories import pss_bytes
 from zkd import testing
 from zkd.config import load
 from zkd.storage.repair.check import check

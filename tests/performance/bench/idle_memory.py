@@ -15,7 +15,7 @@ from contextlib import ExitStack, contextmanager, nullcontext
 from typing import Final
 
 from tests.harness import process_tree, wire
-from tests.integration.directories import pss_bytes
+from tests.harness.process_tree import pss_bytes
 from tests.performance.bench import servers
 from tests.performance.bench.compare import Contender
 from tests.runner import CommandLine, markdown, raise_open_file_limit, run_program
