@@ -68,7 +68,9 @@ class Disk:
     prefix: tuple[str, ...] = ()
     """What goes before a server's command."""
 
-    def __init__(self, directory: Path, mib: int = 256) -> None:
+    def __init__(self, directory: Path, mib: int = 256, *, allocated: bool = False) -> None:
+        """An `allocated` image has all its memory, so no server's cgroup is charged for it."""
+        self._is_allocated = allocated
         self.directory = directory.resolve()
         self.mib = mib
         self.environment: dict[str, str] = {}
@@ -187,6 +189,8 @@ class Disk:
         self.needs_restart = False
 
     def _mount(self) -> None:
+        if self._is_allocated:
+            os.posix_fallocate(self._image, 0, self.mib << 20)
         self._loop, name = _attach(self._image)
         self._device = os.fstat(self._loop).st_rdev  # ours for as long as `_loop` is open
         self._tell_keeper(0)

@@ -83,6 +83,13 @@ class Server(throwaway.Server):
         self.settings |= {key: throwaway.setting_text(value) for key, value in settings.items()}
         write_config(self.config, self.settings)
 
+    def budget(self, size: int) -> process_tree.Budget:
+        """Limit the memory from the next start on. Close the result after the server."""
+        budget = process_tree.Budget(size, lambda: self._process)
+        self.prefix = (*budget.prefix, *self.prefix)
+        self.configure(budget.settings)
+        return budget
+
     @property
     def host(self) -> str:
         return self.address[0]

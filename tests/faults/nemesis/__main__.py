@@ -31,6 +31,8 @@ def main(command: CommandLine, arguments: Sequence[str] | None = None) -> bool:
     option("--minutes", 0.0, "with 0, only one run")
     option("--seed", 1, "the first seed")
     option("--server", "zkd", "the kind of server", choices=("zkd", "apache"))
+    option("--small", False, "members with 512 MB and a volume of 300 MB, and values up to 1 MB")
+    option("--faults", 0, "begin further runs until this many faults are done")
     option("--episode", [], "play only these episodes", type=int)
     option("--without", [], "leave out these kinds of faults", choices=KINDS, metavar="KIND")
     option("--heals-within", float(HEALS_WITHIN_S), "seconds until all works after an episode")
@@ -44,6 +46,8 @@ def main(command: CommandLine, arguments: Sequence[str] | None = None) -> bool:
     given = command.parse_args(arguments)
     if not 10 <= given.heals_within <= 600:
         command.error("--heals-within takes 10 to 600 seconds")
+    if given.small and (given.server == "apache" or given.switch_off):
+        command.error("--small cannot be combined with --server apache or --switch-off")
     if given.plan:
         print(_planned(given, given.seed))
         return True
@@ -51,6 +55,7 @@ def main(command: CommandLine, arguments: Sequence[str] | None = None) -> bool:
         print(_table(given.out / RESULTS))
         return True
     command.require(network.missing() or preloads.missing())
+    command.require(disks.missing() if given.small else None)
     if not set(given.without) >= ON_DISKS and (reason := disks.missing()):
         command.error(f"{reason}; use --without {' --without '.join(sorted(ON_DISKS))}")
     say = partial(print, flush=True)
@@ -63,7 +68,7 @@ def main(command: CommandLine, arguments: Sequence[str] | None = None) -> bool:
         except safeguards.Outdated as error:
             raise CannotRun(str(error)) from None
         return all(noticed)
-    end, failed = time.monotonic() + 60 * given.minutes, []
+    end, failed, faults = time.monotonic() + 60 * given.minutes, [], 0
     for seed in itertools.count(given.seed):
         result = run(_planned(given, seed), options)
         result.append_to(given.out / RESULTS)
@@ -74,14 +79,15 @@ def main(command: CommandLine, arguments: Sequence[str] | None = None) -> bool:
                 say(f"     {violation}")
             say(f"     {len(result.violations)} in all; kept in {options.kept(seed)}")
             say(f"     to repeat it: {_again(command, given, seed)}")
-        if time.monotonic() >= end:
+        faults += result.faults
+        if time.monotonic() >= end and (faults >= given.faults or not result.faults):
             break
     say(f"failed seeds: {', '.join(map(str, failed)) or 'none'}")
     return not failed
 
 
 def _planned(given: Namespace, seed: int) -> Plan:
-    whole = plan(seed).for_apache() if given.server == "apache" else plan(seed)
+    whole = plan(seed).for_apache() if given.server == "apache" else plan(seed, small=given.small)
     chosen = (whole.only(given.episode) if given.episode else whole).without(given.without)
     if not chosen.episodes:
         raise CannotRun(
@@ -102,6 +108,7 @@ def _table(file: Path) -> str:
 def _again(command: CommandLine, given: Namespace, seed: int) -> str:
     """Return the command that repeats the run of one seed."""
     words = [sys.executable, "-m", "tests.faults.nemesis", "--seed", str(seed)]
+    words += ["--small"] * given.small
     for name in _REPEATED:
         if (values := getattr(given, name)) != command.get_default(name):
             for value in values if isinstance(values, list) else [values]:

@@ -7,6 +7,9 @@ from collections.abc import Iterable
 
 from tests.faults.nemesis.plan import Fault
 
+NO_SPACE = -1
+"""The error of a write that would grow a tree that fills its volume."""
+_REFUSALS = {"disk-fails": -3, "disk-full": NO_SPACE}
 _STALLED = r"member\.disk_stalled"
 _REFUSED = r"process\.died name=(storage|peer) status=2 "
 """The line before this one has the reason, which must be explained too."""
@@ -50,10 +53,12 @@ def is_explained(line: str, sid: int, faults: Iterable[Fault]) -> bool:
 
 def may_refuse(answer: str, faults: Iterable[Fault]) -> bool:
     """Whether one of these faults explains a violation of the check `answers`. A member refuses a
-    request with DATAINCONSISTENCY if its disk cannot read the znode."""
-    return answer.endswith(": error -3") and any(fault.kind == "disk-fails" for fault in faults)
+    request with DATAINCONSISTENCY if its disk cannot read the znode. The ensemble refuses growth
+    if a disk is full."""
+    codes = (_REFUSALS[fault.kind] for fault in faults if fault.kind in _REFUSALS)
+    return any(answer.endswith(f": error {code}") for code in codes)
 
 
-def may_exit(sid: int, faults: Iterable[Fault]) -> bool:
-    """Whether one of these faults explains that a member has exited."""
+def is_filled(sid: int, faults: Iterable[Fault]) -> bool:
+    """Whether one of these faults has filled a member's disk. Only such a member may exit."""
     return any(fault.kind == "disk-full" and sid in fault.members for fault in faults)

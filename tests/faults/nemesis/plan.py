@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from tests.faults.nemesis.kinds import KINDS, NOT_FOR_APACHE, SHARED, Aim, Kind
-from tests.faults.nemesis.topology import APACHE, Topology, choose, choose_with_modes
+from tests.faults.nemesis.topology import APACHE, ZKD, Topology, choose, choose_with_modes
 
 MODES_FROM = 100
 """Lower seeds mix releases. From this seed on, ensembles have modes such as relays."""
@@ -97,10 +97,13 @@ class Plan:
         return "\n".join(lines)
 
 
-def plan(seed: int) -> Plan:
-    """The run of a seed."""
+def plan(seed: int, *, small: bool = False) -> Plan:
+    """The run of a seed. `small` machines run only this checkout, which has the bounds."""
     rng = random.Random(seed)
     topology = choose(rng) if seed < MODES_FROM else choose_with_modes(rng, seed)
+    if small and not topology.has_modes:
+        topology = replace(topology, releases=3 * ZKD, voters=3)
+    topology = replace(topology, small=small)
     episodes = (Episode(number, _faults(rng, topology)) for number in range(1, EPISODES + 1))
     return Plan(seed, topology, tuple(episodes))
 

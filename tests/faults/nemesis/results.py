@@ -34,6 +34,8 @@ class Result:
     violations: list[str] = field(default_factory=list)
     writes: int = 0
     seconds: float = 0.0
+    usage: str = ""
+    """What small machines have used."""
 
     @property
     def faults(self) -> int:
@@ -41,6 +43,7 @@ class Result:
 
     def __str__(self) -> str:
         figures = f"{self.faults} faults, {self.writes:,} writes, {self.seconds:.0f} s"
+        figures += self.usage and f"; {self.usage}"
         verdict = "FAIL" if self.violations else "ok"
         return f"{verdict:4} seed {self.seed} ({self.topology}): {figures}"
 

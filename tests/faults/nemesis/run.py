@@ -23,6 +23,7 @@ from tests.faults.nemesis.operations import Operator, differences_of_copy, wrong
 from tests.faults.nemesis.plan import Episode, Fault, Plan
 from tests.faults.nemesis.results import EpisodeResult, Result
 from tests.faults.nemesis.site import Site
+from tests.faults.nemesis.small import SmallMachines
 from tests.harness.network import Network
 from tests.harness.servers import ROOT, folder_for
 from tests.integration.ensembles.scenes import below, same_trees
@@ -98,7 +99,7 @@ def run(plan: Plan, options: Options) -> Result:
     """Play a plan. If it fails, the directories, the logs and the history go to `options.kept`."""
     began = time.monotonic()
     with folder_for("nemesis") as folder, Network(plan.topology.size) as network, network.inside():
-        own_disks = bool(plan.kinds & ON_DISKS)
+        own_disks = bool(plan.kinds & ON_DISKS) or plan.topology.small
         site = Site(folder, plan.topology, network, own_disks=own_disks, checkout=options.sources)
         with site.equipped():
             one = _Run(plan, options, site)
@@ -140,6 +141,7 @@ class _Run:
         self._periods: list[connections.Period] = []
         self._log_ends = dict.fromkeys(site.places, 0)
         self.load = self._load()
+        self.small = SmallMachines(site, plan.seed) if plan.topology.small else None
 
     def _load(self) -> NemesisLoad:
         site, topology, options = self.site, self.plan.topology, self.options
@@ -201,6 +203,8 @@ class _Run:
             if self.zkd:
                 await self.operator.prepare(self.zkd[0])
             await self.load.start()
+            if self.small:
+                self.small.start()
         self._read_logs()
 
     async def _episode(self, episode: Episode) -> None:
@@ -240,6 +244,8 @@ class _Run:
         """All members have one tree, and a backup restores that tree."""
         self._note("the end")
         async with self._limited("the clients have read everything"):
+            if self.small:
+                await self.small.finish()
             await self.load.come_to_rest(self.options.heals_within_s)
         async with self._limited("all trees are equal", self.options.heals_within_s):
             tree = below(await same_trees(self.site), TOP)
@@ -255,6 +261,8 @@ class _Run:
     def _read_logs(self) -> None:
         """A fault also explains errors during the next episode: some work is retried late."""
         recent = [fault for played in self.played[-2:] for fault in played.faults]
+        for check, text in self.small.violations(recent) if self.small else ():
+            self._violation(check, text)
         old = self._old | self.site.sources.keys()
         self._old = set(self.site.sources)
         for sid, server in self.site.servers.items():
@@ -266,7 +274,7 @@ class _Run:
             self._errors_seen[sid] = len(lines)
         for sid, status in sorted(set(self.site.exits)):
             is_on_trial = sid in self.zkd or not self.zkd
-            if is_on_trial and not errors.may_exit(sid, recent):
+            if is_on_trial and not errors.is_filled(sid, recent):
                 self._violation("log", f"member {sid} has exited with status {status}")
         self.site.exits.clear()
         self._end_period()
@@ -297,10 +305,11 @@ class _Run:
         revivals = modes.max_staleness_s > 0
         promises = Promises(leases, topology.is_current, modes.local_sessions, revivals)
         for one in verdict.judge(history, promises):
-            during = self._played_at(one.tick)
-            if not (
-                during and one.check == "answers" and errors.may_refuse(one.text, during.faults)
-            ):
+            begun = [played for played in self.played if played.tick <= one.tick]
+            causes = [fault for played in begun[-1:] for fault in played.faults]
+            # Growth resumes a moment after a disk has room again.
+            causes += (f for played in begun[-2:] for f in played.faults if f.kind == "disk-full")
+            if not (one.check == "answers" and errors.may_refuse(one.text, causes)):
                 found.append(one)
         sids = {self.site.address(sid)[0]: sid for sid in self.site.places}
         if topology.is_current:
@@ -328,6 +337,7 @@ class _Run:
         result.episodes = [played.result for played in self.played]
         result.violations = [f"{v.check}: {v.text}; {history.fault_before(v.tick)}" for v in found]
         result.writes = verdict.acknowledged_writes(history)
+        result.usage = str(self.small or "")
         return result
 
     def _played_at(self, tick: int) -> _Played | None:

@@ -35,6 +35,7 @@ from tests.harness.words import four_letters_async
 
 SECURE_PORT = 2281
 OBSERVER_MASTER_PORT = 2191
+SMALL_MEMORY_MIB, SMALL_VOLUME_MIB = 512, 300
 SUPERUSER = b"super:test"
 SETTINGS = {
     "tickTime": "250",
@@ -108,7 +109,9 @@ class Site(AsyncEnsemble):
         self.topology = topology
         self.network = network
         self.checkout = checkout
-        self.disks = {sid: Disk(self.volume(sid)) for sid in self.places if own_disks}
+        disk = partial(Disk, mib=SMALL_VOLUME_MIB, allocated=True) if topology.small else Disk
+        self.disks = {sid: disk(self.volume(sid)) for sid in self.places if own_disks}
+        self.budgets: dict[int, process_tree.Budget] = {}
         self.clocks: preloads.Clocks | None = None
         self.tls: ssl.SSLContext | None = None
         """The context of clients, if they use TLS."""
@@ -136,8 +139,10 @@ class Site(AsyncEnsemble):
         with contextlib.ExitStack() as stack:
             for disk in self.disks.values():
                 stack.enter_context(disk)
-            stack.callback(self.end)
             self.servers = {sid: self._server(sid) for sid in self.places}
+            for sid, server in self.servers.items() if self.topology.small else ():
+                self.budgets[sid] = stack.enter_context(server.budget(SMALL_MEMORY_MIB << 20))
+            stack.callback(self.end)
             yield
 
     def end(self) -> None:

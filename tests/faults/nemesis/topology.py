@@ -61,6 +61,8 @@ class Topology:
     clocks: bool = False
     """The members' wall clocks can be set."""
     modes: Modes = Modes()
+    small: bool = False
+    """The members have little memory and small volumes, and get large values."""
 
     @property
     def size(self) -> int:
@@ -92,6 +94,7 @@ class Topology:
             "client TLS": self.client_tls,
             "logins": self.logins,
             "clocks": self.clocks,
+            "small machines": self.small,
         }
         return ", ".join([members, *(name for name, there in features.items() if there)])
 

@@ -140,10 +140,7 @@ class Stage:
         with contextlib.ExitStack() as stack, self.ensemble as ensemble:
             for sid, server in ensemble.servers.items():
                 if server.kind == "zkd":
-                    budget = Budget(BUDGET, lambda server=server: server.process)
-                    self.budgets[sid] = stack.enter_context(budget)
-                    server.prefix = budget.prefix
-                    server.configure(budget.settings)
+                    self.budgets[sid] = stack.enter_context(server.budget(BUDGET))
             for sids in ((2, 3), (1,)):
                 ensemble.start(*sids)
                 ensemble.serving(*sids)
