@@ -289,10 +289,13 @@ class Budget(contextlib.ExitStack):
                 used[name if name and name not in used else "helpers"] += pss_bytes([pid])
         return used
 
+    def oom_kills(self) -> int:
+        return self._group.oom_kills() if self._group else 0
+
     def excess(self) -> str:
         """How the server has exceeded the budget since the last call; empty if it has not."""
         peak, self._unjudged_peak = self._unjudged_peak, 0
-        if self._group and (kills := self._group.oom_kills() - self._oom_kills):
+        if kills := self.oom_kills() - self._oom_kills:
             self._oom_kills += kills
             return f"{kills} OOM kills"
         return f"a peak of {peak >> 20} MiB" if peak > self.size else ""

@@ -29,11 +29,19 @@ def _report(loop: asyncio.AbstractEventLoop, context: dict[str, object]) -> None
 
 async def _play(stage: Stage) -> None:
     asyncio.get_running_loop().set_exception_handler(_report)
+
+    async def act() -> None:
+        await stage.begin()
+        await SCENES[stage.row.name](stage)
+        await stage.check()
+
+    acting = asyncio.create_task(act())
     try:
         async with asyncio.timeout(SCENE_WITHIN_S):
-            await stage.begin()
-            await SCENES[stage.row.name](stage)
-            await stage.check()
+            while not acting.done():
+                await asyncio.wait([acting], timeout=1)
+                assert not any(one.oom_kills() for one in stage.budgets.values()), "ended early"
+        acting.result()
     except (AssertionError, OSError, generator.BenchError) as error:
         stage.row.faults.append(" ".join(str(error).split()) or "it did not end in time")
     finally:

@@ -53,7 +53,7 @@ async def _writing(
     async def write(session: Session) -> None:
         nonlocal written
         while not is_over:
-            if not waiting or written > (monotonic() - began) * mb_per_s:
+            if not waiting or written > (monotonic() - began) * stage.scaled(mb_per_s):
                 await asyncio.sleep(0.05)
                 continue
             written += 1
@@ -92,7 +92,6 @@ async def rejoin(missed_mb: int, expected: str, stage: Stage) -> None:
     [bystander] = (one for one in stage.bystanders.sessions if one.port == server.port)
 
     async def follows() -> bool:
-        assert not (excess := stage.budgets[1].excess()), f"member 1 had {excess}"
         return "Mode: follower" in await four_letters_async(server.address, "srvr", 1.0)
 
     async with _scene(stage, missed_mb) as paths:
