@@ -33,6 +33,10 @@ class Bound:
 CACHES: Final = Bound(4, 256 * MIB)
 """The default of `cache.bytes`. Znodes are evicted, and read from the tree file again."""
 
+REWRITE: Final = Bound(32, 32 * MIB)
+"""The content of a database of release 1.1.0 or earlier that is rewritten in memory, so that its
+file can shrink. A larger log is purged first, and a larger tree is converted at the next start."""
+
 # -- replication and the bus -------------------------------------------------------------------
 
 # -- clients -----------------------------------------------------------------------------------

@@ -70,7 +70,7 @@ TABLE = {
     "restore": Subcommand("restore", "Restore the tree or a subtree to a point in time."),
     "import": Subcommand("apache_import", "Import Apache ZooKeeper data directories.", "import_"),
     "export": Subcommand("apache_export", "Export data in Apache ZooKeeper's format."),
-    "purge": Subcommand("snapshot", "Remove old snapshots."),
+    "purge": Subcommand("snapshot", "Free disk space."),
     "check": Subcommand("check", "Check a server's files for damage."),
     "doctor": Subcommand("doctor", "Diagnose problems of running servers."),
     "tls": Subcommand("tls", "Create, check and renew certificates."),

@@ -1,4 +1,4 @@
-"""`zkd snapshot` saves the whole tree in one file; `zkd purge` removes old snapshots.
+"""`zkd snapshot` saves the whole tree in one file; `zkd purge` frees disk space.
 
 A snapshot is taken in a separate process with low priority. It contains every write that was
 acknowledged before it started. The logic is in zkd/ops/snapshots/taking.py.
@@ -22,6 +22,7 @@ from zkd.config import Config
 from zkd.config.derived import rank_among_members
 from zkd.ops.client.target import Target
 from zkd.ops.local.processes import committed_of
+from zkd.ops.local.purging import KINDS, give_up
 from zkd.ops.snapshots.taking import DEFAULT_FORMAT, FOLDER, NICENESS, purge_by_hand, take
 from zkd.storage.stagger import wait_for_slot
 
@@ -105,20 +106,25 @@ def _wait_for_slot(config: Config) -> None:
     "removes manual snapshots.",
 )  # fmt: skip
 @options.plan("Show what would be removed; change nothing.")
-@options.as_json("Print a JSON object with plan, removed and bytes.")
+@options.as_json("Print a JSON object with plan, removed, bytes and given_up.")
 def purge(target: Target, count: int | None, plan: bool, as_json: bool) -> None:
-    """Remove old snapshots of a running or stopped server.
+    """Free disk space on a running or stopped server.
 
     Without --retain, autopurge.snapRetainCount and snapshot.keep.* determine which snapshots are
-    kept, even if automatic purging is disabled. The server trims its transaction log automatically.
+    kept, even if automatic purging is disabled. The tree file and the log shrink, and files
+    beyond their share of the volume are given up.
 
     The installed service is the default server only with --plan.
     """
-    sizes = purge_by_hand(target.files if plan else target.files_to_alter, count, plan=plan)
+    config = target.files if plan else target.files_to_alter
+    sizes = purge_by_hand(config, count, plan=plan)
+    given_up = give_up(config, plan=plan)
     total = sum(sizes.values())
-    report = {"plan": plan, "removed": list(map(str, sizes)), "bytes": total}
+    report = {"plan": plan, "removed": list(map(str, sizes)), "bytes": total, "given_up": given_up}
     done = "would be removed" if plan else "removed"
     lines = [f"{done}: {printable(str(path))}" for path in sizes]
+    verb = "would give up about" if plan else "gave up"
+    lines += [f"{verb} {size} bytes of {KINDS[kind]}" for kind, size in given_up.items() if size]
     options.print_result(
         as_json, report, *lines, f"{plural(len(sizes), 'snapshot')} {done}, {total} bytes"
     )

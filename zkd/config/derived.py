@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
+from zkd.base.budget import REWRITE
 from zkd.config import wildcards
 from zkd.config.servers import OBSERVER, Membership, PeerAddress, ServerLine
 from zkd.tree.settings import TreeSettings
@@ -110,6 +111,7 @@ def storage_settings(config: Config) -> StorageSettings:
         tree=tree_settings(config),
         flush_interval_s=config.flush_interval / 1000,
         flush_bytes=min(flush_bytes, config.flush_bytes or flush_bytes),
+        rewrite_bytes=REWRITE.of(config.memory_budget),
         flush_slack_bytes=0 if config.flush_bytes else flush_bytes // 2,
     )
 

@@ -39,6 +39,8 @@ WAL_KEPT_BYTES = 128 << 20
 holds an old state during heavy writes."""
 PAGE_BYTES = 4096
 """The page size of a new database. zkd before 0.8 assumes it when recovering from a failed sync."""
+INCREMENTAL = 2
+"""The value of `PRAGMA auto_vacuum` with which a file can shrink (space/shrinking.py)."""
 FRAME_HEADER_BYTES = 24
 """The size of the header before each page in a WAL. It begins with the page number."""
 WAL_HEADER_BYTES = 32
@@ -81,6 +83,8 @@ def open_writer(
     db.set_busy_timeout(BUSY_TIMEOUT_MS)
     _keep_plans(db)
     db.pragma("page_size", page_size)
+    if not db.pragma("page_count"):  # in an existing file, the pragma would be a write
+        db.pragma("auto_vacuum", INCREMENTAL)
     if db.pragma("journal_mode", "wal") != "wal":
         raise apsw.CantOpenError(f"{path}: the file system does not support SQLite's WAL mode")
     db.pragma("synchronous", synchronous)
@@ -259,17 +263,34 @@ def checkpoint(db: apsw.Connection) -> tuple[int, int]:
         return (1, 0)
 
 
-def checkpoint_after_readers(db: apsw.Connection, wait_ms: int) -> bool:
+def checkpoint_after_readers(
+    db: apsw.Connection, wait_ms: int, mode: int = apsw.SQLITE_CHECKPOINT_RESTART
+) -> bool:
     """Checkpoint the whole WAL, waiting at most `wait_ms` for its readers. Returns True if the next
     transaction will restart the WAL."""
     db.set_busy_timeout(wait_ms)
     try:
-        db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_RESTART)
+        db.wal_checkpoint(mode=mode)
     except apsw.BusyError:
         return False
     finally:
         db.set_busy_timeout(BUSY_TIMEOUT_MS)
     return True
+
+
+def cut_wal(db: apsw.Connection, wait_ms: int) -> bool:
+    """Checkpoint the whole WAL and cut its file to nothing, waiting at most `wait_ms` for its
+    readers. Returns False if a reader has prevented that."""
+    return checkpoint_after_readers(db, wait_ms, apsw.SQLITE_CHECKPOINT_TRUNCATE)
+
+
+def cut_unused_wal(db: apsw.Connection, path: Path) -> None:
+    """Cut off what follows the last commit in a WAL, such as the pages of a transaction that did
+    not fit on the disk. Unlike a checkpoint, this needs no space. No write may be in progress."""
+    frames: int = db.execute("PRAGMA wal_checkpoint(NOOP)").get[1]
+    size = WAL_HEADER_BYTES + frames * (FRAME_HEADER_BYTES + db.pragma("page_size"))
+    if frames >= 0 and size < wal_path(path).stat().st_size:
+        os.truncate(wal_path(path), size)
 
 
 def empty_wal(db: apsw.Connection) -> None:

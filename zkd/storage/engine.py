@@ -5,13 +5,13 @@
 `append` is one commit and one fsync. Slower work (updating the tree file, checkpoints, purging the
 log) runs in short calls of `work`, and in two threads. A failed write or fsync is never retried.
 
-On a full disk, the engine rolls the batch back, deletes a file that reserves space for this case,
+The engine keeps its files within their shares of the volume (space/). If the disk fills up all the
+same, the engine rolls the batch back, deletes a file that reserves space for this case,
 and refuses writes. `open_incarnation` ends the refusal once that file fits on the disk again.
 """
 
 from __future__ import annotations
 
-import shutil
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -37,6 +37,8 @@ from zkd.storage.repair.recovery import (
 )
 from zkd.storage.repair.saving import OpenFiles, require_room, rescue
 from zkd.storage.settings import StorageSettings
+from zkd.storage.space.steward import Steward
+from zkd.storage.space.survey import Archive
 from zkd.storage.treefile import stored_settings
 from zkd.storage.treefile.generation import remove_tree
 from zkd.storage.treefile.writer import TreeWriter
@@ -49,6 +51,8 @@ ROOM_BYTES = 1 << 20
 """The minimum free bytes, besides the file that reserves space, for writing after a full disk."""
 MARK_SYNC_S = 2.0
 """How long a member's committed zxid may be durable neither in the tree file nor in the mark."""
+SHORT_FLUSH_S = 0.5
+"""The age at which changes are flushed while disk space is short."""
 LONG_REPLAY_TXNS = 10_000
 LONG_REPLAY_BYTES = 16 << 20
 REPLAY_DELAY_S = 4.0
@@ -69,10 +73,11 @@ class Engine:
         effects_of: EffectsOf,
         progress: Progress | None = None,
         migrating: Progress | None = None,
+        archives: dict[str, Archive] | None = None,
     ) -> None:
         """Lock the directories, open and check the files, and replay the log. `progress` and
         `migrating` get (done, total) of the replay and of a format conversion. Raises OperatorError
-        if the server cannot continue from these files."""
+        if the server cannot continue from these files. `archives` may be trimmed for space."""
         self.settings = settings
         self.data_dir, self.log_dir = Path(data_dir), Path(log_dir)
         self.effects_of = effects_of
@@ -94,6 +99,13 @@ class Engine:
         with explained(self.data_dir, "check the owner and permissions of the directories"):
             self._locks = self._lock()
         self.reserve = DiskReserve(self.log_dir, settings.reserve_bytes)
+        self.space = Steward(self.reserve, archives or {})
+        self.is_behind = False
+        """Whether the caller should let `work` free disk space before it appends more."""
+        self.appended_bytes = 0
+        """The size of all transactions appended so far."""
+        self._measure_at, self._measure_bytes = 0.0, 0
+        """The time and the value of `appended_bytes` at which the volumes are measured again."""
         try:
             with explained(self.log_dir, "run `zkd check` to find the damaged file"):
                 self._open_with_room(progress)
@@ -103,17 +115,6 @@ class Engine:
             raise
         self.recovery_s = time.monotonic() - began
         self._files = OpenFiles(self.log, self.tree, self.mark, self._locks)
-        self.room_bytes = 0
-        """The bytes by which the tree may still grow; 0 or less if it has filled the volume."""
-        self._measure_at = 0.0
-        self._measure_room()
-
-    def _measure_room(self) -> None:
-        self._measure_at = time.monotonic() + 0.05
-        with suppress(OSError):  # `check_files` notices a removed directory
-            disk = shutil.disk_usage(self.data_dir)
-            reserve = min(disk.total // 3, 256 << 20)
-            self.room_bytes = disk.free - self.tree.pinned_bytes - reserve
 
     def _lock(self) -> list[DirectoryLock]:
         locks: list[DirectoryLock] = []
@@ -201,6 +202,7 @@ class Engine:
         return count >= LONG_REPLAY_TXNS or size >= LONG_REPLAY_BYTES
 
     def _recover(self, opened: Opened, progress: Progress | None) -> None:
+        self.space.settle(self.keeper, self.tree)
         renew_digest(opened.tree, self.settings)
         self._configure(opened.tree)
         if self.settings.commit_on_append:
@@ -245,6 +247,11 @@ class Engine:
                 self._guarded(self.mark.sync)
 
     # -- state ---------------------------------------------------------------------------------
+
+    @property
+    def room_bytes(self) -> int:
+        """The bytes by which the tree may still grow; 0 or less if it has filled the volume."""
+        return self.space.room_bytes
 
     @property
     def tree_zxid(self) -> int:
@@ -341,6 +348,7 @@ class Engine:
         for row in rows:
             body: bytes = row[1]
             size += len(body)
+        self.appended_bytes += size
         self.keeper.appended(len(rows), size)
         if self.settings.commit_on_append:
             self.committed = zxid
@@ -427,6 +435,7 @@ class Engine:
         self._queue.close()
         self._queue = FoldQueue(self.log, new, self.effects_of, self.durable)
         self._files.watch(new)
+        self._measure_at = 0.0
         self.keeper.recount()
         self.must_synchronize = ""
         self._mark_synced = self._recovered = 0
@@ -496,9 +505,9 @@ class Engine:
         may run. Returns True if more work is ready. Raises LogFailed."""
         self._require_alive()
         deadline = time.monotonic() + budget_s
-        if deadline >= self._measure_at:
-            self._measure_room()
         try:
+            if deadline >= self._measure_at or self.appended_bytes >= self._measure_bytes:
+                self._measure()
             self.keeper.weigh(self.needed_above)
             self.keeper.purge(self._purgeable(), quiet=False)
             if deadline >= self._replay_at:
@@ -511,6 +520,7 @@ class Engine:
             if self.tree.refusals != refusals:
                 self._became_full()
             self.keeper.checkpoint()
+            more |= self.keeper.shrink(self.tree.synced, hurried=self.is_behind)
             if quiet and not more:
                 self.keeper.purge(self._purgeable(), quiet=True)
             return more
@@ -519,6 +529,15 @@ class Engine:
             if isinstance(failure, LogFull):
                 return False
             raise failure from e
+
+    def _measure(self) -> None:
+        space = self.space
+        space.measure(self.keeper, self.tree)
+        self._measure_at = space.measure_at
+        self._measure_bytes = self.appended_bytes + space.measure_bytes
+        self.is_behind = space.is_behind
+        if space.is_behind or space.is_short:
+            self.request_flush(0.0 if space.is_behind else SHORT_FLUSH_S)
 
     def fold_recent(self) -> None:
         """Pass committed transactions to the tree writer while they are in the CPU cache. Call this
@@ -541,8 +560,8 @@ class Engine:
 
     def _purgeable(self) -> int:
         """Return the last zxid that may be purged from the log. Rows that the history archive or a
-        learner needs stay, unless the disk is full or the log is too large (keeper.py)."""
-        if self.full or self.keeper.used_bytes > self.keeper.hold_bytes:
+        learner needs stay, unless the log is too large (keeper.py)."""
+        if self.keeper.used_bytes > self.keeper.hold_bytes:
             return self.tree.synced
         return min(self.tree.synced, self.needed_above, self.learners_need_above)
 

@@ -69,6 +69,8 @@ class StorageSettings:
     do, and a start moves the transactions of existing value files into their rows."""
     reserve_bytes: int = 8 * MIB
     """The size of the file that is released when the disk is full; 0 for none."""
+    rewrite_bytes: int = 16 * MIB
+    """The most content with which a file of an earlier release is rewritten while serving."""
     vfs: str = ""
     """The name of the SQLite VFS, by which tests inject faults; "" for the default."""
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import closing
 from dataclasses import replace
 from unittest.mock import Mock
@@ -12,7 +11,9 @@ from storage_model import Model, open_engine, work_until
 
 from zkd.server.storage.warnings import EarlyWarnings
 from zkd.storage.settings import StorageSettings
+from zkd.storage.space import steward
 from zkd.storage.txnlog import keeper as logkeeper
+from zkd.storage.txnlog import values
 from zkd.storage.txnlog.log import LogReader
 
 MB = 1 << 20
@@ -21,9 +22,13 @@ SHORT = StorageSettings(flush_interval_s=0.0, log_retain=2, reserve_bytes=0)
 
 @pytest.fixture(autouse=True)
 def small_disk(monkeypatch):
-    """The disk has 20 MB free, so the history may hold back a little more than 2 MB."""
-    disk = os.statvfs_result((4096, 4096, 1 << 20, 5120, 5120, 0, 0, 0, 0, 255))
-    monkeypatch.setattr(os, "statvfs", lambda path: disk)
+    """The log's share of the volume is 2.2 MB, and each batch has a value file of its own."""
+    divide = steward.divide
+    monkeypatch.setattr(
+        steward, "divide", lambda *usage, **how: replace(divide(*usage, **how), log=2_300_000)
+    )
+    monkeypatch.setattr(steward, "MEASURE_S", 0.0)
+    monkeypatch.setattr(values, "FILE_BYTES", 1)
     monkeypatch.setattr(logkeeper, "WEIGH_S", 0.0, raising=False)
 
 
@@ -36,14 +41,15 @@ def started(directory, settings=SHORT):
 
 def write(engine, model, count):
     """Write 100 kB `count` times, and give the purge its chance."""
-    engine.append([model.set("/a", bytes(100_000)) for _ in range(count)])
+    for _ in range(count):
+        engine.append([model.set("/a", bytes(100_000))])
     work_until(engine, lambda: engine.tree.zxid == engine.durable)
     engine.tree.flush()
     for _ in range(10):
         engine.work(0.01)
 
 
-def test_the_history_holds_back_at_most_a_tenth_of_the_disk(tmp_path):
+def test_the_history_holds_back_at_most_the_share_of_the_log(tmp_path):
     engine, model = started(tmp_path)
     with closing(engine):
         engine.needed_above = 0

@@ -65,6 +65,13 @@ class Flush(NamedTuple):
     age_s: float
 
 
+class Purge(NamedTuple):
+    """Make storage return all free pages now. Its replies have `purging` until that is done, and
+    the bytes of each kind that it has `given_up` since its start."""
+
+    now: bool = True
+
+
 # -- the console's queries, which zkd/server/frontend/reporting/console.py answers -------
 
 
@@ -142,7 +149,7 @@ class AskMembers(NamedTuple):
     """The IDs of the servers that are asked; None for all."""
 
 
-Order = Reset | SetTraceMask | ShedConnections | MoveLeader | Flush
+Order = Reset | SetTraceMask | ShedConnections | MoveLeader | Flush | Purge
 ConsoleQuery = (
     LastApplied | Znodes | Children | ListSessions | SessionConnections | SessionCount
     | WatchPaths | Ephemerals | SlowRequests | CloseSession
@@ -151,7 +158,7 @@ Query = Statistics | Order | ConsoleQuery | AskMembers
 
 _ORDERS: Final[dict[str, type[Order]]] = {
     "reset": Reset, "trace_mask": SetTraceMask, "shed": ShedConnections, "move_leader": MoveLeader,
-    "flush": Flush,
+    "flush": Flush, "purge": Purge,
 }  # fmt: skip
 _CONSOLE: Final[dict[str, type[ConsoleQuery]]] = {
     "applied": LastApplied, "znodes": Znodes, "children": Children, "session_page": ListSessions,

@@ -6,7 +6,6 @@ import socket
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from dataclasses import replace
-from shutil import disk_usage
 from typing import Final
 
 from zkd.base.errors import OperatorError
@@ -19,8 +18,10 @@ from zkd.ops.archive.segment import now_ms
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.archive.timeline import Timeline, put_manifest, put_segment
+from zkd.ops.local.archives import survey_of
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.files import tree_path
+from zkd.storage.space.rule import divide
 
 PACKED_AT_BEST: Final = 10
 """The best compression ratio that is expected for a tree's file."""
@@ -41,11 +42,12 @@ class SnapshotTooLarge(OperatorError):
         )
 
 
-def limits_of(store: FolderStore, time_ms: int, size: int) -> HistoryLimits:
-    """Return the limits of a history, given the current free space. Raises OperatorError,
-    OSError."""
-    free = disk_usage(store.path.parent).free
-    return HistoryLimits.on_disk(time_ms, size, free, sum(store.sizes().values()))
+def limits_of(config: Config) -> HistoryLimits:
+    """Return the limits of a server's history, given its share of the volume. Raises OSError."""
+    usage, retain = survey_of(config).history, config.history_retain
+    shares = divide(usage)
+    unused = min(usage.free, shares.room - usage.history - usage.snapshots)
+    return HistoryLimits(retain.time_ms, min(retain.size, shares.history), unused // 2)
 
 
 def recorded(timeline: ServerTimeline) -> int:
@@ -115,8 +117,7 @@ def add_snapshot(timeline: ServerTimeline, limits: HistoryLimits) -> SnapshotFil
     """Copy the server's tree into its history. Raises OperatorError, SnapshotTooLarge, OSError."""
     with suppress(FileNotFoundError):  # `put_snapshot` reports it
         plain = tree_path(timeline.data_dir, timeline.meta.generation).stat().st_size
-        free = disk_usage(timeline.data_dir).free
-        if plain > min(limits.snapshot_bytes * PACKED_AT_BEST, free / 2):
+        if plain > min(limits.snapshot_bytes * PACKED_AT_BEST, limits.scratch):
             raise SnapshotTooLarge(limits, timeline.store.where)
 
     def watch(written: int) -> None:

@@ -7,10 +7,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from zkd.ops.archive.names import ManifestFile, SegmentFile, SnapshotFile, parse
+from zkd.storage.space.rule import UNLIMITED
 from zkd.storage.txnlog.log import count_between
 
-DISK_SHARE: Final = 0.1
-"""The history takes at most this share of the disk space that would be free without it."""
 SNAPSHOT_SHARE: Final = 4
 """The history's room, divided by this number, is the limit of one compressed snapshot."""
 PERIODS: Final = 7
@@ -26,11 +25,8 @@ class HistoryLimits:
 
     time_ms: int
     room: int
-
-    @classmethod
-    def on_disk(cls, time_ms: int, size: int, free: int, used: int) -> HistoryLimits:
-        """The limits of a history that takes `used` bytes of a disk with `free` bytes left."""
-        return cls(time_ms, min(size, int((free + used) * DISK_SHARE)))
+    scratch: int = UNLIMITED
+    """The space that the uncompressed copy of the tree may take while a snapshot is made."""
 
     @property
     def snapshot_bytes(self) -> int:

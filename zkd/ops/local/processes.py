@@ -74,8 +74,10 @@ def committed_of(config: Config) -> int | None:
     )
 
 
-def refresh_tree_file(config: Config, within_s: float = FLUSH_WITHIN_S) -> None:
-    """Wait until the tree file has all changes older than TREE_AGE_S, for a reader that does not
+def refresh_tree_file(
+    config: Config, within_s: float = FLUSH_WITHIN_S, age_s: float = TREE_AGE_S
+) -> None:
+    """Wait until the tree file has all changes older than `age_s`, for a reader that does not
     replay the log. Gives up after `within_s`, or if storage is stopped or does not answer."""
     deadline = time.monotonic() + within_s
 
@@ -85,7 +87,7 @@ def refresh_tree_file(config: Config, within_s: float = FLUSH_WITHIN_S) -> None:
 
     with suppress(OperatorError, OSError, ZMQError):
         folder = folder_of_server(config)
-        answer = ask_storage(Flush(TREE_AGE_S))
+        answer = ask_storage(Flush(age_s))
         zxid = answer.get("flushing_to", 0)  # earlier releases ignore the order
         while answer.get("tree_zxid", zxid) < zxid:
             time.sleep(FLUSH_POLL_S)

@@ -30,12 +30,15 @@ from zkd.base.system.files import sync_file, sync_folder
 from zkd.base.system.ownership import give_to_owner, make_folder
 from zkd.config import Config
 from zkd.config.derived import tree_settings
+from zkd.ops.local.archives import survey_of
 from zkd.plugins import loader
 from zkd.plugins.api import SnapshotFormat
 from zkd.plugins.trees import CurrentTree, Progress, open_current, quiet, reading_tree, require_data
 from zkd.storage import identity
 from zkd.storage.files import SNAPSHOTS_NAME
 from zkd.storage.snapshots.retention import KeptSnapshot, RetentionRule, by_hand_mark, superfluous
+from zkd.storage.space.rule import STEP_MIN, divide
+from zkd.storage.space.shrinking import FreePages
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.storage.unfinished import LOCK_SUFFIX, claimed, remove_abandoned
 
@@ -162,6 +165,7 @@ def _write(
                 _verify(form, path, tree.zxid)
                 os.utime(path)  # it is the state of this moment, too
                 return path, False
+            _require_room(config, form, tree)
         claim.enter_context(claimed(temporary))
         with _smoothly(temporary):
             form.write(tree, temporary)
@@ -192,6 +196,23 @@ def _write(
             for left in _parts(temporary):
                 left.unlink(missing_ok=True)
     return path, True
+
+
+def _require_room(config: Config, form: SnapshotFormat, tree: CurrentTree) -> None:
+    """Raise OperatorError if a snapshot in dataDir/snapshots would take the server's working
+    reserve. Only zkd's format and Apache ZooKeeper's uncompressed one have a known size."""
+    shares = divide(survey_of(config).snapshots)
+    room = shares.snapshots + STEP_MIN
+    size = 0 if form.suffix else tree.reader.data_bytes
+    if form.name == DEFAULT_FORMAT:
+        size = FreePages(tree.reader.db).used
+    if shares.reserve and size > room:
+        raise OperatorError(
+            f"the snapshot cannot be written: it takes about {size} bytes, and with more than "
+            f"{room} the disk is too full for the server",
+            str(config.data_dir / FOLDER),
+            "write it to another volume with --output, or free disk space",
+        )
 
 
 def _publish(temporary: Path, path: Path) -> None:

@@ -102,6 +102,8 @@ class Recorder:
         self._launches_seen: Iterable[int] | None = None
         self._recorded = 0
         self._recorded_at = self._busy_until = -math.inf
+        self._gap_at = 0.0
+        """The monotonic time from which the next gap is logged."""
         self._allowance = sys.maxsize
         """The bytes that may be written before the next upkeep."""
         self._segment_at = self._upkeep_at = self._snapshot_at = 0.0
@@ -227,7 +229,8 @@ class Recorder:
         self._segment_at, self._recorded_at = math.inf, now
         timeline.callers = self.callers.known()
         for file in recording.record(timeline, origin_of(self._config), settled):
-            if 0 < self._recorded < file.after:
+            if 0 < self._recorded < file.after and now >= self._gap_at:
+                self._gap_at = now + UPKEEP_S  # on a small volume, heavy writes cause many gaps
                 fields = {"after": hex(self._recorded), "upto": hex(file.after)}
                 self._log.warning("history.gap", **fields, mend=GAP_MEND)
             self._recorded = self.needed_above = file.last
@@ -239,8 +242,7 @@ class Recorder:
 
     def _upkeep(self, timeline: ServerTimeline) -> None:
         """Do what takes longer with the number of files: snapshots, limits and metrics."""
-        retain = self._config.history_retain
-        limits = recording.limits_of(self._store, retain.time_ms, retain.size)
+        limits = recording.limits_of(self._config)
         self._upkeep_at = time.monotonic() + min(UPKEEP_S, self._period_s())
         self._allowance = limits.room // UPKEEP_SHARE
         if time.monotonic() >= self._snapshot_at:

@@ -18,9 +18,11 @@ from zkd.base.errors import OperatorError
 from zkd.base.system import rights
 from zkd.base.system.files import sync_folder
 from zkd.config import remembered
+from zkd.ops.local.archives import survey_of
 from zkd.storage import identity
 from zkd.storage.files import HISTORY_NAME, MEMBERS_NAME, PENDING_RESTORES
 from zkd.storage.repair.aside import JOURNAL
+from zkd.storage.space.rule import STEP_MIN
 from zkd.storage.treefile.generation import remove_tree
 
 if TYPE_CHECKING:
@@ -108,6 +110,16 @@ def _restore(
         "restore.done", zxid=hex(done.zxid), nodes=done.nodes, before=[str(m) for m in done.moved]
     )
     return {"zxid": done.zxid, "before": str(done.moved[0]) if done.moved else None}
+
+
+def trim_archives(config: Config) -> dict[str, int]:
+    """Trim the history and the snapshots before the engine opens, which takes some free space.
+    Returns the bytes removed from each."""
+    with suppress(OSError):  # the engine reports an unusable directory
+        survey = survey_of(config)
+        if survey.tree.tree and min(survey.tree.free, survey.log.free) < STEP_MIN:
+            return survey.trim_archives()
+    return {}
 
 
 def seal_before_fork(config: Config) -> None:

@@ -15,18 +15,19 @@ from __future__ import annotations
 import os
 import sys
 from dataclasses import replace
-from time import monotonic
+from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus import messages
 from zkd.base.bus.polling import PollingReceiver
-from zkd.base.bus.queries import Flush, Query, Reply, Reset, Statistics, reply
+from zkd.base.bus.queries import Flush, Purge, Query, Reply, Reset, Statistics, reply
 from zkd.base.bus.txns import of_message, rows_of
 from zkd.base.errors import OperatorError
 from zkd.base.system.cgroup import has_spare_core
 from zkd.base.units import WAIT_MAX_S
 from zkd.config.derived import storage_settings
+from zkd.ops.local.archives import archives_of
 from zkd.server.storage import maintenance
 from zkd.server.storage.metrics import StorageMetrics, free_bytes, size_of
 from zkd.server.storage.subscribers import Subscribers
@@ -90,6 +91,7 @@ class StorageProcess:
         """The result of the restore that ran at the start of this launch; empty if none ran."""
         if not config.distributed:
             maintenance.seal_before_fork(config)
+        trimmed = maintenance.trim_archives(config)
         self.engine = Engine(
             config.data_dir,
             config.data_log_dir,
@@ -97,7 +99,11 @@ class StorageProcess:
             effects_of=replayer(settings),
             progress=self._report_replay,
             migrating=self._report_migration,
+            archives=archives_of(config),
         )
+        self.engine.space.given_up.update(trimmed)
+        self._paced_bytes = 0
+        """The engine's `appended_bytes` at the last call of `_work`."""
         if config.history_retain:
             self.engine.needed_above = 0
         self._log_migration()
@@ -241,7 +247,25 @@ class StorageProcess:
 
     def _work(self, *, quiet: bool) -> bool:
         """Update the tree file, checkpoint or purge the log for about SLICE_S; return True if more
-        is ready. `quiet` means that no message was waiting."""
+        is ready. `quiet` means that no message was waiting. While writes outrun this work on a
+        small volume, continue it, so that the next append waits instead of filling the disk."""
+        engine = self.engine
+        more = self._work_slice(quiet=quiet)
+        if engine.is_behind:
+            until = monotonic() + engine.space.wait_s(engine.appended_bytes - self._paced_bytes)
+            while self._is_behind() and (now := monotonic()) < until:
+                self._unpack()
+                self._upkeep(now)
+                self.subscribers.notify_peer(now)
+                if not self._work_slice(quiet=True):
+                    sleep(PAUSE_S)
+        self._paced_bytes = engine.appended_bytes
+        return more
+
+    def _is_behind(self) -> bool:
+        return self.engine.is_behind and not self.engine.full and not self.child.stopping
+
+    def _work_slice(self, *, quiet: bool) -> bool:
         engine = self.engine
         more = engine.work(SLICE_S, quiet=quiet)
         if engine.tree_version != self.subscribers.tree_version:
@@ -261,6 +285,7 @@ class StorageProcess:
                 self.log.warning("storage.files_made_again", files=[str(path) for path in made])
             engine.record_committed(now)
             self.warnings.check(now, engine.tree.counters.highest())
+            self.warnings.report_given_up(now, engine.space.given_up)
             self.warnings.check_history(engine.keeper.backlog_bytes, engine.keeper.hold_bytes)
         if now >= self.times_at:
             self.times_at = now + TIMES_EVERY_S
@@ -470,7 +495,12 @@ class StorageProcess:
             return "unreadable"
 
     def _reply(self, query: Query) -> Reply:
-        return reply(query, self._statistics, {Reset: self._reset, Flush: self._flush})
+        return reply(
+            query, self._statistics, {Reset: self._reset, Flush: self._flush, Purge: self._purge}
+        )
+
+    def _purge(self, order: Purge) -> None:
+        self.engine.space.is_ordered = True
 
     def _flush(self, order: Flush) -> Reply:
         return {"flushing_to": self.engine.request_flush(order.age_s)}
@@ -490,6 +520,8 @@ class StorageProcess:
             "tree_zxid": engine.tree_zxid,
             "full": engine.full,
             "disk_free_bytes": free_bytes(engine.log_dir),
+            "given_up": dict(engine.space.given_up),
+            "purging": engine.space.is_ordered,
             "slow_commits": self.slow_commits,
             "restored": self.restored,
         }

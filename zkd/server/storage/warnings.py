@@ -7,11 +7,12 @@ history archive that lags behind the log (its own thread may get no CPU time to 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from zkd.config import exposures
+from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -30,6 +31,10 @@ LAG_BYTES = 128 << 20
 """The bytes of log not yet copied to the history archive above which a warning is logged."""
 CAUGHT_UP = 4
 """The history archive's lag is logged again only after it fell to 1/CAUGHT_UP of the threshold."""
+LOSS_EVERY_S: Final = 60.0
+ROUTINE_EVERY_S: Final = 3600.0
+"""The least intervals between two reports of space given up: for the history and the snapshots, and
+for the log and free pages, which a small volume gives up all the time."""
 
 EXPOSED_EVERY_S: Final = 10.0
 
@@ -49,6 +54,8 @@ class EarlyWarnings:
         self._exposed = exposed
         self._low = dict.fromkeys(folders, False)
         self._last_step: tuple[str, int] = ("", 0)
+        self._given_up: dict[str, tuple[int, float]] = {}
+        """For each kind, the bytes reported so far, and the earliest time of the next report."""
         self._lags = False
         self._next = 0.0
 
@@ -74,6 +81,22 @@ class EarlyWarnings:
                 mend="create sequential znodes under another parent before the counter overflows",
             )  # fmt: skip
         self._last_step = (path, step)
+
+    def report_given_up(self, now: float, totals: Mapping[str, int]) -> None:
+        """Log the bytes of each kind that were given up since that kind's last report."""
+        for what, total in totals.items():
+            reported, report_at = self._given_up.get(what, (0, 0.0))
+            if total == reported or now < report_at:
+                continue
+            if what in (HISTORY_NAME, SNAPSHOTS_NAME):
+                self._given_up[what] = total, now + LOSS_EVERY_S
+                self._log.warning(
+                    "disk.gave_up", what=what, bytes=total - reported,
+                    mend="free disk space, delete znodes, or enlarge the volume",
+                )  # fmt: skip
+            else:
+                self._given_up[what] = total, now + ROUTINE_EVERY_S
+                self._log.info("disk.reclaimed", what=what, bytes=total - reported)
 
     def check_history(self, backlog: int, limit: int) -> None:
         """Warn once if the history archive has too many bytes of log (`backlog`) left to copy.

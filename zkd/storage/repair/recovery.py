@@ -182,7 +182,7 @@ def _open_files(
                 _fresh_tree(log, data_dir, 1, settings)
                 log.replace(1, 0, None)
                 sync_folder(log_dir)
-            tree = _open_tree(log, data_dir, settings)
+            tree = open_tree_writer(log, data_dir, settings)
             opened = Opened(log, tree, mark, created)
             marked = committed_in(mark.claims, log.meta)
             if not created:
@@ -266,7 +266,8 @@ def _fresh_tree(log: LogWriter, data_dir: Path, generation: int, settings: Stora
     sync_folder(data_dir)
 
 
-def _open_tree(log: LogWriter, data_dir: Path, settings: StorageSettings) -> TreeWriter:
+def open_tree_writer(log: LogWriter, data_dir: Path, settings: StorageSettings) -> TreeWriter:
+    """Open the tree file that belongs to a log. Raises TreeDamaged."""
     path = tree_path(data_dir, log.meta.generation)
     if not path.exists() and settings.trust_empty and log.meta.purged_to == 0:
         _fresh_tree(log, data_dir, log.meta.generation, settings)

@@ -16,6 +16,7 @@ import apsw
 from zkd.base import failpoints
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_file, sync_folder
+from zkd.storage.database import INCREMENTAL
 from zkd.storage.files import tree_path
 from zkd.storage.treefile import schema, sums
 from zkd.storage.treefile.schema import (
@@ -59,6 +60,7 @@ class GenerationWriter:
         remove_tree(self.path)
         self.db = apsw.Connection(str(self.path))
         self.db.pragma("page_size", 4096)
+        self.db.pragma("auto_vacuum", INCREMENTAL)
         self.db.pragma("locking_mode", "EXCLUSIVE")
         self.db.pragma("journal_mode", "OFF")
         self.db.pragma("synchronous", "OFF")

@@ -1,4 +1,4 @@
-"""Converts a tree file from an earlier storage format, at server startup.
+"""Converts a tree file from an earlier storage format, or one that cannot shrink, at startup.
 
 All rows are copied to the next tree-N.db, with their old checksums, so damage stays detectable. The
 copy is synced and compared, and takes effect with one commit of the log; an earlier crash changes
@@ -72,7 +72,7 @@ def migrated(
     """Convert the log's tree file to the current format, before any transaction is applied. Returns
     the writer to use (`tree` unless converted) and the result (None if not needed)."""
     old_format: Any = schema.read_meta(tree.db)["format"]
-    if old_format == formats.TREE:
+    if old_format == formats.TREE and tree.pages.is_incremental:
         return tree, None
     began = time.monotonic()
     path = tree_path(tree.path.parent, tree.generation + 1)
@@ -98,9 +98,7 @@ def migrated(
 
 def _need(tree: TreeWriter) -> int:
     """Return an upper bound on the converted tree file's bytes, disregarding large ACLs."""
-    pages: int = tree.db.pragma("page_count")
-    size: int = tree.db.pragma("page_size")
-    return min(pages * size * 5 // 4, 2 * tree.data_bytes + NODE_BYTES * tree.node_count)
+    return min(tree.pages.used * 5 // 4, 2 * tree.data_bytes + NODE_BYTES * tree.node_count)
 
 
 def _require_room(tree: TreeWriter, path: Path) -> None:
@@ -119,7 +117,8 @@ def _refusal(error: Exception, tree: TreeWriter) -> OperatorError:
             f"not enough space to migrate the tree to storage format {formats.TREE}: this takes "
             f"up to {need + 1} MB in addition to the current file, and {free} MB is free",
             str(folder),
-            "free disk space and restart the server; until then it keeps using the old format",
+            "free disk space and restart the server; until then it keeps using the old format, "
+            "in which a large file does not shrink",
         )
     return inaccessible(tree.path, error) or OperatorError(
         f"the tree cannot be written in storage format {formats.TREE}: {error}",
@@ -146,6 +145,7 @@ class _Copy:
         with closing(apsw.Connection(str(self.path), flags=flags, vfs=self.vfs or None)) as db:
             for pragma in ("page_size = 4096", "journal_mode = OFF", "synchronous = OFF"):
                 db.execute(f"PRAGMA main.{pragma}")
+            db.pragma("auto_vacuum", database.INCREMENTAL, schema="main")
             db.pragma("cache_size", -CACHE_BYTES // 1024, schema="main")
             schema.create_tree(db, self.tree.id, self.tree.generation + 1)
             db.execute("ATTACH ? AS old", (self.tree.path.absolute().as_uri() + "?mode=ro",))

@@ -43,6 +43,12 @@ def is_urgent(changes: Changes, settings: StorageSettings) -> bool:
     )
 
 
+def wal_bytes(changes: Changes, tree_bytes: int) -> int:
+    """Estimate the most that a flush writes to the WAL of a tree file with `tree_bytes` of content.
+    Each changed znode can be on a page of its own, in the table and in the index."""
+    return changes.bytes + min(tree_bytes, 2 * PAGE_BYTES * len(changes.nodes))
+
+
 def delay_s(changes: Changes, settings: StorageSettings, since_unix: float) -> float:
     """Return how long after `since_unix`, the time of the oldest change, a flush is due. A member
     takes its last turn within the wait, so that the members are not all slow at once."""

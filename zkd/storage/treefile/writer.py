@@ -8,6 +8,9 @@ log do not wait. The members of an ensemble take turns at this work (stagger.py)
 
 SQLite reuses a WAL only when all of it is checkpointed and no reader uses it. So `version` grows,
 which tells readers to refresh, both after a flush and after the checkpoint that follows.
+
+On a small volume, a flush and the WAL are limited to about a *step* (space/rule.py). Changes beyond
+that wait as further flushes, and flushes pause while the WAL is *cut*: checkpointed and emptied.
 """
 
 from __future__ import annotations
@@ -27,12 +30,14 @@ from zkd.base import failpoints
 from zkd.base.bus.messages import Txn
 from zkd.storage import database
 from zkd.storage.settings import StorageSettings
+from zkd.storage.space.rule import UNLIMITED
+from zkd.storage.space.shrinking import FreePages
 from zkd.storage.stagger import wait_for_slot
 from zkd.storage.treefile import schema
 from zkd.storage.treefile.changes import Changes
 from zkd.storage.treefile.counters import TopCounters
 from zkd.storage.treefile.noderows import NodeRows
-from zkd.storage.treefile.schedule import CYCLE_S, delay_s, is_urgent
+from zkd.storage.treefile.schedule import CYCLE_S, delay_s, is_urgent, wal_bytes
 from zkd.storage.treefile.sums import intact
 from zkd.tree import ephemeral
 from zkd.tree.effects import Effect
@@ -53,6 +58,11 @@ RETRY_S = 1.0
 """The pause before a flush is retried after a full disk."""
 OVERDUE_WALS = 3
 """The multiple of `tree_wal_bytes` at which a member checkpoints without waiting for its turn."""
+CUT_RETRY_S = 0.005
+CUT_WAIT_S = 1.0
+"""How long flushes wait for readers to let the WAL be cut, if the volume has room to go on."""
+SHRINK_S = 0.1
+"""The longest step of returning free pages. A pause of the same length follows each step."""
 
 PUT_OWNER = "INSERT OR REPLACE INTO ephemeral VALUES(?, ?)"
 DELETE_OWNER = "DELETE FROM ephemeral WHERE owner = ? AND path = ?"
@@ -129,6 +139,16 @@ class TreeWriter:
         """Whether a caller is waiting for the background thread, which then skips its pauses."""
         self._halted = False
         """Whether the background thread must abandon its write to the tree file."""
+        self.pages = FreePages(self.db)
+        self._step = self._log_step = self._free = UNLIMITED
+        self._waiting: list[Changes] = []
+        """Changes older than `_new`, each of which fills a flush."""
+        self._cutting_since = 0.0
+        """The time since which the WAL is to be cut; 0 if it is not."""
+        self._cut_at = self._release_at = self._copied_until = 0.0
+        self._is_releasing = False
+        self._is_copied = False
+        """Whether readers have been told that the main file has all of the WAL."""
         self._worker = ThreadPoolExecutor(1, thread_name_prefix="tree")
 
     def _wal_hook(self, db: apsw.Connection, name: str, frames: int) -> int:
@@ -147,6 +167,9 @@ class TreeWriter:
         new.fold(txns)
         if new.txns:
             self.taken = new.zxid
+            if wal_bytes(new, self.pages.used) >= 2 * self._step and not self.fuzzy:
+                self._waiting.append(new)
+                self._new = Changes()
 
     def set_digest(self, digest: int) -> None:
         """Replace the digest stored in the tree file. No changes may be buffered yet."""
@@ -181,12 +204,18 @@ class TreeWriter:
     @property
     def pinned_bytes(self) -> int:
         """The estimated memory of the changes that are not yet written to the tree file."""
-        return self._new.bytes + (self._flushing.bytes if self._flushing is not None else 0)
+        size = self._new.bytes + (self._flushing.bytes if self._flushing is not None else 0)
+        for changes in self._waiting:
+            size += changes.bytes
+        return size
 
     @property
     def pinned_txns(self) -> int:
         """The number of buffered transactions that are not yet written to the tree file."""
-        return self._new.txns + (self._flushing.txns if self._flushing is not None else 0)
+        count = self._new.txns + (self._flushing.txns if self._flushing is not None else 0)
+        for changes in self._waiting:
+            count += changes.txns
+        return count
 
     @property
     def fuzzy(self) -> bool:
@@ -201,8 +230,12 @@ class TreeWriter:
 
     def _due(self, now: float) -> bool:
         new = self._new
-        if not new.txns or now < self._retry_at or self.fuzzy:
+        if not (new.txns or self._waiting) or now < self._retry_at or self.fuzzy:
             return False
+        if self._waiting or new.logged_bytes >= self._log_step:
+            return True
+        if wal_bytes(new, self.pages.used) >= self._step:
+            return True
         settings = self.settings
         if self.zxid < self._requested <= self.taken or is_urgent(new, settings):
             return True
@@ -235,15 +268,29 @@ class TreeWriter:
         now = time.monotonic()
         if self._job is not None:
             return False
+        if self._cutting_since and now >= self._cut_at:
+            self._cut_at = now + RETRY_S  # if the disk is full
+            self._run(self._cut_wal, self._after_cut)
+            return False
+        if self._awaits_cut(now):
+            return False
         if self._flushing is None:
             if self._checkpoint_at and now >= self._checkpoint_at and self._may_checkpoint(now):
                 self._checkpoint_at = 0.0
                 self._run(self._checkpoint, self._checkpointed)
                 return False
-            if not self._due(now):
+            is_due = self._due(now)
+            if (
+                self.pages.due
+                and now >= self._release_at + (RETRY_S if is_due else 0.0)
+                and not self._cutting_since
+            ):
+                self._began = now
+                self._run(self._release, self._released)
+                return False
+            if not is_due:
                 return self._scan_counters(deadline)
-            self._flushing, self._new = self._new, Changes()
-            self._since = now
+            self._flushing = self._next_changes()
         elif now < self._retry_at:
             return False
         self._start_flush()
@@ -257,6 +304,12 @@ class TreeWriter:
                 return self.counters.scanning
         return False
 
+    def _next_changes(self) -> Changes:
+        if self._waiting:
+            return self._waiting.pop(0)
+        changes, self._new = self._new, Changes()
+        return changes
+
     def _start_flush(self) -> None:
         self._began = time.monotonic()
         self._run(self._flush, self._flushed)
@@ -266,10 +319,11 @@ class TreeWriter:
         self._hurried = True
         try:
             self._wait()
-            while self._flushing is not None or self._new.txns:
+            while self._flushing is not None or self._waiting or self._new.txns:
+                self.settle(shrinks=False)
                 self._retry_at = 0.0
                 if self._flushing is None:
-                    self._flushing, self._new = self._new, Changes()
+                    self._flushing = self._next_changes()
                 self._start_flush()
                 self._wait()
                 if self.full:
@@ -282,7 +336,8 @@ class TreeWriter:
         zxid `at_least`. Returns the zxid to wait for, or the present one if none can be written."""
         if self.full or self.fuzzy:
             return self.zxid
-        if self.zxid < at_least or (self._new.txns and time.monotonic() - self._since >= age_s):
+        is_old = self._new.txns > 0 and time.monotonic() - self._since >= age_s
+        if self.zxid < at_least or is_old or self._waiting:
             self._requested = max(self.taken, at_least)
             return self._requested
         return self.zxid if self._flushing is None else self._flushing.zxid
@@ -332,6 +387,7 @@ class TreeWriter:
                 return
         self.db.execute("COMMIT")
         failpoints.hit("tree.after-commit")
+        self.pages.measure()
 
     def _write(self, changes: Changes) -> Iterator[None]:
         """Write `changes` to the tree file without committing; yield where it may be aborted."""
@@ -403,7 +459,7 @@ class TreeWriter:
         self.full = False
         self.flushes += 1
         self.flush_s = time.monotonic() - self._began
-        self.version += 1
+        self._written()
         zxid, end = self.zxid, self.wal_frames * FRAME_BYTES
         begin = self._synced_bytes if self._synced_bytes < end else 0
         self._synced_bytes = end
@@ -417,7 +473,12 @@ class TreeWriter:
     def _patience(self) -> float:
         """Return how long a background sync pauses after each piece, as a fraction of the piece's
         write time. The pauses let the log's syncs pass, and shrink as unwritten changes pile up."""
-        return 0.0 if self._hurried else 1.0 - self._new.bytes / (2 * self.settings.flush_bytes)
+        if self._hurried or self._waiting or self._cutting_since:
+            return 0.0
+        new = self._new
+        return 1.0 - max(
+            new.bytes / (2 * self.settings.flush_bytes), new.logged_bytes / self._log_step
+        )
 
     def _synced(self, zxid: int) -> None:
         self.synced = zxid
@@ -443,6 +504,94 @@ class TreeWriter:
             self.checkpoints += 1
         else:
             self._checkpoint_at = time.monotonic() + 1.0
+
+    # -- disk space ----------------------------------------------------------------------------
+
+    def limit(self, step: int, log_step: int, free: int, wal: int, *, at_once: bool) -> None:
+        """Apply the steps of the tree's and the log's volume. The tree's volume has `free` bytes,
+        and the WAL's file takes `wal` bytes. With `at_once`, all free pages are to be returned."""
+        self._step, self._log_step, self._free = step, log_step, free
+        now = time.monotonic()
+        self.pages.plan(now, min(self.settings.rewrite_bytes, 4 * step), at_once=at_once)
+        if wal >= step:
+            self._begin_cut()
+
+    @property
+    def is_shrinking(self) -> bool:
+        """Whether free pages or the WAL have yet to be returned to the file system."""
+        return self.pages.due > 0 or self._cutting_since > 0 or self._is_releasing
+
+    @property
+    def has_work(self) -> bool:
+        """Whether waiting can free disk space, in the WAL or by a flush in the log."""
+        return self._cutting_since > 0 or (self.synced < self.taken and not self.fuzzy)
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether a whole flush is waiting."""
+        return bool(self._waiting)
+
+    def settle(self, *, shrinks: bool) -> None:
+        """Cut the WAL now if that is due and no reader prevents it. If `shrinks`, also return the
+        free pages that are due. The background thread must be idle."""
+        while True:
+            if self._cutting_since:
+                self._after_cut(self._cut_wal())
+            if self._cutting_since or not (shrinks and self.pages.due):
+                return
+            self._release()
+            self._released(None)
+
+    def _written(self) -> None:
+        self.version += 1
+        self._is_copied = False
+        if self.wal_frames * FRAME_BYTES >= self._step:
+            self._begin_cut()
+
+    def _begin_cut(self) -> None:
+        if not self._cutting_since:
+            self._cutting_since = self._cut_at = time.monotonic()
+
+    def _awaits_cut(self, now: float) -> bool:
+        """Whether the next flush must wait, because it would keep the WAL from being cut."""
+        if not self._cutting_since or self.full:
+            return False
+        if now < self._cutting_since + CUT_WAIT_S or (self._is_copied and now < self._copied_until):
+            return True
+        changes = self._waiting[0] if self._waiting else self._new
+        return self.wal_frames * FRAME_BYTES + wal_bytes(changes, self.pages.used) > self._free
+
+    def _cut_wal(self) -> tuple[bool, bool]:
+        """Return whether the main file has all of the WAL, and whether the WAL is now empty."""
+        database.cut_unused_wal(self.db, self.path)
+        frames, done = self._checkpoint()
+        return frames == done, frames == done and database.cut_wal(self.db, 0)
+
+    def _after_cut(self, result: tuple[bool, bool]) -> None:
+        is_copied, is_empty = result
+        now = time.monotonic()
+        if is_copied and not self._is_copied:
+            self._is_copied, self._copied_until = True, now + CUT_WAIT_S
+            self._checkpointed((0, 0))
+        self._cut_at = now + min(READERS_S, max(CUT_RETRY_S, (now - self._cutting_since) / 8))
+        if is_empty:
+            self._cutting_since = self._checkpoint_at = 0.0
+            self.wal_frames = self._synced_bytes = 0
+            self.full = self.full and self._flushing is not None
+
+    def _release(self) -> None:
+        self._is_releasing = True
+        self.pages.release(min(self._step, 4 * self.settings.tree_wal_bytes), SHRINK_S)
+
+    def _released(self, _: object) -> None:
+        now = time.monotonic()
+        self._is_releasing = False
+        self._release_at = now + min(SHRINK_S, now - self._began)
+        self._written()
+        if not self.pages.due or self.wal_frames * FRAME_BYTES >= self.settings.tree_wal_bytes:
+            self._begin_cut()
+
+    # -- closing -------------------------------------------------------------------------------
 
     def halt(self) -> None:
         """Stop the background thread, and roll back its write; the log still has those changes."""

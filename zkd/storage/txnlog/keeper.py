@@ -11,11 +11,11 @@ copied. They wait at most READERS_MS for readers; a longer read lets the WAL gro
 
 The purge keeps `log_retain` rows, and fewer if they exceed `log_retain_bytes`. While the log is
 below `hold_bytes`, it also keeps the rows that the history archive or a learner still needs.
+The log's share of its volume (space/rule.py) overrides all of these; `shrink` enforces it.
 """
 
 from __future__ import annotations
 
-import os
 import time
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
@@ -25,8 +25,10 @@ import apsw
 from zkd.base import failpoints
 from zkd.storage import database
 from zkd.storage.settings import StorageSettings
+from zkd.storage.space.rule import UNLIMITED
+from zkd.storage.space.shrinking import FreePages
 from zkd.storage.stagger import wait_for_slot
-from zkd.storage.txnlog.log import ALL_ZXIDS, PURGE_BYTES, LogWriter
+from zkd.storage.txnlog.log import ALL_ZXIDS, PURGE_BYTES, LogWriter, mean_row_bytes
 
 PURGE_ROWS = 1024
 """The usual number of log rows that one purge removes. More would slow the next append's fsync."""
@@ -34,9 +36,11 @@ PURGE_SLACK = 64
 """An idle server starts purging when the log has (1 + 1/PURGE_SLACK) times the rows to retain. A
 busy server starts at twice the rows to retain."""
 HOLD_BYTES_MAX = 2 << 30
-HOLD_SHARE = 10
-"""The purge spares rows for the history archive and learners only while the log takes less than
-1/HOLD_SHARE of the disk space that it could use."""
+"""The log size above which no rows are spared for the history archive and learners."""
+SHRINK_S = 0.002
+"""The duration of one step of returning free pages, which appends wait for."""
+CUT_RETRY_S = 0.25
+"""The pause after a reader has prevented cutting the WAL."""
 WEIGH_S = 0.25
 """The interval between measurements of the log's size."""
 STEP_BYTES = 4 << 20
@@ -95,6 +99,16 @@ class LogKeeper:
         """The length of the WAL in frames at which the next background checkpoint starts."""
         self._wal_bytes = database.wal_path(log.path).stat().st_size
         self._retry_at = 0.0
+        self.pages = FreePages(log.db)
+        self.given_up = 0
+        """The bytes of transactions that were purged only to keep the log within its share."""
+        self._share = self._step = self._rows_share = UNLIMITED
+        """`_rows_share` limits the main file's content while that file has to be rewritten."""
+        self._excess = 0
+        self._wal_limit = self._wal_limit_max = settings.log_wal_bytes
+        self._cuts_wal = self._lacks_space = False
+        """Whether the WAL's file is to be emptied, and whether a full disk has prevented that."""
+        self._cut_at = self._release_at = 0.0
         self._job: Future[int] | None = None
         self._connection: apsw.Connection | None = None
         self._worker = ThreadPoolExecutor(1, thread_name_prefix="log")
@@ -123,8 +137,8 @@ class LogKeeper:
         """Extend the WAL, and finish or start a background checkpoint, as each is due."""
         frames = self.log.wal_frames
         room = self._wal_bytes - frames * self._frame_bytes
-        if room < WAL_STEP_BYTES // 2 and self._wal_bytes < self.settings.log_wal_bytes:
-            self._wal_bytes += WAL_STEP_BYTES
+        if room < WAL_STEP_BYTES // 2 and self._wal_bytes < self._wal_limit:
+            self._wal_bytes += min(WAL_STEP_BYTES, self._step // 2)
             database.extend_wal(self.log.path, self._wal_bytes, sync=False)
         if self._job is not None:
             if not self._job.done():
@@ -141,10 +155,7 @@ class LogKeeper:
                 if total == done:
                     self._copied = frames
             if self._copied >= frames:  # greater if the WAL has already restarted
-                self.log.wal_frames = self._copied = 0
-                self.checkpoints += 1
-                self._next, self._step_at = self._full_frames, self._step_frames
-                self._overdue_at = self._full_frames + self._grace
+                self._restarted()
                 return
             if self._copied > before:
                 self._step_at = self._copied + self._step_frames
@@ -154,10 +165,17 @@ class LogKeeper:
         if (
             frames
             and wanted
+            and not self._cuts_wal
             and time.monotonic() >= self._retry_at
             and self._may_start_step(frames)
         ):
             self._job = self._worker.submit(self._copy_step)
+
+    def _restarted(self) -> None:
+        self.log.wal_frames = self._copied = 0
+        self.checkpoints += 1
+        self._next, self._step_at = self._full_frames, self._step_frames
+        self._overdue_at = self._full_frames + self._grace
 
     def _catch_up(self, frames: int) -> None:
         """Checkpoint the whole WAL, now `frames` long, while appends wait. If a reader prevents
@@ -215,11 +233,98 @@ class LogKeeper:
         self._allowed = allowed
         waiting = self.log.count(max(needed_above, self._opened_end))
         self.backlog_bytes = used * waiting // max(1, self.rows)
-        with suppress(OSError):  # the engine notices a removed file
-            disk = os.statvfs(self.log.path)
-            available = disk.f_bavail * disk.f_frsize + self.log.path.stat().st_size
-            available += self.log.values.used_bytes()
-            self.hold_bytes = min(HOLD_BYTES_MAX, available // HOLD_SHARE)
+
+    def limit(self, share: int, step: int, wal_bytes: int, *, at_once: bool) -> None:
+        """Apply the log's `share` and `step` (space/rule.py). `wal_bytes` is the size of the WAL's
+        file. With `at_once`, all free pages are to be returned."""
+        pages, values = self.pages, self.log.values
+        pages.measure()
+        self._share, self._step = share, step
+        self.hold_bytes = min(HOLD_BYTES_MAX, share)
+        values.file_limit = step // 2
+        self._wal_limit = min(self._wal_limit_max, step // 2)
+        frames = self._wal_limit // self._frame_bytes
+        if frames != self._full_frames:
+            self._full_frames, self._next = frames, min(self._next, frames)
+            self._grace = max(frames, min(self._step_frames, step // 2 // self._frame_bytes))
+        self._cuts_wal |= wal_bytes > step * 3 // 2
+        is_too_large = pages.used + pages.free + values.file_bytes() > share + step // 2
+        rewrite_bytes = min(self.settings.rewrite_bytes, step)
+        self._rows_share = UNLIMITED
+        if not pages.is_incremental and is_too_large and pages.free > step // 2:
+            self._rows_share = rewrite_bytes // 2
+        at_once |= is_too_large and pages.free > step // 2
+        pages.plan(time.monotonic(), rewrite_bytes, at_once=at_once)
+        self._find_excess()
+
+    def _find_excess(self) -> None:
+        self.pages.measure()
+        used = self.pages.used
+        self._excess = max(
+            used + self.log.values.file_bytes() - self._share, used - self._rows_share
+        )
+
+    def awaits_flush(self, upto: int) -> bool:
+        """Whether the log exceeds its share although it has no rows up to zxid `upto`."""
+        return self._excess > 0 and upto <= self.log.meta.purged_to
+
+    def can_shrink(self, upto: int) -> bool:
+        """Whether `shrink` has work left."""
+        has_rows = self._excess > 0 and min(upto, self.log.end) > self.log.meta.purged_to
+        return has_rows or self.pages.due > 0 or self._cuts_wal
+
+    def shrink(self, upto: int, *, hurried: bool) -> bool:
+        """Do one step toward the log's share: purge rows up to zxid `upto`, return free pages, or
+        cut the WAL. Unless `hurried`, pause between steps. Returns whether a step was done."""
+        if not self.can_shrink(upto):
+            return False
+        now, log = time.monotonic(), self.log
+        if self._cuts_wal and self._job is None and now >= self._cut_at:
+            self._cut_at = now + CUT_RETRY_S
+            if self._cut_wal(READERS_MS if hurried else 1):
+                return True
+        if now < self._retry_at:
+            return False
+        if self._excess > 0 and self._give_up_rows(upto):
+            return True
+        is_pinned = log.wal_frames * self._frame_bytes > 2 * self._step
+        if not self.pages.due or not (hurried or now >= self._release_at):
+            return False
+        if is_pinned and self._cuts_wal and not self._lacks_space:
+            return False
+        self.pages.release(self._step, SHRINK_S)
+        self._release_at = now + 5 * (time.monotonic() - now)
+        if not self.pages.due:
+            self._cuts_wal, self._cut_at = True, 0.0
+        return True
+
+    def _give_up_rows(self, upto: int) -> bool:
+        log, first = self.log, self.log.first()
+        self._find_excess()  # `purge` may have run since
+        if first is None or first > upto or self._excess <= 0:
+            return False
+        before = log.used_bytes()
+        row_bytes = max(1, mean_row_bytes(log.db, first - 1, first + PURGE_SLACK))
+        size = max(self._excess, min(PURGE_BYTES, self._step // 8))
+        self.rows -= log.purge(upto, min(PURGE_ROWS, 1 + size // row_bytes))
+        self.given_up += max(0, before - log.used_bytes())
+        self._find_excess()
+        return True
+
+    def _cut_wal(self, wait_ms: int) -> bool:
+        """Empty the WAL's file, which also cuts the main file. Returns whether it succeeded."""
+        self._lacks_space = False
+        try:
+            with self.log.syncing("FULL"):
+                if not database.cut_wal(self.log.db, wait_ms):
+                    return False
+        except apsw.FullError:  # the main file cannot grow until rows are purged
+            self._lacks_space = True
+            database.cut_unused_wal(self.log.db, self.log.path)
+            return False
+        self._cuts_wal, self._cut_at, self._wal_bytes = False, 0.0, 0
+        self._restarted()
+        return True
 
     def purge(self, upto: int, *, quiet: bool) -> None:
         """Remove a few old log rows, none above zxid `upto`. `quiet` means that no write waits.

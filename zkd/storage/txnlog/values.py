@@ -16,7 +16,7 @@ import os
 import re
 import secrets
 from collections.abc import Callable, Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -93,6 +93,9 @@ class ValueWriter:
         self._current: ValueFile | None = None
         self._worker = ThreadPoolExecutor(1, thread_name_prefix="values")
         """Closes removed files. That frees their blocks, which takes milliseconds."""
+        self._closing: list[tuple[Future[None], int]] = []
+        self.file_limit = FILE_BYTES
+        """Replaces FILE_BYTES if it is lower, as on a small volume."""
         for key, last in meta.items():
             if match := KEY.fullmatch(str(key)):
                 number = int(match[1], 16)
@@ -111,7 +114,7 @@ class ValueWriter:
         if sum(map(len, bodies)) < threshold:
             return None
         file = self._current
-        if file is None or file.size >= FILE_BYTES:
+        if file is None or file.size >= min(FILE_BYTES, self.file_limit):
             file = self._current = self._create()
         _write(file.fd, bodies, file.size)
         failpoints.hit("log.values-written")
@@ -145,6 +148,15 @@ class ValueWriter:
         """Return the size of the files without their purged transactions."""
         return sum(file.size - file.purged for file in self.files.values())
 
+    def file_bytes(self) -> int:
+        """Return the size of the files."""
+        return sum(file.size for file in self.files.values())
+
+    def closing_bytes(self) -> int:
+        """Return the size of the removed files whose blocks are not free yet."""
+        self._closing = [(job, size) for job, size in self._closing if not job.done()]
+        return sum(size for _, size in self._closing)
+
     def note_purged(self, reference: bytes) -> None:
         """Stop counting the bytes of a file up to the end of this transaction."""
         _, _, number, offset, length = REFERENCE.unpack(reference)
@@ -165,7 +177,7 @@ class ValueWriter:
             with suppress(OSError):  # the next start removes it
                 file.path.unlink()
             if file.fd >= 0:
-                self._worker.submit(os.close, file.fd)
+                self._closing.append((self._worker.submit(os.close, file.fd), file.size))
 
     def unlisted(self) -> list[Path]:
         """Return the value files in the log's directory that do not belong to this log."""

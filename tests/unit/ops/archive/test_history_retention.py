@@ -63,10 +63,6 @@ def test_an_ended_timeline_goes_as_a_whole_with_its_manifest() -> None:
     assert superfluous(sizes, NOW, WEEK, 10 * DAY) == list(sizes)[:3]
 
 
-def test_a_tenth_of_the_disk_is_the_most() -> None:
-    assert HistoryLimits.on_disk(DAY, GIB, 900 * MIB, 100 * MIB).room == 100 * MIB
-
-
 @pytest.mark.parametrize(
     ("snapshot_bytes", "segment_bytes", "txns", "hours", "due"),
     [

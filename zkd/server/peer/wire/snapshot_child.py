@@ -39,7 +39,8 @@ from zkd.base.units import WAIT_MAX_S
 from zkd.server.peer.wire.compression import Deflater, Inflater, stored
 from zkd.storage.apache.conversion import read_stream, write_stream
 from zkd.storage.apache.snapshot_file import CHUNK, FormatError, Readable, Writable
-from zkd.storage.errors import MEND_READ, TreeDamaged
+from zkd.storage.database import is_full
+from zkd.storage.errors import MEND_NO_ROOM, MEND_READ, TreeDamaged
 from zkd.storage.files import LOG_NAME
 from zkd.storage.treefile.generation import GenerationWriter
 from zkd.storage.treefile.reader import open_tree
@@ -275,6 +276,9 @@ def _attempt(job: Job, control: Control) -> OperatorError | None:
     except apsw.CorruptError as e:
         return TreeDamaged(f"the tree cannot be read: {e}", job.data_dir, MEND_READ)
     except (apsw.Error, OSError) as e:
+        if is_full(e) and not job.send:
+            what = "the disk is full: the leader's snapshot does not fit beside this member's tree"
+            return OperatorError(what, job.data_dir, MEND_NO_ROOM)
         return OperatorError(f"{type(e).__name__}: {e}", job.data_dir)
     return None
 

@@ -1,0 +1,192 @@
+"""Servers with default settings on small volumes (a tmpfs; needs the right to mount).
+
+OVERWRITE_MB sets how much the ensemble's test writes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import random
+import shutil
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+
+import pytest
+
+from tests.compatibility.contract.record import RELEASES
+from tests.harness import wire
+from tests.harness.disks import mounted
+from tests.harness.ensemble import Ensemble
+from tests.harness.releases import lacks_history, unpack_sources
+from tests.harness.servers import Server
+from tests.harness.trees import read_tree
+from tests.harness.waiting import until
+from zkd import cli
+from zkd.storage.treefile.reader import open_tree
+
+MB = 1 << 20
+VOLUME_MB = 200
+IN_FLIGHT = 16
+slow = pytest.mark.slow("ensembles")
+
+
+@pytest.fixture
+def data(tmp_path: Path) -> Iterator[Path]:
+    (tmp_path / "disk").mkdir()
+    with mounted(tmp_path / "disk", VOLUME_MB):
+        yield tmp_path / "disk" / "data"
+
+
+@pytest.fixture
+def ensemble() -> Iterator[Ensemble]:
+    ensemble = Ensemble("ZZZ", tickTime=2000, syncLimit=5, initLimit=10)
+    with ExitStack() as disks:
+        for sid, server in ensemble.servers.items():
+            disks.callback(shutil.rmtree, server.folder, ignore_errors=True)
+            disks.enter_context(mounted(server.data_dir, VOLUME_MB))
+            (server.data_dir / "myid").write_text(f"{sid}\n")
+        with ensemble:
+            with wire.Client(ensemble.servers[1].port) as client:  # `alike` needs this znode
+                client.ask(wire.CREATE, wire.create("/w", b"", wire.OPEN, 0))
+            yield ensemble
+
+
+def create(port: int, count: int, size: int) -> None:
+    with wire.Client(port) as client:
+        for number in range(count):
+            client.ask(wire.CREATE, wire.create(f"/n{number}", os.urandom(size), wire.OPEN, 0))
+
+
+def delete(port: int, count: int) -> None:
+    with wire.Client(port) as client:
+        for number in range(count):
+            client.ask(wire.DELETE, wire.versioned(f"/n{number}", -1))
+
+
+def overwrite(port: int, count: int, total: int, size: int = 0) -> None:
+    """Write `total` incompressible bytes to `count` znodes, by default 1 kB to 1 MB at a time."""
+    rng, waiting = random.Random(1), 0
+    with wire.Client(port, 30.0, timeout_ms=30_000) as client:
+        while total > 0 or waiting:
+            while total > 0 and waiting < IN_FLIGHT:
+                value = os.urandom(size or int(1000 * 1000 ** rng.random()))
+                client.begin(wire.SET_DATA, wire.set_data(f"/n{rng.randrange(count)}", value, -1))
+                total, waiting = total - len(value), waiting + 1
+            assert client.next().err == 0
+            waiting -= 1
+
+
+def tree_bytes(data: Path) -> int:
+    return sum(path.stat().st_size for path in data.glob("tree-*"))
+
+
+@slow
+def test_three_members_take_overwrites_without_end(ensemble: Ensemble) -> None:
+    port = ensemble.servers[ensemble.leader()].port
+    create(port, 300, 0)
+    overwrite(port, 300, int(os.environ.get("OVERWRITE_MB", "1000")) * MB)
+    ensemble.alike(set())
+    for server in ensemble.servers.values():
+        log = server.log.read_text()
+        for event in ("log.full", "disk.low", "disk.gave_up", "history.failed"):
+            assert event not in log
+        assert 1 <= log.count("disk.reclaimed") <= 4
+
+
+@slow
+def test_the_tree_files_return_the_space_of_deleted_znodes(ensemble: Ensemble) -> None:
+    port = ensemble.servers[1].port
+    create(port, 1100, 100_000)
+    delete(port, 1000)
+    folders = [server.data_dir for server in ensemble.servers.values()]
+    until(lambda: max(map(tree_bytes, folders)) < 10 * MB + 10 * MB, 90)
+    assert "/n1099" in ensemble.alike(set())
+
+
+@slow
+def test_a_member_without_room_for_a_snapshot_says_what_to_do(ensemble: Ensemble) -> None:
+    leader = ensemble.leader()
+    port, member = ensemble.servers[leader].port, ensemble.servers[leader % 3 + 1]
+    create(port, 1100, 100_000)
+    ensemble.alike(set())
+    member.stop()
+    overwrite(port, 1100, 60 * MB, 100_000)
+    member.spawn()
+    until(lambda: "remove tree-* from dataDir" in member.log.read_text(), 60, why=member.tail)
+    member.stop()
+    for path in [*member.data_dir.glob("tree-*"), *member.data_dir.glob("transactions.*")]:
+        path.unlink()
+    member.start()
+    assert "/n1099" in ensemble.alike(set())
+
+
+@slow
+def test_writes_wait_while_a_reader_pins_the_wal_of_a_large_tree(data: Path) -> None:
+    with closing(Server({"dataDir": data})) as server:
+        server.start()
+        create(server.port, 110, 1_000_000)
+        assert cli.main(["snapshot", "--data", str(data)]) != 0, "it would fill the volume"
+        release = threading.Timer(10, open_tree(data, data, cache_bytes=0).close)
+        release.start()
+        overwrite(server.port, 110, 300 * MB, 1_000_000)
+        release.join()
+        assert "log.full" not in server.log.read_text()
+
+
+@slow
+@pytest.mark.skipif(lacks_history(), reason="the history lacks release 1.1.0")
+@pytest.mark.parametrize(("count", "size"), [(10, 100_000), (10, 3000), (20_000, 20_000)])
+def test_a_volume_that_release_1_1_has_filled_serves_again_and_rolls_back(
+    data: Path, tmp_path: Path, count: int, size: int
+) -> None:
+    sources = unpack_sources(RELEASES["1.1.0"], tmp_path / "old")
+    old = {"PYTHONPATH": f"{sources}:{sources}/plugins"}
+    with closing(Server({"dataDir": data, "history.retain": "off"})) as server:
+        server.spawn(old)
+        asyncio.run(server.ready())
+        for _ in range(2):  # it may resume once
+            with suppress(OSError, AssertionError):
+                create(server.port, count, size)
+            with suppress(OSError, AssertionError):
+                overwrite(server.port, 10, 2 * VOLUME_MB * MB, size)
+        until(lambda: "disk is full" in server.log.read_text())
+        server.kill()
+
+        server.start()
+        assert cli.main(["status", f"127.0.0.1:{server.port}", "--wait", "20"]) == 0
+        overwrite(server.port, 10, 10 * MB, size)
+        tree = read_tree(server.address)
+        server.kill()
+
+        server.spawn(old)
+        asyncio.run(server.ready())
+        assert read_tree(server.address) == tree
+        delete(server.port, 10)
+        server.stop()
+        assert cli.main(["check", "--data", str(data)]) == 0
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_purge_shrinks_the_tree_file_and_says_so(
+    is_running: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def purge(*options: str) -> int:
+        assert cli.main(["purge", "--data", str(server.data_dir), "--json", *options]) == 0
+        return int(json.loads(capsys.readouterr().out)["given_up"]["free_pages"])
+
+    with closing(Server({})) as server:
+        server.start()
+        create(server.port, 50, 100_000)
+        assert purge() == 0
+        delete(server.port, 49)
+        if not is_running:
+            server.stop()
+            assert purge("--plan") > 4 * MB
+        assert tree_bytes(server.data_dir) > 4 * MB
+        assert purge() > 4 * MB
+        assert tree_bytes(server.data_dir) < MB
+        assert cli.main(["check", "--data", str(server.data_dir)]) == 0

@@ -1,0 +1,221 @@
+"""The files of a server share a small volume (a tmpfs), and shrink."""
+
+from __future__ import annotations
+
+import os
+import random
+import shutil
+from contextlib import closing
+from dataclasses import replace
+from unittest.mock import Mock
+
+import apsw
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from storage_model import Model, dump, expected, open_engine, work_until
+
+from tests.harness.disks import fill, mounted
+from zkd import config as configuration
+from zkd.config.derived import storage_settings
+from zkd.ops.archive.names import SegmentFile
+from zkd.ops.local.archives import archives_of
+from zkd.server.storage.warnings import EarlyWarnings
+from zkd.storage.repair.check import check
+from zkd.storage.settings import StorageSettings
+from zkd.storage.snapshots.retention import by_hand_mark
+from zkd.storage.space import shrinking
+from zkd.storage.space.rule import Usage, divide
+from zkd.storage.treefile.generation import GenerationWriter
+
+MB = 1 << 20
+SETTINGS = StorageSettings(reserve_bytes=MB)
+sizes = st.integers(0, 4000).map(lambda number: number * MB)
+heavy = pytest.mark.heavy
+
+
+@given(sizes, sizes, sizes, sizes)
+def test_what_can_be_given_up_takes_no_room_from_the_tree(free, log, history, snapshots):
+    rest = free + log + history + snapshots
+    used = Usage(rest + MB, free, MB, log, 0, history, snapshots)
+    assert divide(used).room == divide(Usage(rest + MB, rest, MB)).room
+
+
+def test_a_large_volume_leaves_the_configured_limits_in_force():
+    shares = divide(Usage(10_000 * MB, 9_000 * MB, tree=MB, log=999 * MB))
+    assert shares.log > 2048 * MB
+    assert shares.step > 256 * MB
+    assert shares.history == 9_999 * MB // 10
+
+
+@pytest.fixture
+def disk(tmp_path):
+    with mounted(tmp_path, 32):
+        yield tmp_path
+
+
+def started(folder, settings=SETTINGS, **more):
+    engine = open_engine(folder, settings, **more)
+    engine.open_incarnation()
+    return engine
+
+
+def write(engine, txns):
+    """Append as the storage process does."""
+    engine.append(txns)
+    engine.work(1.0, quiet=False)
+    work_until(engine, lambda: not engine.is_behind)
+    assert not engine.full
+
+
+def leak(engine, model, size):
+    """Create znodes until the tree has filled the volume, and return their paths."""
+    paths = []
+    while engine.room_bytes > 0:
+        new = [f"/n{len(paths) + number:06d}" for number in range(100_000 // size)]
+        write(engine, [model.create(path, bytes(size)) for path in new])
+        paths += new
+    return paths
+
+
+def as_of_release_1_1(folder):
+    for path in folder.glob("*/*.db"):
+        with closing(apsw.Connection(str(path))) as db:
+            db.execute("PRAGMA auto_vacuum = NONE; VACUUM")
+            assert db.pragma("auto_vacuum") == 0
+
+
+def assert_whole(folder, model):
+    assert dump(folder) == expected(model)
+    assert check(folder / "data", folder / "log") == []
+
+
+@heavy
+@pytest.mark.parametrize("purge", [True, False])
+def test_a_full_tree_takes_overwrites_and_a_restart(disk, purge):
+    model, settings = Model(), replace(SETTINGS, purge=purge)
+    with closing(started(disk, settings)) as engine:
+        engine.needed_above = 0
+        paths = leak(engine, model, 100_000)
+        assert len(paths) > 170
+    with closing(started(disk, settings)) as engine:
+        for path in paths * 2:
+            write(engine, [model.set(path, os.urandom(100) * 1000)])
+    assert_whole(disk, model)
+
+
+@heavy
+def test_scattered_deletes_fit_on_a_full_volume_and_return_the_space(disk, monkeypatch):
+    monkeypatch.setattr(shrinking, "UNUSED_S", 0.1)
+    model = Model()
+    with closing(started(disk)) as engine:
+        paths = leak(engine, model, 1200)
+        random.Random(1).shuffle(paths)
+        for part in (paths[::2], paths[1::2]):
+            write(engine, [model.delete(path) for path in part])
+        engine.request_flush(0.0)
+        work_until(engine, lambda: engine.tree.path.stat().st_size < MB)
+        assert engine.room_bytes > 15 * MB
+    assert_whole(disk, model)
+
+
+@heavy
+def test_a_log_on_a_volume_of_its_own_keeps_within_that(tmp_path):
+    (tmp_path / "log").mkdir()
+    model = Model()
+    with mounted(tmp_path / "log", 16), closing(started(tmp_path)) as engine:
+        for number in range(250):
+            write(engine, [model.create(f"/n{number}", bytes(100_000))])
+        assert engine.room_bytes > 16 * MB
+
+
+@heavy
+def test_another_program_displaces_the_log_then_the_history_then_old_snapshots(disk):
+    data, model = disk / "data", Model()
+    snapshots = [data / "snapshots" / f"snapshot.{zxid}.zkd" for zxid in range(1, 7)]
+    segments = [data / "history" / SegmentFile("0" * 8, n, n + 1, n, n).name for n in range(3)]
+    others = [data / "snapshots" / "snapshot.1.zkd.mine", data / "replaced-1" / "tree-1.db"]
+    for path in snapshots + segments + others:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(bytes(MB // 2))
+    by_hand_mark(snapshots[0]).touch()
+    archives = archives_of(configuration.load(None, {"dataDir": str(data), "clientPort": "1"}))
+    gone = {}
+    with closing(started(disk, archives=archives)) as engine:
+        for _ in range(20):
+            write(engine, [model.create("/a", bytes(100_000)), model.delete("/a")])
+        engine.tree.flush()
+        while engine.room_bytes > 0:
+            with (disk / "ballast").open("ab") as ballast:
+                ballast.write(bytes(MB // 4))
+            engine.space.settle(engine.keeper, engine.tree)
+            gone |= {"log": None} if engine.log.meta.purged_to else {}
+            gone |= {path: None for path in snapshots + segments + others if not path.exists()}
+        assert engine.space.given_up["snapshots"] == 3 * MB // 2
+    assert list(gone) == ["log", *segments[:2], *snapshots[1:3], snapshots[0]]
+
+
+def test_the_log_shrinks_after_a_purge(tmp_path, monkeypatch):
+    monkeypatch.setattr(shrinking, "UNUSED_S", 0.1)
+    model = Model()
+    with closing(started(tmp_path, replace(SETTINGS, log_values_threshold=0))) as engine:
+        write(engine, [model.create(f"/n{number}", bytes(100_000)) for number in range(40)])
+    assert engine.log.path.stat().st_size > 3 * MB
+    with closing(started(tmp_path, replace(SETTINGS, log_retain=1))) as engine:
+        work_until(engine, lambda: engine.log.path.stat().st_size < MB // 2)
+    assert_whole(tmp_path, model)
+
+
+def test_a_received_or_restored_tree_can_shrink(tmp_path):
+    writer = GenerationWriter(tmp_path, 2, bytes(16), SETTINGS.tree)
+    writer.finish(0)
+    with closing(apsw.Connection(str(writer.path))) as db:
+        assert shrinking.FreePages(db).is_incremental
+
+
+def test_a_tree_of_release_1_1_is_converted_at_the_start(tmp_path):
+    model = Model()
+    with closing(started(tmp_path)) as engine:
+        write(engine, [model.create("/a", b"x")])
+    as_of_release_1_1(tmp_path)
+    with closing(started(tmp_path)) as engine:
+        assert engine.tree.pages.is_incremental
+    assert_whole(tmp_path, model)
+
+
+@heavy
+def test_files_of_release_1_1_on_a_full_volume_serve_and_shrink(disk, tmp_path_factory):
+    large, model = tmp_path_factory.mktemp("large"), Model()
+    paths = [f"/n{number}" for number in range(140)]
+    with closing(started(large, replace(SETTINGS, log_values_threshold=0))) as engine:
+        write(engine, [model.create(path, bytes(100_000)) for path in paths])
+    as_of_release_1_1(large)
+    shutil.copytree(large, disk, dirs_exist_ok=True)
+    fill(disk)
+    with closing(open_engine(disk, SETTINGS)) as engine:
+        assert engine.migration.refusal is not None
+        engine.open_incarnation()
+        write(engine, [model.delete(path) for path in paths[1:]])
+        work_until(engine, lambda: engine.tree.path.stat().st_size < MB)
+    assert_whole(disk, model)
+
+
+def test_a_large_file_of_release_1_1_is_not_rewritten_in_memory():
+    keys = {"dataDir": "/none", "clientPort": "1", "memory.budget": "512MB"}
+    settings = storage_settings(configuration.load(None, keys))
+    with closing(apsw.Connection("")) as db:
+        db.execute("CREATE TABLE t(x); INSERT INTO t VALUES(zeroblob(2e7)), (zeroblob(1e6))")
+        db.execute("DELETE FROM t WHERE rowid = 2")
+        pages = shrinking.FreePages(db)
+        pages.plan(0.0, settings.rewrite_bytes, at_once=True)
+        assert pages.free
+        assert not pages.due
+
+
+def test_what_is_given_up_all_the_time_is_logged_seldom_and_in_full():
+    log = Mock()
+    warnings = EarlyWarnings(log, [])
+    for second in range(121):
+        warnings.report_given_up(second, {"log": second + 1, "history": second + 1, "snapshots": 0})
+    assert log.info.call_count == 1
+    assert [call.kwargs["bytes"] for call in log.warning.call_args_list] == [1, 60, 60]

@@ -1,0 +1,82 @@
+"""The rule by which a server's files share a volume. Pure; all numbers are bytes.
+
+The tree comes first, then a working reserve, old snapshots, the history and the old part of the
+log. Each gets a part of what those before it have left, so space is given up in the reverse order.
+Other programs' files, and files that the server never removes, only make the volume smaller.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+MIB: Final = 1 << 20
+RESERVE_SHARE: Final = 3
+RESERVE_MIN: Final = 64 * MIB
+RESERVE_MAX: Final = 256 * MIB
+"""The working reserve is a third of what the server can use, within these limits. It never exceeds
+a third of the volume."""
+HISTORY_SHARE: Final = 10
+"""The history takes at most this part of the space that the tree has left."""
+STEPS: Final = 12
+"""The number of steps in the working space. The two WALs and the unflushed log take up to six. The
+others are for writes in flight, and for the least shares of the log and the history."""
+STEP_MIN: Final = MIB // 2
+UNLIMITED: Final = 1 << 60
+
+
+@dataclass(slots=True)
+class Usage:
+    """A volume, and what a server has on it."""
+
+    total: int
+    free: int
+    tree: int = 0
+    log: int = 0
+    """The log's main file and value files."""
+    wals: int = 0
+    history: int = 0
+    snapshots: int = 0
+    """The snapshots that may be removed."""
+    promised: int = 0
+    """The part of `free` that the tree's pending changes and the file `reserve` will take."""
+
+
+@dataclass(frozen=True, slots=True)
+class Shares:
+    """What each kind of file may take of a volume."""
+
+    reserve: int
+    room: int
+    """How far the tree file may grow once all else is given up; negative if it is too large."""
+    snapshots: int
+    history: int
+    log: int
+    step: int
+    """The size at which changes are flushed and a WAL is emptied, at the latest."""
+    is_behind: bool
+    """Whether unfinished work takes so much of the working space that writes must wait for it."""
+
+
+def divide(usage: Usage, *, keeps_log: bool = False) -> Shares:
+    """Divide a volume. The log leaves half of the rest free for copies of the tree, unless
+    `keeps_log` says that the operator has turned purging off."""
+    beside_tree = usage.free + usage.log + usage.wals + usage.history + usage.snapshots
+    reserve = 0
+    if usage.tree or usage.log:
+        wanted = max(RESERVE_MIN, (beside_tree + usage.tree) // RESERVE_SHARE)
+        reserve = min(wanted, RESERVE_MAX, usage.total // RESERVE_SHARE)
+    available = beside_tree - usage.promised
+    room = available - reserve
+    least = max(STEP_MIN, min(reserve, available) // STEPS)
+
+    left = snapshots = max(0, room)
+    left -= min(left, usage.snapshots)
+    history = min(max(left, least // 2), max(0, available) // HISTORY_SHARE)
+    left -= min(left, history, usage.history)
+    log = left if keeps_log else max(0, left - usage.wals) // 2
+    left -= log if usage.log else 0
+
+    log, step = max(log, least), least + left // STEPS
+    unfinished = usage.wals + max(0, usage.log - log)
+    return Shares(reserve, room, snapshots, history, log, step, unfinished > step * STEPS // 2)

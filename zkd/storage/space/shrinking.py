@@ -1,0 +1,92 @@
+"""Returns the free pages of a database to the file system, while other processes read it.
+
+With `auto_vacuum=INCREMENTAL`, SQLite can move a file's last pages into free ones, a few at a time.
+The file is cut at the next complete checkpoint. A file of release 1.1.0 or earlier lacks the
+pointer map that this takes, and gets it by being rewritten.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+import apsw
+
+from zkd.storage import database
+
+FREE_BYTES_MIN: Final = 256 << 10
+"""A file with fewer bytes in free pages is left as it is."""
+UNUSED_S: Final = 20.0
+"""How long pages stay free before they are returned, unless the volume needs them."""
+PAGES_AT_ONCE: Final = 16
+
+
+class FreePages:
+    """The free pages of one database. Only the thread that is using the connection may call
+    `measure` and `release`."""
+
+    def __init__(self, db: apsw.Connection) -> None:
+        self._db = db
+        self._page_bytes: int = db.pragma("page_size")
+        self.is_incremental: bool = db.pragma("auto_vacuum") == database.INCREMENTAL
+        self.used = self.free = 0
+        """The bytes in used and in free pages."""
+        self.due = 0
+        """The bytes that are to be returned now."""
+        self.returned = 0
+        """The bytes returned so far."""
+        self._unused = 0
+        """The minimum of `free` in the present period."""
+        self._period_ends = self._retry_at = 0.0
+        self.measure()
+
+    def measure(self) -> None:
+        """Read `used` and `free` from the database."""
+        free: int = self._db.execute("PRAGMA freelist_count").get
+        pages: int = self._db.execute("PRAGMA page_count").get
+        self.used, self.free = (pages - free) * self._page_bytes, free * self._page_bytes
+        self._unused = min(self._unused, self.free)
+
+    def plan(self, now: float, rewrite_bytes: int, *, at_once: bool) -> None:
+        """Set `due` to the pages that writes have not needed for a period, or to all if `at_once`.
+        A file of an earlier release must have at most `rewrite_bytes` of content."""
+        wanted = self.free if at_once else 0
+        if now >= self._period_ends:
+            wanted = max(wanted, self._unused)
+            self._unused, self._period_ends = self.free, now + UNUSED_S
+        is_possible = self.is_incremental or self.used <= rewrite_bytes
+        if not is_possible or now < self._retry_at:
+            self.due = 0
+        elif wanted >= FREE_BYTES_MIN:
+            self.due = wanted
+
+    def release(self, step: int, seconds: float) -> None:
+        """Return some of the due pages in one transaction, which writes less than `step` bytes and
+        takes about `seconds`. A full disk or a damaged page only postpones the work."""
+        self.measure()
+        before = self.used + self.free
+        try:
+            if self.is_incremental:
+                self._move(min(self.due, self.free, step // 4), time.monotonic() + seconds)
+            else:
+                self._db.pragma("auto_vacuum", database.INCREMENTAL)
+                self._db.execute("VACUUM")
+                self.is_incremental = True
+        except (apsw.FullError, apsw.CorruptError) as error:
+            pause_s = 1.0 if isinstance(error, apsw.FullError) else UNUSED_S
+            self._retry_at = time.monotonic() + pause_s
+        finally:
+            if self._db.in_transaction:
+                self._db.execute("ROLLBACK")
+        self.measure()
+        gained = max(0, before - self.used - self.free)
+        self.returned += gained
+        self.due = max(0, min(self.due - gained, self.free)) if gained else 0
+
+    def _move(self, size: int, deadline: float) -> None:
+        self._db.execute("BEGIN IMMEDIATE")
+        for _ in range(0, size, PAGES_AT_ONCE * self._page_bytes):
+            self._db.execute(f"PRAGMA incremental_vacuum({PAGES_AT_ONCE})").fetchall()
+            if time.monotonic() >= deadline:
+                break
+        self._db.execute("COMMIT")

@@ -1,0 +1,106 @@
+"""Applies the rule (rule.py) to an open log and tree file: measures, and sets their limits."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from contextlib import suppress
+from typing import Final
+
+import apsw
+
+from zkd.storage.files import DiskReserve
+from zkd.storage.space.rule import MIB, divide
+from zkd.storage.space.survey import Archive, Survey
+from zkd.storage.treefile.writer import TreeWriter
+from zkd.storage.txnlog.keeper import LogKeeper
+
+MEASURE_S: Final = 0.2
+HURRIED_S: Final = 0.01
+"""The intervals between two measurements: as a rule, and while writes wait."""
+MEASURE_BYTES: Final = 4 * MIB
+"""The most bytes that are appended between two measurements."""
+LASTS_S: Final = 60.0
+"""While storage is behind, writes are slowed to a rate at which the free space lasts this long."""
+WAIT_MAX_S: Final = 8.0
+
+
+class Steward:
+    """Keeps a server's files within their shares. Its methods pass SQLite's errors on."""
+
+    def __init__(self, reserve: DiskReserve, archives: dict[str, Archive]) -> None:
+        self._reserve = reserve
+        self._archives = archives
+        self.room_bytes = 0
+        self.is_short = False
+        """Whether a flush is needed soon: to purge the log, or to learn the tree's real size."""
+        self.is_behind = False
+        """Whether writes should wait for the work in progress."""
+        self.is_ordered = False
+        """Whether `zkd purge` is waiting for all free pages to be returned."""
+        self.given_up: Counter[str] = Counter()
+        """The bytes given up so far, for "free_pages", "log", "history" and "snapshots"."""
+        self.measure_at = 0.0
+        self.measure_bytes = 0
+        """The next measurement is due at this monotonic time, or after this many appended bytes."""
+        self._free = 0
+
+    def measure(self, keeper: LogKeeper, tree: TreeWriter) -> None:
+        """Measure the volumes, trim the archives, and give the log and the tree their limits."""
+        now, log = time.monotonic(), keeper.log
+        self.measure_at = now + MEASURE_S
+        values = log.values.file_bytes() + log.values.closing_bytes()
+        try:
+            survey = Survey(tree.path, log.path, values, self._archives)
+            survey.log.promised += 0 if self._reserve.held else self._reserve.size
+        except OSError:  # the engine notices a removed directory
+            self.is_behind = False
+            return
+        size = max(survey.tree.tree, tree.pages.used + tree.pages.free)
+        reusable = size - tree.pages.used - tree.pinned_bytes
+        survey.tree.promised += size - survey.tree.tree + max(0, -reusable)
+        keeps_log = not keeper.settings.purge
+        of_tree = divide(survey.tree, keeps_log=keeps_log)
+        of_log = divide(survey.log, keeps_log=keeps_log)
+        self.room_bytes = of_tree.room + max(0, reusable)
+
+        is_tight = of_tree.room < of_tree.reserve + survey.tree.history + survey.tree.snapshots
+        at_once = self.is_ordered or (is_tight and reusable > of_tree.step // 4)
+        tree.limit(of_tree.step, of_log.step, survey.tree.free, survey.tree_wal, at_once=at_once)
+        keeper.limit(of_log.log, of_log.step, survey.log_wal, at_once=self.is_ordered)
+        self.given_up.update(survey.trim_archives())
+        self._count(keeper, tree)
+
+        is_working = tree.has_work or keeper.can_shrink(tree.synced)
+        self.is_short = self.room_bytes < of_tree.reserve // 2 or keeper.awaits_flush(tree.synced)
+        self.is_behind = is_working and (of_tree.is_behind or of_log.is_behind or tree.is_behind)
+        self.is_ordered &= tree.is_shrinking or keeper.can_shrink(tree.synced)
+        self._free = min(survey.tree.free, survey.log.free)
+        self.measure_bytes = min(MEASURE_BYTES, of_tree.step // 4, of_log.step // 4)
+        if self.is_behind:
+            self.measure_at = now + HURRIED_S
+
+    def _count(self, keeper: LogKeeper, tree: TreeWriter) -> None:
+        self.given_up["log"] += keeper.given_up
+        self.given_up["free_pages"] += keeper.pages.returned
+        keeper.given_up = keeper.pages.returned = 0
+        if not tree.busy and not tree.is_shrinking:
+            self.given_up["free_pages"] += tree.pages.returned
+            tree.pages.returned = 0
+
+    def wait_s(self, appended: int) -> float:
+        """Return how long writes wait at most after `appended` bytes, while storage is behind. The
+        wait has a limit because a reader that pins a WAL may itself be waiting for storage."""
+        return min(WAIT_MAX_S, LASTS_S * appended / max(MIB, self._free))
+
+    def settle(self, keeper: LogKeeper, tree: TreeWriter) -> None:
+        """Bring the files within their shares at once, while no server works on them. Only after an
+        order does the tree file shrink, which can take long."""
+        for _ in range(3):  # on a full disk, each file makes room for the work on the other
+            self.measure(keeper, tree)
+            with suppress(apsw.FullError):
+                tree.settle(shrinks=self.is_ordered)
+            with suppress(apsw.FullError):
+                while keeper.shrink(tree.synced, hurried=True):
+                    self.measure(keeper, tree)
+        self.measure(keeper, tree)
