@@ -3,6 +3,7 @@
     engine.py     the entry point: all file operations of a running server
     txnlog/       transactions.db, the log, and the mark file, which records its last durable zxid
     treefile/     tree-N.db, the tree
+    space/        how the files share a volume, and how they shrink
     repair/       recovery at startup, `zkd check`, and lost or damaged files
     snapshots/    snapshot files, and the restore of a stopped server
     apache/       Apache ZooKeeper's snapshots and logs

@@ -19,13 +19,13 @@ from tests.harness.disks import fill, mounted
 from zkd import config as configuration
 from zkd.config.derived import storage_settings
 from zkd.ops.archive.names import SegmentFile
-from zkd.ops.local.archives import archives_of
+from zkd.ops.archive.space import archives_of
 from zkd.server.storage.warnings import EarlyWarnings
 from zkd.storage.repair.check import check
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots.retention import by_hand_mark
 from zkd.storage.space import shrinking
-from zkd.storage.space.rule import Usage, divide
+from zkd.storage.space.rule import VolumeUsage, divide
 from zkd.storage.treefile.generation import GenerationWriter
 
 MB = 1 << 20
@@ -37,12 +37,12 @@ heavy = pytest.mark.heavy
 @given(sizes, sizes, sizes, sizes)
 def test_what_can_be_given_up_takes_no_room_from_the_tree(free, log, history, snapshots):
     rest = free + log + history + snapshots
-    used = Usage(rest + MB, free, MB, log, 0, history, snapshots)
-    assert divide(used).room == divide(Usage(rest + MB, rest, MB)).room
+    used = VolumeUsage(rest + MB, free, MB, log, 0, history, snapshots)
+    assert divide(used).room == divide(VolumeUsage(rest + MB, rest, MB)).room
 
 
 def test_a_large_volume_leaves_the_configured_limits_in_force():
-    shares = divide(Usage(10_000 * MB, 9_000 * MB, tree=MB, log=999 * MB))
+    shares = divide(VolumeUsage(10_000 * MB, 9_000 * MB, tree=MB, log=999 * MB))
     assert shares.log > 2048 * MB
     assert shares.step > 256 * MB
     assert shares.history == 9_999 * MB // 10

@@ -175,7 +175,8 @@ class BasicSettings:
         "autopurge.purgeInterval",
         kinds.duration("h"),
         kinds.HOUR,
-        "Time between purges. A number without a unit means hours; 0 disables purging.",
+        "Time between purges. A number without a unit means hours; 0 disables purging, except of "
+        "a log that would fill its volume.",
         apache="0 (off)",
         raised_to=0,
         reloadable=True,

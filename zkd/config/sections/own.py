@@ -146,8 +146,8 @@ class OwnSettings:
         "Number of transactions that purging keeps in the transaction log, unless they exceed "
         "txnLogSizeLimitInKb (1 GB by default).",
         note="Under load, the log can hold twice as many. Purging also waits for the history "
-        "and for members that are being synchronized, until the log reaches 2 GB or a tenth of "
-        "the available disk space (free space plus the log's own size).",
+        "and for members that are being synchronized, until the log reaches 2 GB. A small "
+        "volume lowers all these limits.",
         minimum=0,
         reloadable=True,
     )
@@ -170,8 +170,7 @@ class OwnSettings:
         "Retention time and maximum size of the history in dataDir/history; off disables the "
         "history.",
         reloadable=True,
-        note="The history never uses more than a tenth of the available disk space (free space "
-        "plus its own size).",
+        note="The history never uses more than a tenth of the disk space that the tree leaves.",
     )
     history_omit: tuple[str, ...] = own(
         "history.omit",

@@ -16,9 +16,9 @@ from zkd.ops.archive.names import SegmentFile, SnapshotFile, parse
 from zkd.ops.archive.retention import HistoryLimits, snapshot_is_due, superfluous
 from zkd.ops.archive.segment import now_ms
 from zkd.ops.archive.server import ServerTimeline
+from zkd.ops.archive.space import survey_of
 from zkd.ops.archive.store import FolderStore
 from zkd.ops.archive.timeline import Timeline, put_manifest, put_segment
-from zkd.ops.local.archives import survey_of
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.files import tree_path
 from zkd.storage.space.rule import divide

@@ -14,7 +14,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.system.ownership import give_to_owner
 from zkd.config import Config
 from zkd.config.derived import storage_settings
-from zkd.ops.local.archives import archives_of, survey_of
+from zkd.ops.archive.space import archives_of, survey_of
 from zkd.ops.local.processes import ask, refresh_tree_file
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.files import DirectoryLock, DiskReserve, find_log, is_locked
@@ -75,7 +75,7 @@ def _order(config: Config) -> Counter[str]:
     sizes: Counter[str] = Counter()
     deadline = time.monotonic() + WAIT_S
     with suppress(OperatorError):
-        before = Counter(ask(config, ("storage",), Statistics())["storage"].get("given_up"))
+        before = Counter[str](ask(config, ("storage",), Statistics())["storage"].get("given_up"))
         refresh_tree_file(config, age_s=0.0)
         answer = ask(config, ("storage",), Purge())["storage"]
         while answer.get("purging") and time.monotonic() < deadline:

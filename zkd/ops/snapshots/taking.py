@@ -30,7 +30,7 @@ from zkd.base.system.files import sync_file, sync_folder
 from zkd.base.system.ownership import give_to_owner, make_folder
 from zkd.config import Config
 from zkd.config.derived import tree_settings
-from zkd.ops.local.archives import survey_of
+from zkd.ops.archive.space import survey_of
 from zkd.plugins import loader
 from zkd.plugins.api import SnapshotFormat
 from zkd.plugins.trees import CurrentTree, Progress, open_current, quiet, reading_tree, require_data

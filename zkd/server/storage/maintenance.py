@@ -18,7 +18,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.system import rights
 from zkd.base.system.files import sync_folder
 from zkd.config import remembered
-from zkd.ops.local.archives import survey_of
+from zkd.ops.archive.space import survey_of
 from zkd.storage import identity
 from zkd.storage.files import HISTORY_NAME, MEMBERS_NAME, PENDING_RESTORES
 from zkd.storage.repair.aside import JOURNAL

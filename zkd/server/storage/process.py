@@ -27,7 +27,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.system.cgroup import has_spare_core
 from zkd.base.units import WAIT_MAX_S
 from zkd.config.derived import storage_settings
-from zkd.ops.local.archives import archives_of
+from zkd.ops.archive.space import archives_of
 from zkd.server.storage import maintenance
 from zkd.server.storage.metrics import StorageMetrics, free_bytes, size_of
 from zkd.server.storage.subscribers import Subscribers

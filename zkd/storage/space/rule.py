@@ -26,7 +26,7 @@ UNLIMITED: Final = 1 << 60
 
 
 @dataclass(slots=True)
-class Usage:
+class VolumeUsage:
     """A volume, and what a server has on it."""
 
     total: int
@@ -43,7 +43,7 @@ class Usage:
 
 
 @dataclass(frozen=True, slots=True)
-class Shares:
+class VolumeShares:
     """What each kind of file may take of a volume."""
 
     reserve: int
@@ -58,7 +58,7 @@ class Shares:
     """Whether unfinished work takes so much of the working space that writes must wait for it."""
 
 
-def divide(usage: Usage, *, keeps_log: bool = False) -> Shares:
+def divide(usage: VolumeUsage, *, keeps_log: bool = False) -> VolumeShares:
     """Divide a volume. The log leaves half of the rest free for copies of the tree, unless
     `keeps_log` says that the operator has turned purging off."""
     beside_tree = usage.free + usage.log + usage.wals + usage.history + usage.snapshots
@@ -79,4 +79,6 @@ def divide(usage: Usage, *, keeps_log: bool = False) -> Shares:
 
     log, step = max(log, least), least + left // STEPS
     unfinished = usage.wals + max(0, usage.log - log)
-    return Shares(reserve, room, snapshots, history, log, step, unfinished > step * STEPS // 2)
+    return VolumeShares(
+        reserve, room, snapshots, history, log, step, unfinished > step * STEPS // 2
+    )

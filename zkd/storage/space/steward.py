@@ -11,7 +11,7 @@ import apsw
 
 from zkd.storage.files import DiskReserve
 from zkd.storage.space.rule import MIB, divide
-from zkd.storage.space.survey import Archive, Survey
+from zkd.storage.space.survey import Archive, VolumeSurvey
 from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.keeper import LogKeeper
 
@@ -51,7 +51,7 @@ class Steward:
         self.measure_at = now + MEASURE_S
         values = log.values.file_bytes() + log.values.closing_bytes()
         try:
-            survey = Survey(tree.path, log.path, values, self._archives)
+            survey = VolumeSurvey(tree.path, log.path, values, self._archives)
             survey.log.promised += 0 if self._reserve.held else self._reserve.size
         except OSError:  # the engine notices a removed directory
             self.is_behind = False

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Protocol
 
 from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME
-from zkd.storage.space.rule import Usage, divide
+from zkd.storage.space.rule import VolumeUsage, divide
 
 
 class Archive(Protocol):
@@ -28,13 +28,13 @@ def file_bytes(path: Path | str) -> int:
         return 0
 
 
-class Survey:
-    """The usage of the volumes at one moment. Directories on one volume have the same `Usage`."""
+class VolumeSurvey:
+    """The usage of the volumes at one moment. Directories on one volume share one object."""
 
     def __init__(self, tree: Path, log: Path, values: int, archives: dict[str, Archive]) -> None:
         """`values` is the size of the value files. `archives` are named by their directories in
         dataDir. Raises OSError."""
-        self._volumes: dict[int, Usage] = {}
+        self._volumes: dict[int, VolumeUsage] = {}
         self._archives = archives
         self._sizes = sizes = {name: archive.size() for name, archive in archives.items()}
         self.tree, self.log = self._volume(tree.parent), self._volume(log.parent)
@@ -48,16 +48,16 @@ class Survey:
         self.history.history = sizes.get(HISTORY_NAME, 0)
         self.snapshots.snapshots = sizes.get(SNAPSHOTS_NAME, 0)
 
-    def _volume(self, folder: Path | str) -> Usage:
+    def _volume(self, folder: Path | str) -> VolumeUsage:
         device = os.stat(folder).st_dev  # noqa: PTH116
         if device not in self._volumes:
             disk = os.statvfs(folder)
-            self._volumes[device] = Usage(
+            self._volumes[device] = VolumeUsage(
                 disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
             )
         return self._volumes[device]
 
-    def _archive_volume(self, folder: str) -> Usage:
+    def _archive_volume(self, folder: str) -> VolumeUsage:
         try:
             return self._volume(folder)
         except OSError:

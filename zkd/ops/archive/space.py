@@ -22,7 +22,7 @@ from zkd.storage.files import (
 )
 from zkd.storage.snapshots.retention import by_hand_mark
 from zkd.storage.space.rule import UNLIMITED
-from zkd.storage.space.survey import Archive, Survey, file_bytes
+from zkd.storage.space.survey import Archive, VolumeSurvey, file_bytes
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -126,8 +126,8 @@ def archives_of(config: Config) -> dict[str, Archive]:
     return {HISTORY_NAME: history, SNAPSHOTS_NAME: _Snapshots(config)}
 
 
-def survey_of(config: Config) -> Survey:
+def survey_of(config: Config) -> VolumeSurvey:
     """Measure the volumes of a running or stopped server, from any process. Raises OSError."""
     tree = max(config.data_dir.glob(TREES), key=file_bytes, default=tree_path(config.data_dir, 1))
     values = sum(map(file_bytes, value_files(config.data_log_dir)))
-    return Survey(tree, find_log(config.data_log_dir), values, archives_of(config))
+    return VolumeSurvey(tree, find_log(config.data_log_dir), values, archives_of(config))
