@@ -47,6 +47,8 @@ log = logging.getLogger("zkd.change_stream")
 RETAIN_BYTES: Final = 64 << 20
 BATCH: Final = 500
 """The number of changes that are read at a time."""
+READING_AT_ONCE: Final = 2
+"""The readers that read and format events at a time, which takes several copies of the data."""
 HEARTBEAT_S: Final = 5.0
 TREE_WITHIN_S: Final = 60.0
 LOOK_AGAIN_S: Final = 0.02
@@ -79,6 +81,7 @@ class ChangeStream(CommitObserver):
         self._store: Store | None = None
         self._lock = threading.Lock()
         self.more = threading.Condition()
+        self.turns = threading.Semaphore(READING_AT_ONCE)
         self.closing = False
         self.begun = 0
         """The number of times that the stream has restarted, each time with a gap for all
@@ -243,7 +246,7 @@ class Reader:
             while not stream.closing:
                 if begun != stream.begun:
                     begun, self._after = stream.begun, -1
-                oldest, upto, events = reading.read(self._after, BATCH)
+                oldest, upto, text = self._read(reading)
                 if self._after > upto and time.monotonic() - sent_at < AHEAD_S:
                     stream.wait(upto)
                     yield b""
@@ -251,18 +254,24 @@ class Reader:
                 if not oldest <= self._after <= upto:
                     yield self._gap(min(oldest, upto))
                     continue
-                text = self._events(events)
                 self._after = upto
                 if not text and time.monotonic() - sent_at >= HEARTBEAT_S:
-                    text = f": \nid: {upto:#x}\n\n"  # its place moves on without an event
+                    text = f": \nid: {upto:#x}\n\n".encode()  # its place moves on without an event
                 if text:
                     sent_at = time.monotonic()
-                    yield text.encode()
+                    yield text
+                del text  # the wait may be long
                 stream.wait(upto)
                 yield b""
         finally:
             stream.readers.discard(self)
             reading.close()
+
+    def _read(self, reading: Reading) -> tuple[int, int, bytes]:
+        """Return what `Reading.read` does, with the events as text. After a gap there is none."""
+        with self._stream.turns:
+            oldest, upto, events = reading.read(self._after, BATCH)
+            return oldest, upto, self._events(events if oldest <= self._after else []).encode()
 
     def _gap(self, oldest: int) -> bytes:
         """Return the `gap` event, which tells the reader that events are missing."""

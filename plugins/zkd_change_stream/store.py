@@ -13,6 +13,7 @@ One thread writes. Each reader has its own connection.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -34,6 +35,8 @@ MAX_ZXID: Final = (1 << 63) - 1
 OPEN: Final = 0
 """The ID of world:anyone:31, which is not stored in any table."""
 CACHE_KB: Final = 2048
+READER_KB: Final = 48
+"""The cache of each reader, and the size of the events that it reads at a time."""
 BUSY_MS: Final = 5000
 WEIGHT: Final = 100
 """The size of an event in bytes, excluding its path and data."""
@@ -52,8 +55,8 @@ LEFT JOIN acl b ON b.id = coalesce(
     (SELECT d.acl FROM event d INDEXED BY deletion WHERE d.kind = 'delete' AND d.path = e.path
         AND (d.zxid, d.n) >= (e.zxid, e.n) ORDER BY d.zxid, d.n LIMIT 1),
     (SELECT acl FROM node WHERE path = e.path))
-WHERE e.zxid > ? AND e.zxid <= ? AND (e.path = ? OR e.path > ? AND e.path < ?)
-ORDER BY e.zxid, e.n LIMIT ?"""
+WHERE e.zxid > ? AND (e.path = ? OR e.path > ? AND e.path < ?)
+ORDER BY e.zxid, e.n"""
 
 
 class Event(NamedTuple):
@@ -277,25 +280,28 @@ class Reading:
         self._below = (top, f"{below}/", f"{below}0")  # "0" comes after "/"
         self._db = connect(path)
         self._db.pragma("query_only", True)
+        self._db.pragma("cache_size", -READER_KB)
 
     def read(self, after: int, limit: int) -> tuple[int, int, list[Event]]:
         """Return (oldest, upto, events in (after, upto]) from one consistent read.
 
-        The result contains about `limit` events and never splits a transaction.
+        The result contains about `limit` events, or fewer if they are large, and never splits a
+        transaction.
         """
         with self._db:
             found: Any = dict(self._db.execute("SELECT key, value FROM meta"))
             upto: int = found.get("zxid", -1)
-            events = self._events(after, limit)
-            if len(events) == limit:
-                upto = events[-1].zxid
-                events = [event for event in events if event.zxid != upto]
-                events += self._events(upto - 1, -1, upto)
+            events: list[Event] = []
+            size = 0
+            with closing(self._db.execute(BELOW, (after, *self._below))) as rows:
+                for event in map(Event._make, rows):
+                    is_full = len(events) >= limit or size >= READER_KB << 10
+                    if is_full and event.zxid != events[-1].zxid:
+                        upto = events[-1].zxid
+                        break
+                    events.append(event)
+                    size += len(event.path) + len(event.data or b"") + len(event.then or b"")
         return found.get("oldest", -1), upto, events
-
-    def _events(self, after: int, limit: int, upto: int = MAX_ZXID) -> list[Event]:
-        rows: Any = self._db.execute(BELOW, (after, upto, *self._below, limit))
-        return [Event(*row) for row in rows]
 
     def close(self) -> None:
         self._db.close()

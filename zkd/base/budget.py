@@ -42,3 +42,15 @@ file can shrink. A larger log is purged first, and a larger tree is converted at
 # -- clients -----------------------------------------------------------------------------------
 
 # -- the admin process -------------------------------------------------------------------------
+
+ADMIN_BATCH: Final = Bound(64, 4 * MIB)
+"""What a commit observer, a scan of the tree, a snapshot or a live restore holds at a time. A
+segment of the history has twice this size. The rest is read from a file later."""
+ADMIN_QUEUE: Final = Bound(32, 256 * MIB)
+"""Each of these holders. The history's callers: a segment is written early, or else the oldest are
+forgotten. Traces, and a sink's audit events: new ones are dropped and counted. Sign-ins: the
+largest ends. Large HTTP bodies: stalled ones lose their connections, or else new ones get 503."""
+CONSOLE_REQUEST: Final = Bound(64, 64 * MIB)
+"""The data of one request of the console. A page of the history ends early, a past tree is flushed
+to its file, and a plan or an export is refused with the command to use. For each SMALL_BUDGET, one
+long read and one plan run at a time."""

@@ -6,7 +6,6 @@ import gzip
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager
-from itertools import islice
 from pathlib import Path
 from typing import Any, BinaryIO, Final, cast
 
@@ -32,7 +31,7 @@ from zkd.storage.apache.snapshot_file import (
 from zkd.storage.identity import META_KEY
 from zkd.storage.repair.check import check_tree_file
 from zkd.storage.treefile import schema
-from zkd.storage.treefile.reader import TreeReader
+from zkd.storage.treefile.reader import TreeReader, first_rows
 from zkd.tree import ephemeral, stat
 from zkd.tree.digest import MASK, node_digest
 
@@ -119,24 +118,24 @@ class ZkdFormat(SnapshotFormat):
     def _put_nodes(self, db: apsw.Connection, nodes: Iterator[SnapshotNode]) -> tuple[int, int]:
         """Insert the znodes, and return their count and the total size of their paths and data."""
         count = size = 0
-        while batch := list(islice(nodes, BATCH)):
-            rows = [schema.node_row(node.path, node.data, node.stat, node.acl) for node in batch]
-            db.executemany(schema.PUT_NODE, rows)
+        rows = (schema.node_row(node.path, node.data, node.stat, node.acl) for node in nodes)
+        while batch := first_rows(rows, BATCH):
+            db.executemany(schema.PUT_NODE, batch)
             self._put_owners(db, batch)
             count += len(batch)
-            size += sum(len(node.path) + len(node.data or b"") for node in batch)
+            size += sum(len(row[0]) + 1 + len(row[1]) + len(row[2] or b"") for row in batch)
         return count, size
 
-    def _put_owners(self, db: apsw.Connection, nodes: Iterable[SnapshotNode]) -> None:
+    def _put_owners(self, db: apsw.Connection, rows: Iterable[tuple[Any, ...]]) -> None:
         sessions: list[tuple[Any, ...]] = []
         specials: list[tuple[Any, ...]] = []
-        for node in nodes:
-            owner = stat.owner(node.stat)
+        for row in rows:
+            owner = stat.owner(row[3])
             kind = ephemeral.kind(owner, self._settings)
             if kind == ephemeral.NORMAL:
-                sessions.append((owner, node.path))
+                sessions.append((owner, schema.join(row[0], row[1])))
             elif kind != ephemeral.VOID:
-                specials.append((node.path, owner))
+                specials.append((schema.join(row[0], row[1]), owner))
         db.executemany("INSERT INTO ephemeral VALUES(?, ?)", sessions)
         db.executemany("INSERT INTO special VALUES(?, ?)", specials)
 

@@ -1,12 +1,13 @@
 """The sources for snapshot formats: a tree file, and the tree file at zxid T plus the log after T.
 
 A running server's tree on disk lags behind what its clients have seen; the log does not. What the
-log changes above T is kept in memory, which the server's own flushing bounds. Read beside the
-running server, without a lock: one read transaction on the tree, short ones on the log.
+log changes above T is kept in `ChangedNodes`, whose number the server's flushing bounds. Read
+beside the running server, without a lock: one read transaction on the tree, short ones on the log.
 """
 
 from __future__ import annotations
 
+import heapq
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
@@ -19,12 +20,21 @@ import apsw
 from zkd.base.errors import OperatorError
 from zkd.config import Config
 from zkd.plugins.api import SnapshotNode, SnapshotSource, flag
+from zkd.plugins.changed_nodes import ChangedNodes
 from zkd.storage import database
 from zkd.storage.errors import DiskFull, LogCorrupt
 from zkd.storage.files import find_log
 from zkd.storage.identity import META_KEY
 from zkd.storage.treefile.generation import NodeRow
-from zkd.storage.treefile.reader import Node, Row, TreeReader, open_tree
+from zkd.storage.treefile.reader import (
+    ABOVE,
+    SLICE_BYTES,
+    Node,
+    Row,
+    TreeReader,
+    first_rows,
+    open_tree,
+)
 from zkd.storage.treefile.schema import join, read_meta, split
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader
@@ -100,7 +110,7 @@ class CurrentTree(SnapshotSource):
     ) -> None:
         self.reader = reader
         self._progress = progress
-        self.changed: dict[str, Node | None] = {}
+        self.changed = ChangedNodes(SLICE_BYTES)
         """The znodes that differ from those of `reader`; None for a deleted one."""
         state = TreeState(reader, cache_bytes=CACHE_BYTES, settings=settings)
         for _, body in rows:
@@ -137,19 +147,12 @@ class CurrentTree(SnapshotSource):
         return self.changed[path] if path in self.changed else self.reader.node(path)
 
     def scan(self, after: tuple[str, str], limit: int) -> list[Row]:
-        """As `TreeReader.scan`; the number of rows may differ from `limit`, but is 0 only at the
-        end."""
-        while True:
-            rows = self.reader.scan(after, limit)
-            begin = bisect_right(self._keys, after)
-            end = bisect_right(self._keys, rows[-1][:2]) if len(rows) == limit else None
-            found = [row for row in rows if join(row[0], row[1]) not in self.changed]
-            for key in self._keys[begin:end]:
-                if (node := self.changed[join(*key)]) is not None:
-                    found.append((*key, *node))
-            if found or end is None:
-                return sorted(found, key=lambda row: row[:2])
-            after = rows[-1][:2]
+        """As `TreeReader.scan`."""
+        rows, keys = self.reader.rows(ABOVE, (*after, -1)), self._keys
+        stored = (row for row in rows if join(row[0], row[1]) not in self.changed)
+        later = (keys[index] for index in range(bisect_right(keys, after), len(keys)))
+        changed = ((*key, *node) for key in later if (node := self.changed[join(*key)]))
+        return first_rows(heapq.merge(stored, changed), limit)
 
     @cached_property
     def _keys(self) -> list[tuple[str, str]]:
@@ -196,6 +199,7 @@ class CurrentTree(SnapshotSource):
     def close(self) -> None:
         """End the read transaction."""
         self.reader.close()
+        self.changed.close()
 
 
 def open_current(

@@ -132,6 +132,8 @@ def test_a_fault_explains_only_its_own_errors_on_its_own_member() -> None:
     assert not errors.is_explained("ERROR storage log.full", 2, [Fault("kill", (2,))])
     assert not errors.is_explained("ERROR frontend-1 client.failed ", 2, [Fault("power", (2,))])
     assert errors.may_refuse("client 1's list: error -3", [Fault("disk-fails", (2,))])
+    assert errors.may_refuse("client 1's create: error -1", [Fault("disk-full", (2,))])
+    assert not errors.may_refuse("client 1's create: error -1", [Fault("disk-fails", (2,))])
     assert not errors.may_refuse("client 1's list: error -3", [Fault("power", (2,))])
 
 

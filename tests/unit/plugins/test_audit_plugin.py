@@ -75,6 +75,21 @@ def test_every_sink_gets_every_event_in_order_and_stop_writes_out_the_queue() ->
     assert all(sink.closed for sink in sinks)
 
 
+def test_the_queue_of_a_sink_holds_few_long_paths() -> None:
+    sink, long = Sink("blocked"), replace(EVENT, znode="/" + "x" * (1 << 20))
+    sink.gate.clear()
+    dispatcher = AuditDispatcher([loaded(sink)])
+    for _ in range(50):
+        dispatcher.emit(long)
+    sink.gate.set()
+    queued = 50 - dispatcher.dropped
+    assert 16 <= queued <= 17
+    await_(partial(has, sink, queued))
+    dispatcher.emit(long)
+    dispatcher.stop(DEADLINE_S)
+    assert len(sink.seen) == queued + 1
+
+
 def test_a_sink_that_blocks_loses_its_own_events_only_and_that_is_counted() -> None:
     blocked, good, faults = Sink("blocked"), Sink("good"), PluginFaults()
     blocked.gate.clear()

@@ -34,18 +34,32 @@ from zkd.tree.state import TreeState
 
 FLUSH_TXNS: Final = 50_000
 FLUSH_BYTES: Final = 32 << 20
-"""The changes in memory are written when they reach either number of transactions or of bytes."""
+"""The changes in memory are written when they reach either number of transactions or of bytes.
+A server passes a bound from its budget instead."""
 
 
 @contextmanager
 def tree_at(
-    point: Point, settings: TreeSettings, below: str, progress: Progress, *, partial: bool
+    point: Point,
+    settings: TreeSettings,
+    below: str,
+    progress: Progress,
+    *,
+    partial: bool,
+    flush_bytes: int = FLUSH_BYTES,
 ) -> Iterator[TreeReader]:
     """Open the tree of a point in a temporary file, in which only the subtree `below` is right.
     `partial`: see `write_tree_at`. Raises OperatorError."""
     with tempfile.TemporaryDirectory(prefix="zkd-") as scratch:
         place = point.timeline, point.zxid, Path(scratch)
-        path = write_tree_at(*place, settings, below=below, progress=progress, partial=partial)
+        path = write_tree_at(
+            *place,
+            settings,
+            below=below,
+            progress=progress,
+            partial=partial,
+            flush_bytes=flush_bytes,
+        )
         with closing(TreeReader(path)) as reader:
             yield reader
 
@@ -65,6 +79,7 @@ def write_tree_at(
     below: str = "/",
     progress: Progress | None = None,
     partial: bool = False,
+    flush_bytes: int = FLUSH_BYTES,
 ) -> Path:
     """Write the tree at `zxid` into a directory, as a snapshot of zkd; its path.
 
@@ -96,7 +111,7 @@ def write_tree_at(
         note(insert_placeholders(path))
         needles = needles_of_subtree(below if certain else "/")
         segments = _counted(timeline.unbroken(base, zxid), zxid, progress)
-        agrees = _replay(path, bodies(segments, needles), zxid, settings)
+        agrees = _replay(path, bodies(segments, needles), zxid, settings, flush_bytes)
         if not agrees and needles == [b""] and not lacks_values:
             raise Damaged(
                 f"the tree at 0x{base:x} and the transactions after it do not match the server's "
@@ -164,7 +179,13 @@ def _counted(
             progress("transactions", done, done + count_between(segment.last, zxid))
 
 
-def _replay(path: Path, bodies: Iterator[bytes], zxid: int, settings: TreeSettings) -> bool:
+def _replay(
+    path: Path,
+    bodies: Iterator[bytes],
+    zxid: int,
+    settings: TreeSettings,
+    flush_bytes: int = FLUSH_BYTES,
+) -> bool:
     """Apply transactions to the tree in a file, which is then that of `zxid`. False if its digest
     differs from the last one that a transaction carries."""
     agrees = True
@@ -182,7 +203,7 @@ def _replay(path: Path, bodies: Iterator[bytes], zxid: int, settings: TreeSettin
                     tree.accumulate([(applied.zxid, 0, 0, 0, 0, body, applied.effects, None)])
                     if applied.digest is not None and state.digest_known:
                         agrees = applied.digest == state.digest
-                    if tree.pinned_bytes > FLUSH_BYTES:
+                    if tree.pinned_bytes > flush_bytes:
                         break
                 digest = state.digest
             tree.flush()

@@ -19,6 +19,7 @@ from functools import cached_property
 from itertools import accumulate, repeat
 from typing import Final
 
+from zkd.base import budget
 from zkd.base.errors import BAD_JSON
 from zkd.base.jute.txn import HEADER_BYTES, count_in_order
 from zkd.base.omitted import MARK
@@ -27,7 +28,7 @@ from zkd.ops.archive.manifest import FORMAT, require_format
 from zkd.ops.archive.names import SegmentFile
 from zkd.ops.archive.packing import Damaged
 
-SEGMENT_BYTES: Final = 8 << 20
+SEGMENT_BYTES: Final = 2 * budget.ADMIN_BATCH.of(budget.SMALL_BUDGET)
 """A segment ends when its transactions reach this size."""
 WITH_OMITTED_VALUES: Final = 2
 """The format of a segment that lacks values. Earlier releases refuse it instead of taking its

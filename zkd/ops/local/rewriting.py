@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
+from zkd.base import budget
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import int_, string
 from zkd.base.jute.protocol import Err, Op
@@ -37,6 +38,8 @@ BATCH_PARTS: Final = 100
 BATCH_BYTES: Final = 128 << 10
 IN_FLIGHT_PARTS: Final = 200
 """A leader prepares a batch in 2 to 4 ms; its clients wait for no more than two of them."""
+PART_BYTES: Final = budget.ADMIN_BATCH.of(budget.SMALL_BUDGET) // IN_FLIGHT_PARTS
+"""A request counts as at least one part for this many bytes."""
 SESSION_MS: Final = 40_000
 ANSWER_WITHIN_S: Final = 60.0
 AGAIN: Final = "run the command again, or send the snapshot again; the completed part is kept"
@@ -160,6 +163,7 @@ class RestoreSession(TrustedSession):
 
     def send(self, op: int, body: bytes, parts: int = 1) -> None:
         """Send a request, once there is room for it."""
+        parts = max(parts, len(body) // PART_BYTES)
         while self._parts and sum(self._parts) + parts > IN_FLIGHT_PARTS:
             self._take()
         self._parts.append(parts)

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 
 from zkd.base.jute.codec import Reader, buffer, int_, int_at, long, string, wrap_int
 from zkd.base.jute.protocol import Op, Perm
+from zkd.base.omitted import placeholder
 from zkd.ops.restore.consequences import ZnodeChange
 from zkd.ops.restore.live import CHANGE, CREATE, DELETE, Plan
 from zkd.storage.treefile.reader import Node, Row, RowSource
@@ -40,6 +41,8 @@ UNDO_ACL: Final = "setAcl"
 UNDO_CREATE: Final = "create"
 UNDOABLE: Final = (UNDO_DATA, UNDO_ACL, UNDO_CREATE)
 """The operations whose changes can be undone without other changes."""
+COMPARED_MAX: Final = 10
+"""A plan has the present data of this many changed znodes, and placeholders for the rest."""
 _CONTAINER_FLAGS: Final = 4
 _TTL_FLAGS: Final = 5
 
@@ -119,6 +122,7 @@ class Reducer:
         self._settings = settings
         self._only_missing = only_missing
         self._plan = UserPlan()
+        self._compared = 0
         self._listed = {parent_and_name(top)[0]}
         """The znodes whose children the user may know."""
         self._occupied: set[str] = set()
@@ -260,6 +264,12 @@ class Reducer:
     ) -> None:
         self._plan.steps.append(step)
         self._plan.writes += writes
+        if before is not None and after is not None and self._compared < COMPARED_MAX:
+            self._compared += 1
+        elif before is not None and before[0]:  # the size of a plan does not bound this data
+            if after is not None and after[0] == before[0]:
+                after = placeholder(len(before[0])), after[1], after[2]
+            before = placeholder(len(before[0])), before[1], before[2]
         self._plan.changes.append(ZnodeChange(step.path, before, after))
         if before is not None:
             self._plan.seen[step.path] = before[1]

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from zkd.base.escape import printable
 from zkd.base.jute.protocol import Perm
-from zkd.base.omitted import is_omitted
+from zkd.base.omitted import is_omitted, size_of
 from zkd.config.gate import letters
 from zkd.plugins.trees import CurrentTree
 from zkd.storage.treefile.reader import Node, subtree
@@ -85,7 +85,7 @@ class ZnodeChange(NamedTuple):
     @property
     def growth(self) -> tuple[int, int]:
         """The added znodes and bytes. An omitted value is never written."""
-        before, after = (len((node and node[0]) or b"") for node in (self.before, self.after))
+        before, after = (size_of(node[0]) if node else 0 for node in (self.before, self.after))
         is_kept = self.after is not None and is_omitted(self.after[0])
         return (self.before is None) - (self.after is None), 0 if is_kept else after - before
 

@@ -13,6 +13,7 @@ from typing import Final
 
 import apsw
 
+from zkd.base import budget
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import make_durable
 from zkd.ops.archive.callers import (
@@ -29,9 +30,8 @@ from zkd.ops.archive.store import FolderStore
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.txnlog.log import LogReader
 
-CALLERS_MAX: Final = 500_000
-"""The oldest callers are forgotten beyond this number, which is reached only while no segment can
-be written."""
+CALLER_BYTES: Final = 500
+"""The memory of a caller, without its identity."""
 NO_LAUNCH: Final = 0
 """Stands for the front-end of a caller that was read from the journal, or that another member has
 reported."""
@@ -45,7 +45,10 @@ class CallerJournal:
     Any thread may add callers. Only one thread may call `forget`, `compact`, `repair` and `sync`.
     """
 
-    def __init__(self, store: FolderStore) -> None:
+    def __init__(self, store: FolderStore, memory_budget: int = budget.SMALL_BUDGET) -> None:
+        self._memory_max = budget.ADMIN_QUEUE.of(memory_budget)
+        self._memory = self._memory_kept = 0
+        """The bytes of `_callers`: now, and after the last segment."""
         self._store = store
         self._lock = threading.Lock()
         self._callers: dict[tuple[int, int], tuple[Caller, int]] = {}
@@ -62,7 +65,7 @@ class CallerJournal:
             self._bytes = self._size()
             self.reached = read_reached(store.path)
             for caller in read_journal(store.path):
-                self._callers[caller[:2]] = caller, NO_LAUNCH
+                self._keep(caller, NO_LAUNCH)
                 self._lines += 1
 
     def add(self, launch: int, callers: Iterable[Caller]) -> None:
@@ -88,11 +91,28 @@ class CallerJournal:
             known = list(self._callers.values())
         return Callers(caller for caller, _ in known if caller.last > after)
 
+    def needs_segment(self) -> bool:
+        """Whether so many callers have come since the last segment that the next one is due."""
+        return self._memory - self._memory_kept > self._memory_max // 4
+
+    def _keep(self, caller: Caller, launch: int) -> None:
+        if (known := self._callers.get(caller[:2])) is not None:
+            self._memory -= _memory_of(known[0])
+        self._callers[caller[:2]] = caller, launch
+        self._memory += _memory_of(caller)
+
+    def _make_room(self) -> None:
+        """Forget the callers that have ended first, until a fourth of the memory is free."""
+        for key in sorted(self._callers, key=lambda key: self._callers[key][0].last):
+            if self._memory <= self._memory_max * 3 // 4:
+                break
+            self._memory -= _memory_of(self._callers.pop(key)[0])
+
     def _add(self, callers: list[tuple[Caller, int]], ending: bytes = b"") -> None:
         for caller, launch in callers:
-            self._callers[caller[:2]] = caller, launch
-        if len(self._callers) > CALLERS_MAX:
-            self._callers = dict(list(self._callers.items())[-CALLERS_MAX // 2 :])
+            self._keep(caller, launch)
+        if self._memory > self._memory_max:
+            self._make_room()
         if (meanwhile := self._meanwhile) is not None:
             meanwhile.extend(callers)
         self._append(callers, ending)
@@ -134,6 +154,8 @@ class CallerJournal:
             self._callers = {
                 key: known for key, known in self._callers.items() if known[0].last > recorded
             }
+            self._memory = sum(_memory_of(caller) for caller, _ in self._callers.values())
+            self._memory_kept = self._memory
             is_outdated = self._lines > 2 * len(self._callers)
         if is_outdated:
             self._write()
@@ -176,6 +198,10 @@ class CallerJournal:
                 self._append(meanwhile, reached_line(self.reached))
         finally:
             self._meanwhile = None
+
+
+def _memory_of(caller: Caller) -> int:
+    return CALLER_BYTES + len(caller.identity)
 
 
 def end_callers_of_last_run(data_dir: Path, log_dir: Path) -> None:

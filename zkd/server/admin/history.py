@@ -76,7 +76,7 @@ class Recorder:
         self._log = log
         self._errors = metrics.counter("zkd_history_errors_total")
         self._store = FolderStore(config.data_dir / HISTORY_NAME)
-        self.callers = CallerJournal(self._store)
+        self.callers = CallerJournal(self._store, config.memory_budget)
         self.shared_log = SharedLog(config.data_log_dir)
         self.collect: Callable[[int], None] = lambda _: None
         """Fetches the other members' callers up to a zxid, so that the next segment has them."""
@@ -183,9 +183,10 @@ class Recorder:
             return self._is_much(log, settled)
 
     def _is_much(self, log: LogReader, settled: int) -> bool:
-        """Whether what is not recorded fills a segment, or would keep the log from its purge."""
+        """Whether what is not recorded fills a segment, has many callers, or would keep the log
+        from its purge."""
         rows = count_between(self._recorded, settled)
-        if rows > self._config.log_retain // 2:
+        if rows > self._config.log_retain // 2 or self.callers.needs_segment():
             return True
         return rows * log.row_bytes(self._recorded, settled) >= SEGMENT_BYTES // 2
 

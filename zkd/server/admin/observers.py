@@ -25,6 +25,7 @@ from typing import Final
 
 import apsw
 
+from zkd.base import budget
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.base.system.files import replace_bytes
@@ -78,7 +79,7 @@ class CursorFile:
 log = logging.getLogger("zkd.admin.observers")
 
 BATCH_MAX: Final = 1000
-BATCH_BYTES: Final = 4 << 20
+BATCH_BYTES: Final = budget.ADMIN_BATCH.of(budget.SMALL_BUDGET)
 """A batch ends with the transaction with which it reaches this size."""
 CURSOR_INTERVAL_S: Final = 1.0
 IDLE_S: Final = 0.05

@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
+from zkd.base import budget
 from zkd.base.bus.queries import Query, Statistics
 from zkd.base.bus.questions import OpenQuestion
 from zkd.config import Config
@@ -28,6 +29,8 @@ from zkd.telemetry.traces import TracedRequest, spans_of
 
 QUEUED_MAX: Final = 5000
 """Further requests are dropped while this many wait for the exporter."""
+SAMPLE_BYTES: Final = 3 << 10
+"""The size of a sample with the longest path and user name that a front-end sends."""
 BATCH_MAX: Final = 250
 """The most requests in one call of the exporter."""
 EXPORT_EVERY_S: Final = 1.0
@@ -52,6 +55,8 @@ class TraceRunner:
         self._dropped = registry.counter_set("zkd_traces_dropped_total")
         self._faults = registry.counter_set("zkd_plugin_faults_total")
         self._queue: deque[tuple[TracedRequest, Mapping[str, float]]] = deque()
+        room = budget.ADMIN_QUEUE.of(config.memory_budget)
+        self._queued_max = min(QUEUED_MAX, room // SAMPLE_BYTES)
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="traces", daemon=True)
         self._is_failing = False
@@ -83,7 +88,7 @@ class TraceRunner:
             self._put(sample, moments)
 
     def _put(self, sample: TracedRequest, moments: Mapping[str, float]) -> None:
-        if len(self._queue) < QUEUED_MAX:
+        if len(self._queue) < self._queued_max:
             self._queue.append((sample, moments))
         else:
             self._dropped.add("queue")

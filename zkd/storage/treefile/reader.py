@@ -6,13 +6,15 @@ A `TreeReader` always holds a read transaction, which keeps SQLite from reusing 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing
+from operator import length_hint
 from pathlib import Path
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, TypeVar
 
 import apsw
 
+from zkd.base import budget
 from zkd.storage import database
 from zkd.storage.errors import MEND_READ, MEND_ROW, RowDamaged, TreeDamaged
 from zkd.storage.files import find_log, tree_path
@@ -49,6 +51,21 @@ ABOVE = "(parent, name) > (?, ?) ORDER BY parent, name LIMIT ?"
 
 SLICE: Final = 256
 """The number of rows that one query reads while a subtree is walked."""
+SLICE_BYTES: Final = budget.ADMIN_BATCH.of(budget.SMALL_BUDGET)
+AnyRow = TypeVar("AnyRow", bound=tuple[Any, ...])
+
+
+def first_rows(rows: Iterable[AnyRow], limit: int) -> list[AnyRow]:
+    """Take rows that begin as a `Row` does, until there are `limit` or they have SLICE_BYTES."""
+    taken: list[AnyRow] = []
+    size = 0
+    for row in rows:
+        taken.append(row)
+        size += length_hint(row[0]) + length_hint(row[1])  # a damaged value may have no length
+        size += length_hint(row[2]) + length_hint(row[4])
+        if len(taken) == limit or size >= SLICE_BYTES:
+            break
+    return taken
 
 
 class TreeReader:
@@ -246,13 +263,15 @@ class TreeReader:
         return int(row[0]), None
 
     def scan(self, after: tuple[str, str] = ("", "\0"), limit: int = 1000) -> list[Row]:
-        """Return at most `limit` znodes above `after` in (parent, name) order; never the root."""
-        return list(self.rows(ABOVE, (*after, limit)))
+        """Return at most `limit` znodes above `after` in (parent, name) order; never the root.
+        Large znodes come in shorter lists, so only an empty list marks the end."""
+        return first_rows(self.rows(ABOVE, (*after, limit)), limit)
 
     def scan_unchecked(self, after: tuple[str, str], limit: int) -> list[tuple[Any, ...]]:
         """Return at most `limit` znodes above `after` in (parent, name) order, each with a final
         field that tells whether it matches its checksums. Damaged values may have any type."""
-        rows: list[Any] = self._execute(ROWS + ABOVE, (*after, limit)).fetchall()
+        with closing(self.db.execute(ROWS + ABOVE, (*after, limit))) as cursor:
+            rows: list[Any] = first_rows(cursor, limit)
         return [(*row[:5], intact(join(row[0], row[1]), row[2:])) for row in rows]
 
     # -- small tables --------------------------------------------------------------------------
@@ -373,7 +392,7 @@ class RowSource(Protocol):
         """Return the data, raw stat and ACL of a znode, or None if it does not exist."""
 
     def scan(self, after: tuple[str, str], limit: int) -> list[Row]:
-        """Return about `limit` znodes above `after` in (parent, name) order; [] only at the end."""
+        """Return up to `limit` znodes above `after` in (parent, name) order; [] only at the end."""
 
 
 def subtree(tree: RowSource, path: str) -> Iterator[Row]:

@@ -12,18 +12,21 @@ from collections.abc import Callable, Sequence
 from queue import SimpleQueue
 from typing import Final
 
+from zkd.base import budget
 from zkd.config.gate import letters
 from zkd.plugins.api import AuditEvent, AuditSink
 from zkd.plugins.guard import PluginFaults
 from zkd.plugins.loader import Loaded
 
 QUEUE_MAX: Final = 10_000
+TEXT_BYTES: Final = budget.ADMIN_QUEUE.of(budget.SMALL_BUDGET)
 
 
 class AuditDispatcher:
     """Hands events to all sinks. `emit` and `stop` are for one thread, the front-end's loop.
 
-    `on_drop(sink name)` is called by `emit` for each dropped event (a metric).
+    `on_drop(sink name)` is called by `emit` for each dropped event (a metric). `text_bytes` bounds
+    the paths, ACLs and users in each queue.
     """
 
     def __init__(
@@ -32,10 +35,12 @@ class AuditDispatcher:
         *,
         faults: PluginFaults | None = None,
         queue_max: int = QUEUE_MAX,
+        text_bytes: int = TEXT_BYTES,
         on_drop: Callable[[str], None] | None = None,
     ) -> None:
         self._faults = faults if faults is not None else PluginFaults()
         self._queue_max = queue_max
+        self._text_bytes = text_bytes
         self._on_drop = on_drop
         self._lines = [_SinkQueue(loaded, self._faults) for loaded in sinks]
         self.dropped = 0
@@ -43,7 +48,8 @@ class AuditDispatcher:
     def emit(self, event: AuditEvent) -> None:
         """Queue one event for every sink. Never blocks, never raises."""
         for line in self._lines:
-            if line.queue.qsize() < self._queue_max:
+            if line.queue.qsize() < self._queue_max and line.added - line.taken < self._text_bytes:
+                line.added += _text_size(event)
                 line.queue.put(event)
                 continue
             self.dropped += 1
@@ -73,6 +79,8 @@ class _SinkQueue:
     def __init__(self, loaded: Loaded[AuditSink], faults: PluginFaults) -> None:
         self.loaded = loaded
         self.queue: SimpleQueue[AuditEvent | None] = SimpleQueue()
+        self.added = self.taken = 0
+        """The bytes of text so far. Each number is changed by only one thread."""
         self._faults = faults
         self.thread = threading.Thread(
             target=self._run, name=f"audit {loaded.item.name}", daemon=True
@@ -82,11 +90,16 @@ class _SinkQueue:
     def _run(self) -> None:
         source, sink = self.loaded.source, self.loaded.item
         while (event := self.queue.get()) is not None:
+            self.taken += _text_size(event)
             try:
                 sink.write(event)
             except (Exception, SystemExit) as error:  # noqa: BLE001  a plugin call
                 self._faults.report(source, "raised", "raised an exception in write", error)
         self._faults.attempt(source, "close", sink.close)
+
+
+def _text_size(event: AuditEvent) -> int:
+    return len(event.znode or "") + len(event.acl or "") + len(event.user or "")
 
 
 def acl_text(entries: Sequence[tuple[int, str | None, str | None]]) -> str:

@@ -86,7 +86,9 @@ def test_an_exceeded_limit_is_named_only_if_its_usage_grows(
 
 
 def test_the_usage_includes_what_only_the_log_has(present: CurrentTree) -> None:
-    present.changed |= {"/app/a": node(), "/app/b": node(), "/app/old": None, "/apple": node()}
+    changed = {"/app/a": node(), "/app/b": node(), "/app/old": None, "/apple": node()}
+    for path, now in changed.items():
+        present.changed[path] = now
     assert exceeded(present, [CREATE], *limit(present, "tenant", 3, 3)) == [("znodes", 3, 4)]
 
 

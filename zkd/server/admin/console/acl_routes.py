@@ -211,10 +211,11 @@ def _planned(call: Call) -> AclPlan:
     subtree = subtree_routes.read(call, call.path(), COMMAND)
     defaults = DefaultAcls(call.config.default_acls)
     planner = Planner(edit, defaults, call.caller.may, partial(stored, call))
+    bytes_max = min(BYTES_MAX, call.bytes_max)
     for node in subtree.nodes:
         planner.add(node.path, node.acl)
-        if planner.plan.size > BYTES_MAX or time.monotonic() > deadline:
-            limits = f"{BYTES_MAX // 10**6} MB of ACLs and {PLAN_WITHIN_S} s"
+        if planner.plan.size > bytes_max or time.monotonic() > deadline:
+            limits = f"{bytes_max // 10**6} MB of ACLs and {PLAN_WITHIN_S} s"
             text = f"The console's limits for this are {limits}. Use `{COMMAND}`."
             raise ApiError("too_large", text)
     for path in subtree.hidden:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from zkd.base import budget
 from zkd.base.jute.codec import wrap_long
 from zkd.base.jute.protocol import Perm
 from zkd.config import Config
@@ -82,6 +83,11 @@ class Call:
         if not _HEXADECIMAL.fullmatch(self.text(name)):
             raise ApiError("bad_request", f"`{name}` must be hexadecimal, such as 0x1a2b.")
         return wrap_long(int(self.text(name), 16))
+
+    @property
+    def bytes_max(self) -> int:
+        """The most bytes of znodes that this request may hold in memory."""
+        return budget.CONSOLE_REQUEST.of(self.config.memory_budget)
 
     def data_limit(self) -> int:
         """The argument `limit` of a route that returns data, in bytes."""

@@ -27,6 +27,7 @@ from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.routes import LOGIN, LOGOUT, PREFIX, REDIRECT, ApiRoute
 from zkd.server.admin.console.state import THREADS, Console
 from zkd.server.admin.console.values import Json
+from zkd.server.admin.web.buffers import BUSY
 from zkd.server.admin.web.handlers import Handler, json_of
 from zkd.server.admin.web.logins import AdminLogin, Cookies
 from zkd.server.admin.web.redirects import (
@@ -310,6 +311,10 @@ class ApiHandler(CookieHandler):
         length = self.request.headers.get("Content-Length", "0")
         if length.isascii() and length.isdigit() and (len(length) > 18 or int(length) > most):
             raise ApiError("too_large", f"The request body is larger than {name}.")
+        is_exact = length.isascii() and length.isdigit()
+        is_exact &= "Transfer-Encoding" not in self.request.headers
+        if not self.hold(int(length) if is_exact else most):
+            raise ApiError("unavailable", BUSY)
         self.request.connection.set_max_body_size(most)  # type: ignore[union-attr]
 
     def _json_body(self) -> Json:

@@ -57,7 +57,8 @@ def changes(call: Call) -> Json:
                 last = entries[limit - 1].zxid
                 entries, cursor = [change for change in entries if change.zxid >= last], last - 1
                 break
-            if low > after and time.monotonic() > deadline:
+            is_full = sum(len(change.data or b"") for change in entries) >= call.bytes_max // 2
+            if low > after and (is_full or time.monotonic() > deadline):
                 cursor = low
                 break
         shown = _readable(call, timeline, entries, node, is_newest=upto == MAX_ZXID)

@@ -14,14 +14,14 @@ from zkd.base.jute.codec import Malformed
 from zkd.config import Config
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
 from zkd.ops.archive.packing import unpacked
-from zkd.ops.archive.segment import Segment, zxid_of
+from zkd.ops.archive.segment import SEGMENT_BYTES, Segment, zxid_of
 from zkd.ops.archive.server import ServerTimeline
 from zkd.ops.archive.timeline import timelines
 from zkd.server.admin.console.errors import ApiError
 from zkd.storage.files import tree_path
 
 LOG_STEP: Final = 20_000
-"""The zxids that are read from the log at once."""
+"""The most zxids that are read from the log at once."""
 DECODE_STEP: Final = 2000
 """The transactions that are searched at once."""
 
@@ -89,9 +89,20 @@ def parts(timeline: ServerTimeline, after: int, upto: int) -> Iterator[Segment]:
     upto = min(upto, timeline.committed)
     span = next((span for span in timeline.spans() if span.first < upto <= span.last), None)
     after = upto if span is None else max(after, span.first)
+    step = LOG_STEP
     while upto > after:
-        begin = max(after, _window_begin(timeline, upto))
-        for segment in reversed(list(timeline.segments(begin, upto))):
+        begin = max(after, _window_begin(timeline, upto, step))
+        window, size = [], 0
+        for segment in timeline.segments(begin, upto):
+            window.append(segment)
+            if (size := size + len(segment.content)) >= SEGMENT_BYTES and step > 1:
+                break
+        if size >= SEGMENT_BYTES and window[-1].last < upto and step > 1:
+            step = max(1, min(step, sum(map(len, window))) // 2)  # the window was too large
+            continue
+        if size < SEGMENT_BYTES // 4:
+            step = min(LOG_STEP, 2 * step)
+        for segment in reversed(window):
             for end in range(len(segment), 0, -DECODE_STEP):
                 low = segment.after
                 if end > DECODE_STEP:
@@ -102,11 +113,11 @@ def parts(timeline: ServerTimeline, after: int, upto: int) -> Iterator[Segment]:
         upto = begin
 
 
-def _window_begin(timeline: ServerTimeline, upto: int) -> int:
-    """A zxid below `upto` such that the transactions between the two can be read at once."""
+def _window_begin(timeline: ServerTimeline, upto: int, step: int) -> int:
+    """The beginning of the file that has `upto`, or else the zxid `step` before it in the log."""
     for file in reversed(timeline.files):
         if file.after < upto <= file.last:
             return file.after
     recorded = max((file.last for file in timeline.files if file.last < upto), default=0)
     newest = timeline.log.floor(upto) or 0
-    return max(recorded, timeline.log.floor(newest - LOG_STEP) or 0)
+    return max(recorded, timeline.log.floor(newest - step) or 0)

@@ -54,8 +54,6 @@ SCOPES: Final = (SUBTREE, MISSING, ZNODE)
 PLAN_WITHIN_S: Final = 20
 TREE_BYTES_MAX: Final = 512 << 20
 """The largest copy of the whole tree that is decompressed into TMPDIR."""
-PLAN_BYTES_MAX: Final = 64 << 20
-"""The most bytes of writes, which are kept in memory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,7 +159,14 @@ def make(call: Call, wish: Wish) -> Planned:
             raise ApiError("no_history", text) from None
         settings = call.console.settings
         only = None if wish.until is None else _of_entry(timeline, limits, wish.until)
-        with tree_at(point, settings, wish.path, limits.check_time, partial=True) as reader:
+        with tree_at(
+            point,
+            settings,
+            wish.path,
+            limits.check_time,
+            partial=True,
+            flush_bytes=call.bytes_max // 2,
+        ) as reader:
             then = _Limited(reader, limits)
             plan, warnings = _compare(call, then, point.zxid, shows_deleted, only)
         return Planned(plan, point.time_ms(), shows_deleted, warnings)
@@ -217,8 +222,8 @@ def _compare(
         except OperatorError as error:
             raise ApiError("refused", f"This cannot be restored: {error.what}.") from error
         limits.check_time()
-        if plan.file.stat().st_size > PLAN_BYTES_MAX:
-            raise limits.wish.beyond(f"the console's limit of {size(PLAN_BYTES_MAX)} of data")
+        if plan.file.stat().st_size > call.bytes_max:
+            raise limits.wish.beyond(f"the console's limit of {size(call.bytes_max)} of data")
         own = reducer.reduce(plan, (kind for kind in kinds if kinds[kind] == ephemeral.NORMAL))
         return own, _warnings(call, own, tree, then)
 

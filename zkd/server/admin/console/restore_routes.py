@@ -16,7 +16,7 @@ from typing import Final
 from zkd.base.units import hexadecimal
 from zkd.ops.client import requests as rq
 from zkd.ops.local import rewriting
-from zkd.ops.restore.as_user import SKIP, UserPlan
+from zkd.ops.restore.as_user import COMPARED_MAX, SKIP, UserPlan
 from zkd.ops.restore.live import CHANGE, CREATE, DELETE
 from zkd.server.admin.console import acl_edits, batches, restore_plans, values
 from zkd.server.admin.console.call import DATA_BYTES, Call
@@ -26,7 +26,6 @@ from zkd.server.admin.console.values import Json
 
 STEPS_MAX: Final = 50
 """The most listed steps of each kind."""
-DIFFERENCES_MAX: Final = 10
 WRITE_WITHIN_S: Final = 60
 COUNTS: Final = {DELETE: "deleted", CHANGE: "changed", SKIP: "skipped", CREATE: "created"}
 """The field that counts each kind of step. Steps are listed in this order, losses first."""
@@ -85,7 +84,7 @@ def _differences(planned: Planned) -> list[Json]:
     """The two sides of the first changed znodes. A plan has only znodes that the caller may read
     then and now. The znodes share the limit that one read has for its data."""
     pairs = ((path, old, new) for path, old, new in planned.plan.changes if old and new)
-    some = list(islice(pairs, DIFFERENCES_MAX))
+    some = list(islice(pairs, COMPARED_MAX))
     differences = []
     for path, old, new in some:
         data = [values.data_fields(node[0], DATA_BYTES // len(some)) for node in (old, new)]

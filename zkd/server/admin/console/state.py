@@ -9,6 +9,7 @@ from collections import Counter, OrderedDict
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, Generic, TypeVar
 
+from zkd.base import budget
 from zkd.base.jute.codec import long_at
 from zkd.config.derived import tree_settings
 from zkd.server.admin.console import scans, visibility
@@ -46,9 +47,11 @@ class Console:
         self.events = Cached(lambda: readable_events(site.config))
         self.subtrees = Cached(self._measure_subtrees)
         self.borders = Cached(self._find_borders)
+        at_once = max(1, site.config.memory_budget // budget.SMALL_BUDGET)
+        counts = THREADS | {kind: min(THREADS[kind], at_once) for kind in ("long", "restore")}
         self.threads = {
             kind: ThreadPoolExecutor(count, thread_name_prefix=f"console {kind}")
-            for kind, count in THREADS.items()
+            for kind, count in counts.items()
         }
         self.running: Counter[str] = Counter()
         """The requests that use or wait for each kind of thread."""

@@ -49,7 +49,7 @@ from zkd.zab.zxid import counter_of
 ZNODES_MAX: Final = 50_000
 COPIED_MAX: Final = 20_000
 BYTES_MAX: Final = 16_000_000
-"""The most bytes of paths, ACLs and data that one request holds in memory."""
+"""The most bytes of paths, ACLs and data that one request holds, whatever the budget."""
 NAMED_MAX: Final = 20
 FLUSHED_WITHIN_S: Final = 6.0
 FLUSHED_POLL_S: Final = 0.05
@@ -186,6 +186,7 @@ def read(
         return ApiError("too_large", f"The console's limit for this is {limit}. Use `{command}`.")
 
     call.znode(top)
+    bytes_max = min(BYTES_MAX, call.bytes_max)
     with scans.tree_file(call.config) as reader:
         _catch_up(call, reader)
         subtree, size = Subtree(reader.zxid), 0
@@ -204,8 +205,8 @@ def read(
             readable.add(path)
             data = data if with_data else None
             size += len(path) + len(acl or b"") + len(data or b"")
-            if size > BYTES_MAX:
-                raise too_large(f"{BYTES_MAX // 10**6} MB")
+            if size > bytes_max:
+                raise too_large(f"{bytes_max // 10**6} MB")
             subtree.nodes.append(SnapshotNode(path, data, stat, acl))
     return subtree
 
@@ -322,8 +323,8 @@ def _of_znodes(call: Call, nodes: Sequence[SnapshotNode]) -> Iterator[str]:
     omitted = (node.path for node in nodes if data_length(node.stat) and omission.covers(node.path))
     if first := next(omitted, None):
         yield f"The history does not have the value of {first} (history.omit)."
-    if sum(data_length(node.stat) for node in nodes) > restore_plans.PLAN_BYTES_MAX:
-        yield f"The console restores at most {size(restore_plans.PLAN_BYTES_MAX)} of data."
+    if sum(data_length(node.stat) for node in nodes) > call.bytes_max:
+        yield f"The console restores at most {size(call.bytes_max)} of data."
     if any(int_at(node.stat, CVERSION) != num_children(node.stat) for node in nodes):
         yield from batches.counter_refusals(call)
 

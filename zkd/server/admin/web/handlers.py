@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -17,6 +18,7 @@ from typing import Any, Final
 
 from tornado.web import HTTPError, RequestHandler, stream_request_body
 
+from zkd.base import budget
 from zkd.base.addresses import is_within, parse_ip
 from zkd.base.bus.queries import Query
 from zkd.base.bus.questions import ANSWER_LIMIT_S
@@ -31,6 +33,7 @@ from zkd.server.admin.metrics import AdminMetrics
 from zkd.server.admin.own_views import OwnViews
 from zkd.server.admin.questions import SLACK_S, ThreadQuestions
 from zkd.server.admin.snapshots import Snapshots
+from zkd.server.admin.web.buffers import BUSY, Buffers
 from zkd.server.admin.web.commands import NOT_SERVING
 from zkd.server.admin.web.guesses import GUESS_EVERY_S
 from zkd.server.admin.web.logins import AdminLogin, AdminLogins
@@ -82,12 +85,14 @@ class Site:
     trail: Trail = field(init=False)
     logins: AdminLogins = field(init=False)
     frontends: FrontEnds = field(init=False)
+    buffers: Buffers = field(init=False)
     gate_threads: ThreadPoolExecutor = field(init=False)
 
     def __post_init__(self) -> None:
         self.trail = Trail(self.config, self.log, self.schemes)
         self.logins = AdminLogins(self.config, self.schemes)
         self.frontends = self.views.frontends
+        self.buffers = Buffers(budget.ADMIN_QUEUE.of(self.config.memory_budget))
         self.gate_threads = ThreadPoolExecutor(GATE_THREADS, thread_name_prefix="gate")
 
     async def gather(self, query: Query) -> tuple[Gathered, dict[str, Any]]:
@@ -234,11 +239,29 @@ class Handler(RequestHandler):
     def compute_etag(self) -> None:
         """Send no ETag, because no answer may be cached."""
 
+    def hold(self, size: int) -> bool:
+        """Count a body of this request, in place of the earlier one. False if there is no room."""
+        connection: Any = self.request.connection
+        return self.site.buffers.hold(self, size, time.monotonic(), connection.close)
+
+    def finish(self, chunk: str | bytes | dict[str, Any] | None = None) -> asyncio.Future[None]:
+        sent = super().finish(chunk)
+        sent.add_done_callback(lambda _: self.site.buffers.release(self))
+        return sent
+
+    def on_connection_close(self) -> None:
+        super().on_connection_close()
+        self.site.buffers.release(self)
+
     def reply(self, status: int, answer: dict[str, Any]) -> None:
-        """Send a JSON object."""
+        """Send a JSON object. The answer to a change is sent even if there is no room for it."""
+        text = json.dumps(answer, indent=self.json_indent, default=str) + "\n"
+        if not self.hold(len(text)) and not self.route.changes:
+            self.reply_error(ApiError("unavailable", BUSY))
+            return
         self.set_status(status)
         self.set_header("Content-Type", "application/json")
-        self.finish(json.dumps(answer, indent=self.json_indent, default=str) + "\n")
+        self.finish(text)
 
     def reply_error(self, error: Denied | ApiError, **fields: Any) -> None:
         """Send the text and the code of an error, and further fields."""

@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from zkd.base import budget
 from zkd.base.escape import printable
 from zkd.config import Config
 from zkd.config.gate import Denied, Identities
@@ -208,6 +209,10 @@ class AdminLogins:
         same = [key for key, other in kept.items() if other.origin.address == login.origin.address]
         if len(same) >= TOKENS_OF_ADDRESS_MAX:  # so that one address cannot sign out all others
             del kept[same[0]]
+        sizes = {key: len(other.sealed or b"") for key, other in kept.items()}
+        while sum(sizes.values()) > budget.ADMIN_QUEUE.of(self._config.memory_budget):
+            largest = max(sizes, key=sizes.__getitem__)
+            del kept[largest], sizes[largest]
         remember(kept, _hashed(token), login)
         return token
 

@@ -75,6 +75,7 @@ class PageHandler(Handler):
             self.reply(400, {"error": str(error)})
         finally:
             self.site.busy -= 1
+            self.site.buffers.release(self)
 
     async def _pages(self) -> Mapping[str, Page]:
         """Return the plugins' pages, and wait for them while the server starts: a browser that
@@ -116,6 +117,8 @@ class PageHandler(Handler):
                 piece = await self._in_thread(partial(next, body, None))
                 if piece is None:
                     break
+                if not self.hold(len(piece)):
+                    raise TimeoutError  # the readers together are too slow
                 login = self.login
                 is_due = login is not None and (login.is_over() or login.needs_recheck())
                 if (piece or is_due) and not await self._is_still(caller):
@@ -124,6 +127,8 @@ class PageHandler(Handler):
                     self.write(piece)
                     async with asyncio.timeout(PIECE_WITHIN_S):
                         await self.flush()
+                    del piece  # the next piece may take long
+                    self.site.buffers.release(self)
             if not self.gone:
                 self.finish()
         except TimeoutError:

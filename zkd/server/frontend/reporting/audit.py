@@ -19,6 +19,7 @@ from collections import deque
 from functools import lru_cache, partial
 from typing import Final
 
+from zkd.base import budget
 from zkd.base.addresses import java_form
 from zkd.base.bus.messages import Txn
 from zkd.base.bus.txns import CONN, EFFECTS, ERR, LAUNCH, RESULTS, XID, ZXID
@@ -84,8 +85,9 @@ class Audit:
         self._config: Config = child.config
         self._auth = auth
         dropped = registry.counter_set("zkd_audit_dropped_total")
+        room = budget.ADMIN_QUEUE.of(child.config.memory_budget) // child.config.frontends
         self._dispatcher = AuditDispatcher(
-            plugins.sinks, faults=plugins.faults, on_drop=dropped.add
+            plugins.sinks, faults=plugins.faults, text_bytes=room, on_drop=dropped.add
         )
         self._emit = self._dispatcher.emit
         self.reads: bool = self._config.audit_reads
