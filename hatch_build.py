@@ -68,6 +68,7 @@ zkd/server/frontend/connections/replies.py
 zkd/server/frontend/connections/states.py
 zkd/server/frontend/connections/tls.py
 zkd/server/frontend/flow/admission.py
+zkd/server/frontend/flow/intake.py
 zkd/server/frontend/flow/tenant_meter.py
 zkd/server/frontend/flow/tenants.py
 zkd/server/frontend/flow/throttle.py

@@ -41,6 +41,21 @@ file can shrink. A larger log is purged first, and a larger tree is converted at
 
 # -- clients -----------------------------------------------------------------------------------
 
+CLIENT_REQUESTS: Final = Bound(32, 256 * MIB)
+"""Requests from their first byte until their replies, beyond 16 KiB for each connection. Sockets
+are not read, and large requests take turns. A client that stalls in its turn is disconnected."""
+CLIENT_REPLIES: Final = Bound(16, 256 * MIB)
+"""Unsent replies and events, beyond 16 KiB for each connection. From half of the bound on, large
+reads take turns. At the bound, the clients that have made no progress are disconnected first."""
+RECEIVE_BUFFERS: Final = Bound(32, 1024 * MIB)
+"""The growth of the kernel's receive buffers for clients. Only those of distant clients grow on."""
+BULKY_WRITES: Final = Bound(256, 2 * MIB)
+"""Writes of 8 KiB or more that are in flight, which many processes copy. Further ones wait."""
+AUDIT_EVENTS: Final = Bound(128, 64 * MIB)
+"""The text of the events that wait for an audit sink. Further events are dropped and counted."""
+AUDIT_DEPARTED: Final = Bound(64, 32 * MIB)
+"""The unanswered writes of closed connections, kept for the audit. The oldest are not audited."""
+
 # -- the admin process -------------------------------------------------------------------------
 
 ADMIN_BATCH: Final = Bound(64, 4 * MIB)

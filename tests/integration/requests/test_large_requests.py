@@ -13,10 +13,10 @@ from tests.harness import wire
 from tests.harness.admin import ON, STREAM, Listener, began
 from tests.harness.monitoring import AUDIT, audit_lines
 from tests.harness.waiting import until
+from zkd.base import budget
 from zkd.base.jute.protocol import Err
 from zkd.cli.check import check
 from zkd.ops.diagnosis.transactions import newest
-from zkd.server.frontend.flow.unread import OUT_LIMIT_BYTES
 from zkd.testing import server as zkd_server
 from zkd.testing.throwaway import Server
 
@@ -124,12 +124,12 @@ def test_a_client_that_takes_a_huge_reply_keeps_its_connection(
 ) -> None:
     """One reply with more bytes than a slow client may leave waiting."""
     monkeypatch.setattr(wire, "FRAME_BYTES_MAX", 1 << 28)
-    with zkd_server({"multiRead.maxResponseBytes": 0}) as server:
+    with zkd_server({"multiRead.maxResponseBytes": 0, "memory.budget": "512MB"}) as server:
         client = wire.Client(server.port, 60)
         assert client.call(wire.CREATE, wire.create("/m", bytes(1_000_000), wire.OPEN, 0))[0] == 0
         reads = wire.multi([(wire.GET_DATA, wire.watched("/m"))] * 70)
         err, body = client.call(wire.MULTI_READ, reads)
         assert err == 0
-        assert len(body) > OUT_LIMIT_BYTES
+        assert len(body) > budget.CLIENT_REPLIES.of(budget.SMALL_BUDGET)
         assert client.call(wire.EXISTS, wire.watched("/m"))[0] == 0
         client.close()

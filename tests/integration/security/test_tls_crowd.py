@@ -29,12 +29,13 @@ AT_ONCE = 200
 
 
 @contextlib.contextmanager
-def serving(kinds: str, ca: Authority, tick_ms: int) -> Iterator[Server]:
+def serving(kinds: str, ca: Authority, tick_ms: int, client_auth: str = "need") -> Iterator[Server]:
     """A server with one front-end, whose client port accepts TLS too. It is standalone, or the
     first member of an ensemble with a letter for each. Having the lowest ID, it does not lead."""
     settings = {
         "ssl.keyStore.location": ca.issue("server"),
         "ssl.trustStore.location": ca.trusted,
+        "ssl.clientAuth": client_auth,
         "client.portUnification": True,
         "frontends": 1,
         "tickTime": tick_ms,
@@ -183,16 +184,18 @@ async def return_at_once(clients: list[Client]) -> None:
 
 @pytest.mark.slow("crowds")
 @pytest.mark.parametrize(
-    ("kinds", "count", "timeout_s"), [("", 1_000, 4), ("ZZZ", 10_000, 30)], ids=["1000", "10000"]
+    ("kinds", "count", "timeout_s", "client_auth"),
+    [("", 1_000, 4, "need"), ("", 1_000, 4, "none"), ("ZZZ", 10_000, 30, "need")],
+    ids=["1000", "without-certificates", "10000"],
 )
 def test_tls_clients_return_at_once_and_none_loses_its_session(
-    tmp_path: Path, kinds: str, count: int, timeout_s: int
+    tmp_path: Path, kinds: str, count: int, timeout_s: int, client_auth: str
 ) -> None:
     if raise_open_file_limit() < count + 500:
         pytest.skip(f"{count + 500} open files are needed")
     ca = Authority(tmp_path)
     context = client_context(ca)
-    with serving(kinds, ca, tick_ms=timeout_s * 1000 // 15) as server:
+    with serving(kinds, ca, timeout_s * 1000 // 15, client_auth) as server:
         clients = [Client(number, server.port, timeout_s, context) for number in range(count)]
         uvloop.run(return_at_once(clients))
         assert not sum(one.expired for one in clients)
@@ -200,14 +203,17 @@ def test_tls_clients_return_at_once_and_none_loses_its_session(
 
 
 @contextlib.contextmanager
-def queue_kept_full(port: int, hello: bytes) -> Iterator[None]:
-    """From one address, keep 200 handshakes waiting, and finish none of them."""
-    over = threading.Event()
+def queue_kept_full(port: int, context: ssl.SSLContext, *, is_known: bool) -> Iterator[None]:
+    """From one address, keep 200 handshakes waiting. A stranger finishes none of them."""
+    over, hello = threading.Event(), Tls(context).hello
+    address = "127.0.0.3" if is_known else "127.0.0.2"
 
     async def repeat() -> None:
         while not over.is_set():
-            reader, writer = await asyncio.open_connection(HOST, port, local_addr=("127.0.0.2", 0))
-            writer.write(hello)
+            reader, writer = await asyncio.open_connection(
+                HOST, port, local_addr=(address, 0), ssl=context if is_known else None
+            )
+            writer.write(b"ruok" if is_known else hello)
             await reader.read(1)
             writer.transport.abort()
 
@@ -223,33 +229,63 @@ def queue_kept_full(port: int, hello: bytes) -> Iterator[None]:
         thread.join()
 
 
+def lock_kept_s(server: Server, context: ssl.SSLContext) -> float:
+    """Return how long the lock of a dead client with a timeout of 2 s lasts. Meanwhile, up to five
+    honest clients a second resume their sessions with TLS."""
+
+    def is_released() -> bool:
+        with wire.Client(server.port) as honest:
+            own = honest.session
+        plain = socket.create_connection((HOST, server.port), WITHIN_S)
+        with context.wrap_socket(plain, server_hostname=HOST) as secure:
+            hello = wire.connect_request(session=own.session, password=own.password)
+            secure.sendall(wire.frame(hello))
+            assert wire.connected(secure.recv(100)[4:]).session
+        time.sleep(0.2)
+        return watcher.call(wire.EXISTS, wire.watched("/lock"))[0] != 0
+
+    until(lambda: "tls.crowded" in server.log.read_text())
+    with wire.Client(server.port) as watcher:
+        with wire.Client(server.port, timeout_ms=2000) as dying:
+            heard = time.monotonic()
+            dying.ask(wire.CREATE, wire.create("/lock", b"", wire.OPEN, wire.EPHEMERAL))
+        until(is_released)
+    kept_s = time.monotonic() - heard
+    print(f"\nthe lock of a session of 2 s was kept for {kept_s:.1f} s")
+    return kept_s
+
+
+@pytest.mark.slow("crowds")
+@pytest.mark.parametrize(("kinds", "client_auth"), [("", "need"), ("", "none"), ("ZZZ", "need")])
+def test_a_stranger_neither_shuts_clients_out_nor_prolongs_a_lock(
+    tmp_path: Path, kinds: str, client_auth: str
+) -> None:
+    ca = Authority(tmp_path)
+    context = client_context(ca)
+    with (
+        serving(kinds, ca, 200, client_auth) as server,
+        queue_kept_full(server.port, context, is_known=False),
+    ):
+        assert 2 < lock_kept_s(server, context) < 4
+
+
 @pytest.mark.parametrize(
     "kinds",
     [
-        pytest.param("", id="standalone", marks=pytest.mark.slow("crowds")),
         pytest.param("ZZZ", marks=pytest.mark.slow("crowds")),
         pytest.param("ZAA", marks=pytest.mark.slow("ensembles")),
     ],
 )
-def test_a_stranger_neither_shuts_clients_out_nor_keeps_a_lock_for_ever(
+def test_a_crowd_with_certificates_prolongs_a_lock_but_not_for_ever(
     tmp_path: Path, kinds: str
 ) -> None:
-    """Apache ZooKeeper as leader ignores the report of a crowd."""
+    """A stranger beside the crowd gets half of the turns, and does not prevent the hold. Apache
+    ZooKeeper as leader ignores the report of a crowd."""
     ca = Authority(tmp_path)
     context = client_context(ca)
-    with serving(kinds, ca, 200) as server, queue_kept_full(server.port, Tls(context).hello):
-        until(lambda: "tls.crowded" in server.log.read_text())
-        with context.wrap_socket(
-            socket.create_connection((HOST, server.port), WITHIN_S), server_hostname=HOST
-        ) as other:
-            other.sendall(wire.frame(wire.connect_request()))
-            assert wire.connected(other.recv(100)[4:]).session
-        with wire.Client(server.port) as watcher:
-            with wire.Client(server.port, timeout_ms=1000) as dying:
-                heard = time.monotonic()
-                lock = wire.create("/lock", b"", wire.OPEN, wire.EPHEMERAL)
-                assert dying.call(wire.CREATE, lock)[0] == 0
-            until(lambda: watcher.call(wire.EXISTS, wire.watched("/lock"))[0])
-        kept_s = time.monotonic() - heard
-        print(f"\nthe lock of a session of 1 s was kept for {kept_s:.1f} s")
-        assert kept_s > (1 if "A" in kinds else 5)
+    with (
+        serving(kinds, ca, 200) as server,
+        queue_kept_full(server.port, context, is_known=True),
+        queue_kept_full(server.port, context, is_known=False),
+    ):
+        assert lock_kept_s(server, context) > (2 if "A" in kinds else 5)

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import uvloop
 
+from zkd.base import budget
 from zkd.base.bus import messages
 from zkd.base.bus.bus import Bus
 from zkd.base.bus.messages import GONE, HOLD, NO_GRANT, decode
@@ -27,7 +28,10 @@ from zkd.server.frontend.connections.listener import BackgroundTasks, Listener
 from zkd.server.frontend.connections.pipeline import Pipeline
 from zkd.server.frontend.connections.words import Words
 from zkd.server.frontend.flow.admission import Admission, MemoryGuard
+from zkd.server.frontend.flow.intake import Intake
 from zkd.server.frontend.flow.tenants import Tenants
+from zkd.server.frontend.flow.unread import Unread
+from zkd.server.frontend.flow.waiting_clients import keep_alive
 from zkd.server.frontend.grant import AppliedZxid, Grant
 from zkd.server.frontend.logins.authenticator import Authenticator, required_schemes
 from zkd.server.frontend.logins.client_logins import ClientLogins
@@ -144,6 +148,15 @@ class FrontEndProcess:
         config, log = self.config, self.log
         self.admission = Admission(config, self.loop, self.clients, Reserve(log))
         self.memory = MemoryGuard(config, log, self.replica, self.admission, ControlGroup().memory)
+        self.intake = Intake(
+            budget.CLIENT_REQUESTS.of(config.memory_budget) // config.frontends,
+            budget.RECEIVE_BUFFERS.of(config.memory_budget) // config.frontends,
+            config.jute_maxbuffer, self.loop, self.clients,
+        )
+        self.unread = Unread(
+            budget.CLIENT_REPLIES.of(config.memory_budget) // config.frontends, self.loop,
+            lambda client: self.pipeline.take_turn(client),
+        )
         self.tenants = Tenants(
             config, self.loop, log, self.replica.watches, self.clients,
             lambda client, limit: self.pipeline.serve_backlog(client, limit),
@@ -165,7 +178,7 @@ class FrontEndProcess:
             reporters.audit, lambda client: self.pipeline.resume(client),
         )
         self.long_reads = LongReads(
-            loop, self.clients, self.replica, reporters,
+            loop, self.clients, self.replica, reporters, self.unread,
             lambda client, has_held: self.pipeline.long_read_ended(client, has_held),
         )
         self.reads = Reads(
@@ -174,8 +187,8 @@ class FrontEndProcess:
         )
         self.pipeline: Pipeline = Pipeline(
             config, loop, self.clients, self.grant, self.replica, self.other_frontends,
-            self.tenants, self.authenticator, self.reads, self.writes, reporters,
-            grant_lapsed=self.grant_lapsed,
+            self.tenants, self.authenticator, self.reads, self.writes, reporters, self.intake,
+            self.unread, grant_lapsed=self.grant_lapsed,
             act_for=lambda client, user: self.acceptor.act_for(client, user),
         )
 
@@ -206,12 +219,13 @@ class FrontEndProcess:
 
     def _build_ports(self) -> None:
         self.context = ClientContext(
-            self.log, self.metrics, self.reporters.counters, self.applied, self.grant,
-            withholds=self.renewals.withholds, closed=self._on_closed,
+            self.log, self.metrics, self.reporters.counters, self.applied, self.grant, self.unread,
+            progressed=self.intake.update_soon, withholds=self.renewals.withholds,
+            closed=self._on_closed,
         )
         self.acceptor: ClientAcceptor = ClientAcceptor(
             self.config, self.context, self.clients, self.admission, self.authenticator,
-            self.to_peer, self.handshakes, self.pipeline,
+            self.to_peer, self.handshakes, self.pipeline, self.intake,
         )
         self.tasks = BackgroundTasks(self.loop)
         self.tls: Any = None
@@ -223,6 +237,7 @@ class FrontEndProcess:
                 self.config, self.loop, self.log, self.auth, self.tasks, self.grant,
                 self.admission, self.acceptor, self.metrics,
             )
+            self.handshakes.on_attached = self.tls.count_session
         self.listener = Listener(
             self.child, self.loop, self.tasks, self.clients, self.to_peer, self.acceptor, self.tls
         )
@@ -243,6 +258,7 @@ class FrontEndProcess:
         """Remove a closed connection from every part, and report it to the peer."""
         self.reporters.remove(client)
         self.writes.remove(client)
+        self.intake.remove(client)
         self.clients.remove(client)
         self.renewals.remove(client)
         self.resumption.remove(client)
@@ -451,13 +467,15 @@ class FrontEndProcess:
             self._storage.send(messages.FlushMessage(self.child.launch))
         for client in self.writes.paused:  # they are silent because they are not read
             self.clients.touch(client, now)
+        self.intake.tick(self._tick_s)
+        self.unread.tick(self._tick_s)
+        keep_alive(self.clients, self.intake, self.unread, now)
         self.authenticator.retry_undecided(now)
         if self.tenants.on:
             self.other_frontends.send_tenants(self.tenants.tick(now))
         crowded = self.tls is not None and self.tls.check_crowded(now)
         self.renewals.send_touches(now, crowded=crowded)
         self.other_frontends.send_counts()
-        self.context.unread.tick(self._tick_s)
         self.memory.check(now)
         if now >= self._collect_at:
             self._collect_at = now + COLLECT_EVERY_S
@@ -518,7 +536,9 @@ def main(child: Child) -> None:
 
     def failed(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """Close the connection whose callback has raised. Any other error ends the process."""
-        protocol = context.get("protocol")
+        protocol: Any = context.get("protocol")
+        while hasattr(protocol, "wrapped"):
+            protocol = protocol.wrapped
         error = context.get("exception") or RuntimeError(context["message"])
         if isinstance(protocol, ClientProtocol) and not isinstance(error, SupervisorGone):
             frontend.log.exception("client.failed", error, client=protocol.client.host_port)

@@ -44,6 +44,8 @@ class Transport:
         self.closing = False
         self.aborted = False
         self.unread = 0
+        self.is_full = False
+        """Whether the socket takes nothing, so that each write stays in the transport."""
         self.reading = True
         self.protocol: Any = None
 
@@ -59,6 +61,15 @@ class Transport:
 
     def write(self, data: bytes) -> None:
         self.written += data
+        if self.is_full:
+            self.unread += len(data)
+            self.protocol.pause_writing()
+
+    def writelines(self, parts: list[bytes]) -> None:
+        self.write(b"".join(parts))
+
+    def set_write_buffer_limits(self, high: int) -> None:
+        pass
 
     def close(self) -> None:
         self.closing = True

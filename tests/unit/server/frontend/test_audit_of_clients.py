@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable
 
 import pytest
@@ -17,6 +18,7 @@ from zkd.server.frontend.reporting.audit import Audit
 
 Begin = Callable[..., InOneProcess]
 MINE: tuple[wire.Acl, ...] = ((31, "digest", "ann:nobody"),)
+SMALL = {"audit.enable": "true", "memory.budget": "256MB", "frontends": "64"}
 
 
 class Memory(AuditSink):
@@ -24,9 +26,11 @@ class Memory(AuditSink):
 
     def __init__(self) -> None:
         self.seen: list[AuditEvent] = []
+        self.busy = threading.Lock()
 
     def write(self, event: AuditEvent) -> None:
-        self.seen.append(event)
+        with self.busy:
+            self.seen.append(event)
 
     def close(self) -> None:
         pass
@@ -66,6 +70,24 @@ def test_a_write_is_audited_once_also_if_its_client_has_gone(begin: Begin, sink:
         ("create", "success", "/a"),
         ("create", "success", "/b"),
     ]
+
+
+def test_the_events_for_a_blocked_sink_are_bounded_in_bytes(begin: Begin, sink: Memory) -> None:
+    front = begin(**SMALL, **{"audit.reads": "true"})
+    client = front.client()
+    with sink.busy:
+        for _ in range(20):
+            client.ask(wire.EXISTS, wire.watched("/" + "x" * 10_000))
+    assert 4 <= len(events(front, sink)) <= 6
+
+
+def test_the_writes_of_closed_connections_are_bounded_in_bytes(begin: Begin, sink: Memory) -> None:
+    front = begin(**SMALL)
+    for client in [front.client() for _ in range(20)]:
+        client.request(wire.SET_DATA, wire.set_data("/", bytes(6000), -1))
+        client.protocol.connection_lost(None)
+    front.peer.work()
+    assert events(front, sink).count(("setData", "success", "/")) == 10
 
 
 def test_reads_are_audited_on_demand(begin: Begin, sink: Memory) -> None:

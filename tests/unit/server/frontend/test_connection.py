@@ -250,9 +250,8 @@ def test_prepared_replies_leave_in_the_order_of_their_requests(front: InOneProce
 def test_a_socket_is_read_again_when_no_reason_for_the_pause_is_left(front: InOneProcess) -> None:
     client = front.client()
     client.connection.pause_reading(states.WRITES_WAIT)
-    client.connection.pause_reading(states.ADDRESS_RATE)
-    client.connection.resume_reading(states.ADDRESS_RATE)
-    client.connection.resume_reading(states.BUFFER_FULL)
+    client.connection.pause_reading(states.NO_ROOM)
+    client.connection.resume_reading(states.NO_ROOM)
     assert not client.transport.reading
     client.connection.resume_reading(states.WRITES_WAIT)
     assert client.transport.reading

@@ -10,7 +10,7 @@ from one_process import InOneProcess
 
 from tests.harness import wire
 from zkd.server.frontend.connections.frames import PIECE_BYTES
-from zkd.server.frontend.writing.write_queue import BULKY, BULKY_BYTES
+from zkd.server.frontend.writing.write_queue import BULKY
 
 Begin = Callable[..., InOneProcess]
 LONG_PATH = "/" + "x" * 1000
@@ -93,7 +93,7 @@ def test_clients_with_one_request_each_do_not_starve_one_that_pipelines(begin: B
 
 def test_the_bytes_in_flight_are_limited_but_a_small_write_passes(begin: Begin) -> None:
     front, size = begin(frontends="64"), 20_000
-    most = BULKY_BYTES // 64 // size + 1
+    most = (2 << 20) // 64 // size + 1
     quiet, *clients = [front.client() for _ in range(3 * most)]
     for client in clients:
         client.request(wire.SET_DATA, wire.set_data("/", bytes(size), -1))

@@ -133,9 +133,10 @@ def test_a_long_backlog_stops_reading_until_the_tenant_is_removed(begin: Begin) 
     client = front.client()
     client.send(reads(1200, "/shop/" + "x" * 1000))
     assert not client.transport.reading
-    front.frontend.clients.touched.clear()
-    front.frontend.tenants.tick(0.0)
-    assert client.connection in front.frontend.clients.touched
+    heard_at = client.connection.heard_at
+    client.connection.heard_at -= 10
+    front.frontend.tick()
+    assert client.connection.heard_at >= heard_at
     reload(front)
     front.until(lambda: client.connection.backlog is None)
     assert client.transport.reading

@@ -17,6 +17,7 @@ from tests.harness import wire
 from tests.harness.certificates import Authority
 from zkd.base.bus.messages import TouchMessage
 from zkd.server.frontend.connections.tls import READ_BYTES, STEPS_AHEAD, STEPS_MAX
+from zkd.server.frontend.connections.tls_queue import STEPS_JUDGED
 
 HOUR_S = 3600
 VERSIONS = [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3]
@@ -96,21 +97,39 @@ def _port(begin: Callable[..., InOneProcess], tmp_path: Path) -> Port:
     return Port(begin, tmp_path)
 
 
-def test_clients_are_served_while_handshakes_wait_and_the_peer_is_told(port: Port) -> None:
-    def crowded() -> bool:
-        port.front.frontend.tick()
-        return [one for one in port.front.peer.received() if type(one) is TouchMessage][-1].crowded
-
+def test_clients_are_served_while_handshakes_wait(port: Port) -> None:
     client = port.front.client()
     with port.busy():
         visits = [Visit(port) for _ in range(STEPS_AHEAD + 1)]
         client.protocol.data_received(wire.frame(wire.request(1, wire.EXISTS, wire.watched("/"))))
         port.front.until(client.replies)
         assert not any(visit.socket.written for visit in visits)
-        port.tls._waiting._since -= 1
-        assert crowded()
     assert all(visit.identities() for visit in visits)
-    assert not crowded()
+
+
+@pytest.mark.parametrize(
+    ("clients", "strangers", "holds"), [(STEPS_JUDGED // 2, 0, True), (5, STEPS_JUDGED, False)]
+)
+def test_only_a_crowd_of_known_clients_holds_sessions(
+    port: Port, clients: int, strangers: int, holds: bool
+) -> None:
+    def crowded() -> bool:
+        port.front.frontend.tick()
+        return [one for one in port.front.peer.received() if type(one) is TouchMessage][-1].crowded
+
+    for number in range(clients + strangers):
+        visit = Visit(port)
+        assert number >= clients or visit.identities()
+        port.front.iterate()
+        visit.protocol.connection_lost(None)
+    with port.busy():
+        for _ in range(STEPS_AHEAD + 1):
+            Visit(port)
+        assert not crowded()
+        port.tls._waiting._since -= 1
+        assert crowded() == holds
+        assert not crowded()
+    port.front.iterate()
 
 
 def test_a_client_that_leaves_the_queue_costs_nothing(port: Port) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from zkd.server.frontend.connections import tls_queue
-from zkd.server.frontend.connections.tls_queue import HandshakeQueue
+from zkd.server.frontend.connections.tls_queue import STEPS_JUDGED, CrowdEvidence, HandshakeQueue
 
 
 def add(queue: HandshakeQueue, clients: str, now: float = 0.0, *, begun: bool = False) -> None:
@@ -63,3 +63,18 @@ def test_the_queue_is_busy_until_its_last_client_is_served_or_has_left() -> None
     assert queue.busy_for(13.0) == 0.0
     add(queue, "a2", 14.0)
     assert queue.busy_for(15.0) == 1.0
+
+
+def test_a_session_proves_a_crowd_once_and_only_if_it_is_older_than_the_crowd() -> None:
+    evidence = CrowdEvidence()
+
+    def proves(first_session: int, *, is_resumed: bool) -> bool:
+        for session in range(first_session, first_session + STEPS_JUDGED):
+            evidence.steps += 2
+            evidence.count_session(session, is_resumed=is_resumed)
+        return evidence.take_verdict()
+
+    assert proves(1000, is_resumed=True)
+    assert not proves(1000, is_resumed=True)
+    assert not proves(2000, is_resumed=False)
+    assert not proves(2000, is_resumed=True)

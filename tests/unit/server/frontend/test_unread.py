@@ -2,22 +2,43 @@
 
 from __future__ import annotations
 
-import socket
+from collections.abc import Callable
 
 import pytest
 from one_process import Client, InOneProcess
 
-from zkd.server.frontend.flow import unread
+from tests.harness import wire
+from zkd.server.frontend.flow.turns import STALLED_S
+from zkd.server.frontend.flow.unread import LINGER_S
 
 MB = 1 << 20
+BOUND = 16 * MB
+READ = wire.watched("/large")
+
+
+@pytest.fixture
+def front(begin: Callable[..., InOneProcess]) -> InOneProcess:
+    front = begin(**{"memory.budget": "256MB"})
+    front.client().ask(wire.CREATE, wire.create("/large", bytes(50_000), wire.OPEN, 0))
+    return front
 
 
 def behind(front: InOneProcess, size: int) -> Client:
-    """A client whose transport is full."""
+    """A client whose socket has not taken a reply of this size."""
     client = front.client()
-    client.transport.unread = size
-    client.protocol.pause_writing()
+    client.transport.is_full = True
+    send(client, 0, size)
     return client
+
+
+def drain(client: Client) -> None:
+    client.transport.is_full, client.transport.unread = False, 0
+    client.protocol.resume_writing()
+    client.front.iterate()
+
+
+def xids(client: Client) -> list[int]:
+    return [reply[0] for reply in client.replies()]
 
 
 def send(client: Client, xid: int, size: int = 0) -> None:
@@ -31,62 +52,91 @@ def test_what_waits_behind_a_full_transport_is_sent_in_order(
 ) -> None:
     client = behind(front, MB)
     for xid in (1, 2, 3):
-        send(client, xid)
-    assert client.replies() == []
+        send(client, xid, 40_000)
+    assert xids(client) == [0]
     if closed:
         client.connection.close("session ended")
-        client.protocol.connection_lost(None)
-    else:
-        client.protocol.resume_writing()
-    assert [reply[0] for reply in client.replies()] == [1, 2, 3]
-    assert front.frontend.context.unread.total == 0
+    assert not client.transport.closing
+    drain(client)
+    assert xids(client) == [1, 2, 3]
+    assert client.transport.closing == closed
+    assert front.frontend.unread.total == 0
 
 
-def test_the_largest_stalled_connections_are_closed_until_the_rest_fits(
+@pytest.mark.parametrize(
+    ("op", "body"),
+    [(wire.GET_DATA, READ), (wire.MULTI_READ, wire.multi([(wire.GET_DATA, READ)]))],
+    ids=["getData", "multiRead"],
+)
+def test_a_large_read_waits_for_room_and_keeps_its_place(
+    front: InOneProcess, op: int, body: bytes
+) -> None:
+    other, reader = front.client(), front.client()
+    for _ in range(3):  # the reply is cached
+        other.ask(op, body)
+    slow = behind(front, 9 * MB)
+    reader.request(wire.SYNC, wire.text("/"))
+    reader.request(op, body)
+    reader.request(wire.DELETE, wire.versioned("/large", -1))
+    assert other.ask(wire.EXISTS, READ)[0] == 0
+    other.request(op, body)
+    assert (xids(reader), xids(other)) == ([1], [])
+    drain(slow)
+    front.peer.work()
+    assert [(xid, len(reply) > 50_000) for xid, _, _, reply in reader.replies()] == [
+        (2, True),
+        (3, False),
+    ]
+    assert xids(other) == [other.xid]
+
+
+def test_a_client_whose_read_waits_is_pinged(front: InOneProcess) -> None:
+    behind(front, 9 * MB)
+    reader = front.client()
+    reader.request(wire.GET_DATA, READ)
+    reader.connection.answered_at -= 10
+    front.frontend.tick()
+    assert xids(reader) == [wire.PING_XID]
+
+
+def test_only_clients_without_progress_are_closed_and_only_if_others_wait(
     front: InOneProcess,
 ) -> None:
-    clients = [behind(front, size * MB) for size in (10, 30, 20, 50)]
-    front.frontend.context.unread.tick(unread.STALLED_S / 2)
+    clients = reading, trickling, _, _ = [
+        behind(front, size) for size in (3 * MB, 3 * MB, 3 * MB, 100)
+    ]
+    front.frontend.unread.tick(STALLED_S)
     assert not any(one.transport.closing for one in clients)
-    clients[-1].transport.unread -= 1
-    front.frontend.context.unread.tick(unread.STALLED_S / 2)
+    waiting = front.client()
+    waiting.request(wire.GET_DATA, READ)
+    reading.transport.unread -= MB
+    trickling.transport.unread -= 1
+    front.frontend.unread.tick(STALLED_S)
     assert [one.transport.aborted for one in clients] == [False, True, True, False]
+    front.until(waiting.replies)
 
 
-def test_above_the_total_no_connection_may_fall_further_behind(front: InOneProcess) -> None:
-    client = behind(front, MB)
-    for xid in (1, 2, 3):
-        send(client, xid, MB)
-    others = [behind(front, 50 * MB) for _ in range(3)]
-    assert not client.transport.closing
-    for one in (client, *others):
-        send(one, 4)
-    assert client.transport.aborted
-    assert not any(one.transport.closing for one in others)
+def test_output_that_cannot_wait_displaces_the_stalled_clients(front: InOneProcess) -> None:
+    stalled = [behind(front, MB) for _ in range(14)]
+    front.frontend.unread.tick(0.25)
+    reading = behind(front, MB)
+    for xid in range(8):
+        send(reading, xid, MB)
+        assert front.frontend.unread.total <= BOUND
+    assert not reading.transport.closing
+    assert 0 < sum(one.transport.aborted for one in stalled) < 14
+
+
+def test_one_reply_may_exceed_the_bound(front: InOneProcess) -> None:
+    clients = [behind(front, size) for size in (BOUND + MB, MB, BOUND + 2 * MB)]
+    assert [one.transport.aborted for one in clients] == [False, False, True]
 
 
 def test_a_closed_connection_does_not_wait_for_its_client_forever(front: InOneProcess) -> None:
-    closed, still_open = front.client(), behind(front, MB)
-    closed.transport.unread = 100
+    closed, still_open = behind(front, 100), behind(front, MB)
     closed.connection.close("session ended")
-    front.frontend.context.unread.tick(unread.LINGER_S - 1)
+    front.frontend.unread.tick(LINGER_S - 1)
     assert not closed.transport.aborted
-    front.frontend.context.unread.tick(1)
+    front.frontend.unread.tick(1)
     assert closed.transport.aborted
     assert not still_open.transport.closing
-
-
-def test_a_client_that_reads_from_the_kernels_buffer_is_not_stalled(front: InOneProcess) -> None:
-    """The transport's buffer shrinks only when a large part of the kernel's buffer is free."""
-    client = behind(front, 70 * MB)
-    ours, theirs = socket.socketpair()
-    with ours, theirs:
-        client.transport.get_extra_info = {"socket": ours}.get
-        for _ in range(4):
-            ours.send(b"x")
-        for _ in range(3):
-            theirs.recv(1)
-            front.frontend.context.unread.tick(unread.STALLED_S / 2)
-        assert not client.transport.closing
-        front.frontend.context.unread.tick(unread.STALLED_S)
-        assert client.transport.aborted

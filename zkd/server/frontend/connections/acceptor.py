@@ -20,6 +20,7 @@ from zkd.server.frontend.connections.client import ClientConnection, ClientConte
 from zkd.server.frontend.connections.handshake import Handshakes
 from zkd.server.frontend.connections.pipeline import Pipeline
 from zkd.server.frontend.flow.admission import Admission
+from zkd.server.frontend.flow.intake import Intake
 from zkd.server.frontend.logins.authenticator import Authenticator
 from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.tree.prepare import TRUSTED
@@ -38,6 +39,7 @@ class ClientAcceptor:
         to_peer: ToPeer,
         handshakes: Handshakes,
         pipeline: Pipeline,
+        intake: Intake,
     ) -> None:
         self._config = config
         self._context = context
@@ -47,12 +49,13 @@ class ClientAcceptor:
         self._to_peer = to_peer
         self._handshakes = handshakes
         self._pipeline = pipeline
+        self._intake = intake
 
     def protocol(self, *, trusted: bool = False) -> ClientProtocol:
         """Return the asyncio protocol for a new socket. A `trusted` client needs no login."""
         client = ClientConnection(self._context)
         client.trusted = trusted
-        return ClientProtocol(client, self, self._handshakes, self._pipeline)
+        return ClientProtocol(client, self, self._handshakes, self._pipeline, self._intake)
 
     def accept(self, protocol: ClientProtocol, transport: Any) -> None:
         """Add a new connection to the front-end, or refuse it."""
@@ -68,6 +71,7 @@ class ClientAcceptor:
             client.state = states.CLOSED
             transport.abort()
             return
+        transport.set_write_buffer_limits(0)  # one unsent byte keeps a whole write in memory
         self._clients.add(client)
         origin = client.origin
         if client.trusted:
@@ -77,7 +81,8 @@ class ClientAcceptor:
             return
         if not origin.tls:
             self._context.metrics.plain[origin.address.startswith(("127.", "::1"))].value += 1
-        self._admission.rates.limit(client, protocol)
+        self._admission.rates.limit(client, protocol, self._intake)
+        self._intake.add(client)
 
     def _admit(self, client: ClientConnection) -> bool:
         """Return whether the connection limits admit a new connection; if so, count it once."""
@@ -105,7 +110,7 @@ class ClientAcceptor:
 class ClientProtocol(asyncio.Protocol):
     """The asyncio protocol of one client: passes its bytes to the handshake or the pipeline."""
 
-    __slots__ = ("_acceptor", "_handshakes", "_pipeline", "client")
+    __slots__ = ("_acceptor", "_handshakes", "_intake", "_pipeline", "client")
 
     def __init__(
         self,
@@ -113,24 +118,35 @@ class ClientProtocol(asyncio.Protocol):
         acceptor: ClientAcceptor,
         handshakes: Handshakes,
         pipeline: Pipeline,
+        intake: Intake,
     ) -> None:
         self.client = client
         self._acceptor = acceptor
         self._handshakes = handshakes
         self._pipeline = pipeline
+        self._intake = intake
 
     def connection_made(self, transport: Any) -> None:
         self._acceptor.accept(self, transport)
 
     def data_received(self, data: bytes) -> None:
-        if self.client.state == states.NEW:
-            self._handshakes.receive(self.client, data)
+        client = self.client
+        if client.state == states.NEW:
+            self._handshakes.receive(client, data)
         else:
-            self._pipeline.receive(self.client, data)
+            self._pipeline.receive(client, data)
+        if (
+            client.buffer
+            or client.excess_bytes
+            or client.pending_bytes > states.OWN_BYTES
+            or client.backlog is not None
+        ):
+            self._intake.update(client)
 
     def eof_received(self) -> bool:
-        """Keep the socket open only for a four-letter word: Java and `nc -N` half-close it."""
-        return self.client.state == states.WORD
+        """Keep the socket open for a four-letter word, after which Java and `nc -N` half-close it,
+        and for the last replies of a closed connection."""
+        return self.client.state in (states.WORD, states.CLOSED)
 
     def pause_writing(self) -> None:
         self.client.pause_writing()

@@ -16,7 +16,12 @@ from zkd.base.units import hexadecimal
 from zkd.plugins.api import AuthExchange, Identity, Origin
 from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.frames import Backlog
-from zkd.server.frontend.connections.states import Forwarded, PendingRequest
+from zkd.server.frontend.connections.states import (
+    REQUEST_BYTES,
+    Deferred,
+    Forwarded,
+    PendingRequest,
+)
 from zkd.server.frontend.flow.unread import Unread
 from zkd.server.frontend.grant import AppliedZxid, Grant
 from zkd.server.frontend.reporting.counters import Counters
@@ -40,12 +45,15 @@ class ClientContext:
         counters: Counters,
         applied: AppliedZxid,
         grant: Grant,
+        unread: Unread,
         *,
+        progressed: Callable[[ClientConnection], None],
         withholds: Callable[[ClientConnection, float], bool],
         closed: Callable[[ClientConnection, str], None],
     ) -> None:
         """`withholds` returns whether a client's replies must wait for a lease renewal. `closed` is
-        called with each closed connection and the reason, before `pending` is emptied."""
+        called with each closed connection and the reason, before `pending` is emptied.
+        `progressed` is called when a connection without room may have finished requests."""
         self.log = log
         self.metrics = metrics
         self.counters = counters
@@ -53,7 +61,9 @@ class ClientContext:
         self.grant = grant
         self.withholds = withholds
         self.closed = closed
-        self.unread = Unread()
+        self.progressed = progressed
+        self.unread = unread
+        self.reply_room: states.ReplyRoom = unread.room
 
 
 class ClientConnection:
@@ -62,13 +72,13 @@ class ClientConnection:
 
     __slots__ = (
         "_context", "_pause_reasons", "address", "admitted", "answered_at", "asked_session",
-        "asked_timeout_ms", "backlog", "buffer", "buffered_bytes", "drains", "established",
-        "has_read_only", "heard_at", "identities", "last_latency", "last_op", "last_xid",
-        "last_zxid", "latency_max", "latency_min", "latency_sum", "leased", "login", "login_ends",
-        "missing_bytes", "muted", "number", "out", "password", "pending", "read_only", "received",
-        "reported", "resume_at", "secure", "seen_zxid", "sent", "session", "session_state",
-        "started", "state", "timed", "timeout_ms", "transport", "trusted", "waited_ms", "watching",
-        "withheld", "write_paused", "yielded",
+        "asked_timeout_ms", "backlog", "buffer", "delayed_bytes", "drains", "established",
+        "excess_bytes", "has_read_only", "heard_at", "identities", "last_latency", "last_op",
+        "last_xid", "last_zxid", "latency_max", "latency_min", "latency_sum", "leased", "login",
+        "login_ends", "missing_bytes", "muted", "number", "out", "password", "pending",
+        "pending_bytes", "read_only", "received", "reported", "resume_at", "secure", "seen_zxid",
+        "sent", "session", "session_state", "started", "state", "timed", "timeout_ms", "transport",
+        "trusted", "waited_ms", "watching", "withheld", "write_paused", "yielded",
     )  # fmt: skip
 
     def __init__(self, context: ClientContext) -> None:
@@ -119,14 +129,18 @@ class ClientConnection:
         self.heard_at = 0.0
         self.buffer: list[bytes] = []
         """The bytes that have arrived and are not handled yet."""
-        self.buffered_bytes = 0
-        """The bytes buffered while requests are not handled. Too many pause the socket."""
+        self.delayed_bytes = 0
+        """The bytes that the rate limit per address holds back. They follow those in `buffer`."""
         self.missing_bytes = 0
         """The number of bytes still needed to complete the frame that begins in `buffer`."""
         self.backlog: Backlog | None = None
         """The requests delayed by a tenant's rate limit. They precede the bytes in `buffer`."""
         self.pending: list[PendingRequest] = []
         """The unanswered requests, oldest first. Not a deque, which takes 600 bytes when empty."""
+        self.pending_bytes = 0
+        """The memory of the requests in `pending`, and of the credential of a login in progress."""
+        self.excess_bytes = 0
+        """The bytes that count toward the front-end's bound on requests (intake.py)."""
         self.drains = False
         """Whether new requests are buffered until at most `resume_at` are unanswered."""
         self.resume_at = 0
@@ -141,7 +155,7 @@ class ClientConnection:
         self.muted = False
         """Whether `flush` is disabled: after the close, and during a multi-step read."""
         self.write_paused = False
-        """Whether the transport's write buffer is full."""
+        """Whether the transport has bytes that the socket has not taken."""
         self.withheld = False
         """Whether replies are held back until the leader renews the session's lease."""
         self.waited_ms = 0.0
@@ -168,15 +182,46 @@ class ClientConnection:
 
     # -- requests ------------------------------------------------------------------------------
 
-    def add_forwarded(self, xid: int, op: int, body: bytes | None = None, charged: int = 0) -> None:
+    def add_forwarded(
+        self, xid: int, op: int, body: bytes | None = None, charged: int = 0, size: int = 0
+    ) -> None:
         """Reserve the next place in the order of replies for a request that the peer answers."""
-        self.pending.append(Forwarded(xid, op, self.heard_at, body, charged))
+        size += REQUEST_BYTES
+        self.pending_bytes += size
+        self.pending.append(Forwarded(xid, op, self.heard_at, body, charged, size))
 
     def pop_forwarded(self) -> Forwarded:
         """Remove and return the oldest pending request, which the peer has just answered."""
         request = self.pending.pop(0)
         assert isinstance(request, Forwarded)
+        self.pending_bytes -= request.size
         return request
+
+    def add_deferred(self, xid: int, op: int, frame: bytes) -> None:
+        """Reserve the next place in the order of replies for a read that has to wait."""
+        self.pending_bytes += REQUEST_BYTES + len(frame)
+        self.pending.append(Deferred(xid, op, frame))
+
+    def remove_deferred(self, oldest: Deferred) -> None:
+        """Remove the oldest pending request, which is a read that is about to be answered."""
+        self.pending.pop(0)
+        self.pending_bytes -= REQUEST_BYTES + len(oldest.frame)
+
+    def unhandled_bytes(self) -> int:
+        """Return the size of the input that is not handled yet. Many small pieces are joined,
+        because they take several times their size."""
+        size = 0
+        for piece in self.buffer:
+            size += len(piece)
+        if len(self.buffer) > 32 + size // 4096:
+            self.buffer = [b"".join(self.buffer)]
+        return size + self.delayed_bytes + (0 if self.backlog is None else self.backlog.size)
+
+    def awaited_bytes(self) -> int:
+        """Return the bytes that a partial frame lacks, if the connection waits for nothing else."""
+        if self.pending_bytes or self.delayed_bytes or self.state >= states.HELD:
+            return 0
+        return self.missing_bytes
 
     def forwarded(self) -> list[Forwarded]:
         """Return the pending requests that the peer has to answer, the oldest first."""
@@ -200,7 +245,7 @@ class ClientConnection:
         """Withdraw a reason of `pause_reading`. The socket is read again when no reason is left."""
         if self._pause_reasons & reason:
             self._pause_reasons &= ~reason
-            if not self._pause_reasons:
+            if not self._pause_reasons and self.state != states.CLOSED:
                 self.transport.resume_reading()
 
     def is_paused(self, reason: int) -> bool:
@@ -219,6 +264,8 @@ class ClientConnection:
 
     def flush(self) -> None:
         """Write the queued replies and events to the transport in one call."""
+        if self._pause_reasons & states.NO_ROOM:
+            self._context.progressed(self)
         if not self.out or self.muted or (self.login_ends and self.login_is_over()):
             return
         context = self._context
@@ -232,42 +279,51 @@ class ClientConnection:
             self._block()
         if not self.withheld:
             self.answered_at = now
-        if self.is_blocked():
+        self.send(data)
+
+    def send(self, data: bytes) -> None:
+        """Write bytes to the transport, or store them until the socket can take them."""
+        context = self._context
+        if self.is_blocked() or len(data) > context.reply_room.write_max:
             context.unread.append(self, data)
         else:
             self.transport.write(data)
+            if self.write_paused:
+                context.unread.add(self, len(data))
 
     def is_blocked(self) -> bool:
         """Return whether replies must wait: for room in the socket, or for a lease renewal."""
         return self.write_paused or self.withheld
 
     def pause_writing(self) -> None:
-        """Make `flush` store further replies, because the transport's write buffer is full."""
+        """Make `flush` store further replies, because the socket is full."""
         self.write_paused = True
         self._block()
 
     def _block(self) -> None:
         """Stop handling requests while replies cannot be sent, but keep reading for pings."""
         self.yielded = True
-        self._context.unread.add(self)
         if self.state == states.OPEN:
             self.hold_until_drained()
 
     def send_stored(self) -> None:
         """Send the replies that waited for a full socket or a lease, if the wait is over."""
-        if self.state != states.CLOSED and not self.is_blocked():
+        if not self.is_blocked():
             self._context.unread.write_stored(self)
 
     # -- the end -------------------------------------------------------------------------------
 
     def refuse(self, reason: str, **fields: Any) -> None:
         """Close the connection because of the client's behavior; log and count the reason."""
+        self.report_refusal(reason, **fields)
+        self.close(reason)
+
+    def report_refusal(self, reason: str, **fields: Any) -> None:
         session = hexadecimal(self.session)
         self._context.log.warning(
             "client.refused", reason=reason, client=self.host_port, session=session, **fields
         )
         self._context.metrics.refused.add(reason)
-        self.close(reason)
 
     def fail(self, defect: BaseException) -> None:
         """Log a bug in zkd and close the connection. The session continues."""
@@ -282,10 +338,7 @@ class ClientConnection:
         unread = self._context.unread
         if self.withheld:
             unread.remove(self)
-        unread.write_stored(self)
-        self.transport.close()
-        if self.transport.get_write_buffer_size():
-            unread.add(self)
+        unread.close(self)
         self._end(reason)
 
     def connection_lost(self, reason: str) -> None:

@@ -19,8 +19,8 @@ PING_BYTES: Final = 12
 NO_LIMIT: Final = 1 << 31
 PIECE_BYTES: Final = 32 << 10
 """The maximum bytes of input handled between checks of the clock and of outstanding requests."""
-BACKLOG_BYTES_MAX: Final = 1 << 20
-"""The bytes of rate-limited requests above which a connection's socket is no longer read."""
+ENTRY_BYTES: Final = 48
+"""The memory that a request in a `Backlog` takes beside its own bytes."""
 PICKED_AMONG: Final = 512
 """The number of a buffer's first requests from which the sample for the metrics is drawn."""
 
@@ -34,15 +34,15 @@ def frame_end(data: bytes, start: int, frame_max: int) -> int:
     return start + 4 + length if 8 <= length <= frame_max else INVALID
 
 
-def pieces_of(arrived: list[bytes]) -> list[bytes]:
-    """Return `arrived` cut into pieces of at most PIECE_BYTES. Many small pieces are joined."""
+def pieces_of(arrived: list[bytes], piece_bytes: int) -> list[bytes]:
+    """Return `arrived` cut into pieces of at most `piece_bytes`. Many small pieces are joined."""
     size = sum([len(data) for data in arrived])
-    if size <= PIECE_BYTES or len(arrived) > 16 + size // 4096:
+    if size <= piece_bytes or len(arrived) > 16 + size // 4096:
         arrived = [b"".join(arrived)]
     return [
-        data[start : start + PIECE_BYTES]
+        data[start : start + piece_bytes]
         for data in arrived
-        for start in range(0, len(data), PIECE_BYTES)
+        for start in range(0, len(data), piece_bytes)
     ]
 
 
@@ -81,46 +81,45 @@ class Backlog:
     def __init__(self, frame_max: int) -> None:
         self.requests: deque[bytes] = deque()
         """The complete requests without their length prefixes, the oldest first."""
-        self._size = 0
-        """The size of the backlog in bytes: `requests`, and any input after an invalid frame."""
+        self._requests_bytes = 0
         self._frame_max = frame_max
-        self._rest: list[bytes] = []
+        self._rest = bytearray()
         self._missing = 0
         """The number of bytes still needed to complete the partial frame in `_rest`."""
         self._invalid = False
 
     @property
-    def full(self) -> bool:
-        return self._size > BACKLOG_BYTES_MAX
+    def size(self) -> int:
+        """The memory of the backlog, in bytes."""
+        return self._requests_bytes + len(self._rest)
 
     def add(self, data: bytes) -> int:
         """Add bytes from the socket. Return the number of pings, which the caller must answer."""
-        self._rest.append(data)
+        self._rest.extend(data)
         if self._invalid:
-            self._size += len(data)
             return 0
         self._missing -= len(data)
         if self._missing > 0:
             return 0
-        data = b"".join(self._rest)
+        data = bytes(self._rest)
         pings = start = 0
         while 0 <= (end := frame_end(data, start, self._frame_max)) <= len(data):
             if read_i32_be(data, start + 8) == Op.PING:
                 pings += 1
             else:
                 self.requests.append(data[start + 4 : end])
-                self._size += end - start - 4
+                self._requests_bytes += ENTRY_BYTES + end - start - 4
             start = end
         self._invalid = end == INVALID  # refused after the requests before it are answered
         self._missing = end - len(data)
-        self._rest = [data[start:]]
+        self._rest = bytearray(data[start:])
         return pings
 
     def pop(self) -> bytes:
         request = self.requests.popleft()
-        self._size -= len(request)
+        self._requests_bytes -= ENTRY_BYTES + len(request)
         return request
 
     def rest(self) -> bytes:
         """Return the bytes after the last whole request."""
-        return b"".join(self._rest)
+        return bytes(self._rest)

@@ -9,6 +9,7 @@ observer with observer.maxStaleness lets a session that it knows read stale data
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from functools import partial
 from struct import Struct
 from typing import Final
@@ -30,7 +31,7 @@ from zkd.server.frontend.writing.resumption import Resumption
 from zkd.server.frontend.writing.to_peer import ToPeer
 from zkd.telemetry.logs import Log
 from zkd.zab.sessions.leases import PATIENCE_SHARE
-from zkd.zab.sessions.tracker import clamp_timeout
+from zkd.zab.sessions.tracker import PASSWORD_BYTES, clamp_timeout
 
 monotonic: Final = time.monotonic
 _HEAD: Final = Struct(">iqiqi")
@@ -81,6 +82,8 @@ class Handshakes:
         self._metrics = metrics
         self._waiting: dict[ClientConnection, float] = {}
         """The handshakes that wait for a leader, and the time until which each waits."""
+        self.on_attached: Callable[[ClientConnection], None] | None = None
+        """Called with each connection that gets its session."""
 
     # -- the request ---------------------------------------------------------------------------
 
@@ -103,6 +106,8 @@ class Handshakes:
         elif len(data) >= 4 + length:
             client.buffer = [data[4 + length :]] if len(data) > 4 + length else []
             self._connect(client, data[4 : 4 + length])
+        else:
+            client.missing_bytes = 4 + length - len(data)
 
     def _connect(self, client: ClientConnection, frame: bytes) -> None:
         """Parse a ConnectRequest and ask for its session, or close the connection."""
@@ -119,7 +124,7 @@ class Handshakes:
             return
         _, seen_zxid, timeout_ms, session, _ = _HEAD.unpack_from(frame)
         end = head + max(size, 0)
-        client.password = frame[head:end]
+        client.password = frame[head : min(end, head + PASSWORD_BYTES + 1)]  # too long stays wrong
         client.has_read_only = len(frame) > end
         client.read_only = client.has_read_only and frame[end] != 0
         if not self._admit(client, session):
@@ -205,6 +210,8 @@ class Handshakes:
         client.last_op = Op.CREATE_SESSION
         self.respond(client, timeout_ms, session, password)
         self._clients.attach(client)
+        if self.on_attached is not None:
+            self.on_attached(client)
         if created_with_ms:
             self._renewals.begin(client, arrived, created_with_ms)
             if monotonic() > self._grant.leases_due:  # the answer may have come too late

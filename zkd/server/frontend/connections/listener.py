@@ -14,6 +14,7 @@ from zkd.config.derived import listen_backlog
 from zkd.server.child import Child
 from zkd.server.frontend.connections.acceptor import ClientAcceptor
 from zkd.server.frontend.connections.client import Clients
+from zkd.server.frontend.connections.socket_buffers import limit_unsent
 from zkd.server.frontend.writing.to_peer import ToPeer
 
 CHECK_EVERY_S: Final = 1.0
@@ -74,6 +75,8 @@ class Listener:
         )
         # The loop calls listen() again, by default with a backlog of 100.
         create = partial(self._loop.create_server, backlog=listen_backlog(child.config))
+        for listener in (*child.listeners, *child.secure_listeners):
+            limit_unsent(listener)
         for listener in child.listeners:
             self._servers.append(await create(plain, sock=listener))
         for listener in child.secure_listeners:

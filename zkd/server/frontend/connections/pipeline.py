@@ -32,8 +32,10 @@ from zkd.server.frontend.connections.frames import (
     frame_end,
     pieces_of,
 )
-from zkd.server.frontend.connections.states import Deferred, Forwarded, Running
+from zkd.server.frontend.connections.states import OWN_BYTES, Deferred, Forwarded, Running
+from zkd.server.frontend.flow.intake import Intake
 from zkd.server.frontend.flow.tenants import Tenants
+from zkd.server.frontend.flow.unread import Unread
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.logins.authenticator import Authenticator
 from zkd.server.frontend.other_frontends import OtherFrontEnds
@@ -53,6 +55,13 @@ TURN_S: Final = 0.001
 COPIED_BYTES: Final = 4096
 """The size below which cached replies are copied into one buffer. Leaving longer replies for
 `flush` to join saves 0.4 us at 10 kB and 2 ms at 1 MB."""
+SCARCE_BYTES: Final = 4096
+"""Replaces PIECE_BYTES while the room for requests is scarce, and TURN_BYTES while the room for
+replies is full."""
+SCARCE_PENDING: Final = 32
+"""The unanswered requests above which a client's input stays unparsed while the room is scarce."""
+UNFLUSHED_BYTES: Final = 64 << 10
+"""The bytes of replies that do not wait for the end of a batch: only `flush` counts them."""
 REFUSED_HEAD_BYTES: Final = 4096
 """The number of bytes of an overlong request that are searched for its path."""
 
@@ -73,6 +82,8 @@ class Pipeline:
         reads: Reads,
         writes: WriteQueue,
         reporters: Reporters,
+        intake: Intake,
+        unread: Unread,
         *,
         grant_lapsed: Callable[[], bool],
         act_for: Callable[[ClientConnection, bytes], None],
@@ -92,6 +103,9 @@ class Pipeline:
         self._counters = reporters.counters
         self._grant_lapsed = grant_lapsed
         self._act_for = act_for
+        self._intake = intake
+        self._unread = unread
+        self._reply_room: states.ReplyRoom = unread.room
 
     # -- from bytes to frames ------------------------------------------------------------------
 
@@ -107,7 +121,13 @@ class Pipeline:
             return
         self._clients.touch(client, now)
         size = len(data)
-        if size > PIECE_BYTES and not client.missing_bytes and read_i32_be(data, 0) < size - 4:
+        if self._intake.is_scarce:
+            is_long = size > client.missing_bytes + SCARCE_BYTES
+        else:
+            is_long = (
+                size > PIECE_BYTES and not client.missing_bytes and read_i32_be(data, 0) < size - 4
+            )
+        if is_long:
             self._feed_pieces(client, [data])
         else:
             self._feed(client, data)
@@ -122,16 +142,14 @@ class Pipeline:
             return
         if client.state == states.HELD:
             self._clients.touch(client, monotonic())
-        client.buffered_bytes += len(data)
-        if client.buffered_bytes > self._frame_max:
-            client.pause_reading(states.BUFFER_FULL)
 
     def _feed_pieces(self, client: ClientConnection, arrived: list[bytes]) -> None:
         """Handle a large input in pieces, so that one client cannot monopolize the front-end. Stop
         when its time is up or too many requests are pending, and buffer the unhandled pieces."""
-        pieces = pieces_of(arrived)
+        is_scarce = self._intake.is_scarce
+        pieces = pieces_of(arrived, SCARCE_BYTES if is_scarce else PIECE_BYTES)
         until = monotonic() + TURN_S
-        limit = self._writes.in_flight_max
+        limit = SCARCE_PENDING if is_scarce else self._writes.in_flight_max
         done = 0
         while done < len(pieces) and client.state == states.OPEN:
             if done and len(client.pending) > limit:
@@ -144,9 +162,7 @@ class Pipeline:
                 done += 1
         if client.state == states.HELD:
             client.buffer += pieces[done:]
-            client.buffered_bytes = sum([len(piece) for piece in client.buffer])
-            if client.buffered_bytes > self._frame_max:
-                client.pause_reading(states.BUFFER_FULL)
+            if client.is_paused(states.NO_ROOM):
                 self._clients.touch(client, monotonic())  # its pings are not read now
 
     def _feed(self, client: ClientConnection, data: bytes) -> None:
@@ -191,7 +207,8 @@ class Pipeline:
         end = len(data)
         count = slow = last = 0
         turn_is_over = beyond_rate = False
-        room = TURN_BYTES
+        is_full = self._reply_room.is_full
+        room = SCARCE_BYTES if is_full else TURN_BYTES
         until = 0.0
         while end - pos >= 12:
             length: int = read_i32_be(data, pos)
@@ -209,7 +226,7 @@ class Pipeline:
                 if body is None:
                     body = cache.older(frame)
                     prepared = cache.young
-            if body is not None:
+            if body is not None and not (is_full and len(body) > OWN_BYTES):
                 if ready is None:
                     ready = BytesWriter()
                 replies.write_header(ready, len(body), xid, applied, 0)
@@ -324,12 +341,14 @@ class Pipeline:
             return
         self._clients.touch(client, now)
         data, start = b"".join(client.buffer), 0
+        client.missing_bytes = 0
         while client.state == states.UNPROVEN:
             end = frame_end(data, start, self._frame_max)
             if end == INVALID:
                 self._refuse_length(client, data, start)
                 return
             if end > len(data):
+                client.missing_bytes = end - len(data)
                 break
             client.count_received(1, end - start)
             xid: int = read_i32_be(data, start + 4)
@@ -378,18 +397,27 @@ class Pipeline:
             client.refuse("opcode.unknown", opcode=op)
         elif client.pending and not (op == Op.PING and self._may_wait_for_leader(client)):
             self._defer(client, xid, op, frame)
+        elif self._reply_room.is_full and self._reads.reply_bytes(op, frame) > OWN_BYTES:
+            self._defer(client, xid, op, frame)
+            self._end_turn(client)
         else:
             self._reads.run(client, xid, op, frame)
 
     def _defer(self, client: ClientConnection, xid: int, op: int, frame: bytes) -> None:
         """Queue a read or a login behind the client's pending requests. After a login or a
-        multi-step read, handle no further requests of the client until that one is answered."""
-        if op in (Op.AUTH, Op.SASL) or (
-            self._reads.takes_long(op, frame)
-            and all(isinstance(request, Forwarded) for request in client.pending)
+        multi-step read, handle no further requests of the client until that one is answered.
+        The same holds for a read that may have to wait for room, which a later write would end."""
+        may_lack_room = self._reply_room.was_full and self._reads.reply_bytes(op, frame) > OWN_BYTES
+        if (
+            may_lack_room
+            or op in (Op.AUTH, Op.SASL)
+            or (
+                self._reads.takes_long(op, frame)
+                and all(isinstance(request, Forwarded) for request in client.pending)
+            )
         ):
             client.hold_until_drained()
-        client.pending.append(Deferred(xid, op, frame))
+        client.add_deferred(xid, op, frame)
         self._writes.pause_if_overloaded(client)
 
     def _may_wait_for_leader(self, client: ClientConnection) -> bool:
@@ -402,11 +430,13 @@ class Pipeline:
 
     # -- requests that have waited -------------------------------------------------------------
 
-    def run_deferred(self, client: ClientConnection) -> None:
+    def run_deferred(self, client: ClientConnection, has_turn: bool = False) -> None:
         """Answer the reads that no longer wait for a write, for up to TURN_S. If few requests then
-        remain unanswered, handle the buffered ones. The caller must call `client.flush`."""
+        remain unanswered, handle the buffered ones. The caller must call `client.flush`.
+        With `has_turn`, the first read does not wait for room for its reply."""
         pending = client.pending
-        room = TURN_BYTES
+        is_full = self._reply_room.is_full
+        replied = 0
         until = monotonic() + TURN_S
         while pending:
             request = pending[0]
@@ -414,18 +444,43 @@ class Pipeline:
                 break
             if not states.OPEN <= client.state < states.CLOSED:
                 return
-            pending.pop(0)
+            if is_full and not has_turn and self._waits_for_room(client, request):
+                return
+            has_turn = False
+            client.remove_deferred(request)
             self._reads.run(client, request.xid, request.op, request.frame)
             if client.out:
-                room -= len(client.out[-1])
-            if room < 0 or monotonic() > until:
+                replied += len(client.out[-1])
+            if replied > (SCARCE_BYTES if is_full else TURN_BYTES) or monotonic() > until:
                 self._end_turn(client)
                 return
+        if replied > UNFLUSHED_BYTES:
+            client.flush()
         if client.drains and len(pending) <= client.resume_at and client.state == states.HELD:
             if pending and isinstance(pending[0], Running):
                 return
             client.drains = False
             self.resume(client)
+
+    def _waits_for_room(self, client: ClientConnection, read: Deferred) -> bool:
+        """Suspend a client's requests if its next reply is large. Return whether it is."""
+        size = self._reads.reply_bytes(read.op, read.frame)
+        if size <= OWN_BYTES:
+            return False
+        if client.state == states.OPEN:
+            client.hold_until_drained()
+        if not client.is_blocked():  # otherwise `continue_reads` tries again
+            pipelines = len(client.pending) > 1 or client.unhandled_bytes() > PING_BYTES
+            self._unread.wait(client, size, pipelines=pipelines)
+        return True
+
+    def take_turn(self, client: ClientConnection) -> None:
+        """Answer a read that has waited for room for its reply."""
+        if self._grant.needs_check(monotonic()) and self._grant_lapsed():
+            return
+        if not client.is_blocked():
+            self.run_deferred(client, True)
+            client.flush()
 
     def finish_reads(self, client: ClientConnection) -> None:
         """Answer the reads queued before the client's oldest write, whose result has arrived."""
@@ -437,7 +492,7 @@ class Pipeline:
             if isinstance(request, Running):
                 request.finish()
             else:
-                pending.pop(0)
+                client.remove_deferred(request)
                 self._reads.run(client, request.xid, request.op, request.frame)
                 client.flush()
 
@@ -493,8 +548,7 @@ class Pipeline:
         if client.is_blocked():  # `continue_reads` tries again
             client.hold_until_drained()
             return
-        client.buffered_bytes = client.missing_bytes = 0
-        client.resume_reading(states.BUFFER_FULL)
+        client.missing_bytes = 0
         if self._tenants.on and not self._tenants.identify(client):
             client.refuse("tenant.watches")
             return
@@ -508,14 +562,13 @@ class Pipeline:
         self.run_deferred(client)
         if rest:
             self._feed_pieces(client, rest)
+            self._intake.update(client)
 
     # -- requests that wait for a tenant's rate ------------------------------------------------
 
     def _postpone(self, client: ClientConnection, backlog: Backlog, data: bytes) -> None:
         """Add bytes to the requests that a tenant's rate limit delays, and answer their pings."""
         pings = backlog.add(data)
-        if backlog.full:
-            client.pause_reading(states.TENANT_RATE)
         if pings:
             client.count_received(pings, PING_BYTES * pings)
             for _ in range(pings):
@@ -547,8 +600,6 @@ class Pipeline:
         if client.state >= states.CLOSING:
             client.backlog = None
             return False
-        if not backlog.requests or not backlog.full:
-            client.resume_reading(states.TENANT_RATE)
         if not backlog.requests:
             self._end_backlog(client, backlog.rest())
         return admitted and client.backlog is backlog

@@ -36,22 +36,37 @@ CUT_OFF: Final = 2
 """The state of a session on an observer without a leader. It may only read, and gets stale data."""
 
 # The reasons for which a socket is not read: bits for `ClientConnection.pause_reading`.
-BUFFER_FULL: Final = 1
-"""A reason not to read a socket: more than jute.maxbuffer bytes wait to be handled."""
+NO_ROOM: Final = 1
+"""A reason to pause a socket: the connection's requests take too much memory (intake.py)."""
 WRITES_WAIT: Final = 2
 """A reason to pause a socket: too many requests are in flight, or the client has a queued write."""
-TENANT_RATE: Final = 4
-"""A reason to pause a socket: a tenant's rate limit has delayed too many of the client's bytes."""
-ADDRESS_RATE: Final = 8
-"""A reason to pause a socket: the rate limit per IP address has delayed too many of its bytes."""
+
+OWN_BYTES: Final = 16 << 10
+"""The bytes of requests, and of replies, that a connection may hold whatever the others hold."""
+REQUEST_BYTES: Final = 256
+"""The memory that a waiting request takes beside its own bytes."""
+
+
+class ReplyRoom:
+    """The state of the room for unsent replies (unread.py), for the compiled path of a request."""
+
+    def __init__(self, write_max: int) -> None:
+        self.write_max = write_max
+        """The most bytes that a transport may be given at once."""
+        self.is_full = False
+        """Whether a read with a large reply must wait for its turn."""
+        self.was_full = False
+        """Whether the room has been full in the last seconds."""
 
 
 class Forwarded:
     """A write, a sync or a handshake: a request that the peer answers."""
 
-    __slots__ = ("arrived", "body", "charged", "op", "xid")
+    __slots__ = ("arrived", "body", "charged", "op", "size", "xid")
 
-    def __init__(self, xid: int, op: int, arrived: float, body: bytes | None, charged: int) -> None:
+    def __init__(
+        self, xid: int, op: int, arrived: float, body: bytes | None, charged: int, size: int
+    ) -> None:
         self.xid = xid
         self.op = op
         self.arrived = arrived
@@ -60,6 +75,8 @@ class Forwarded:
         """The request after its opcode; None if no audit, resend, limit or reply will need it."""
         self.charged = charged
         """The bytes that this request holds in the `LargeRequestBudget`; 0 if it is not large."""
+        self.size = size
+        """The request's part of `ClientConnection.pending_bytes`."""
 
 
 class Deferred:

@@ -33,9 +33,10 @@ from zkd.config.tls.contexts import Stores
 from zkd.config.tls.names import stands_for
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections.acceptor import ClientAcceptor
-from zkd.server.frontend.connections.client import format_address
+from zkd.server.frontend.connections.client import ClientConnection, format_address
 from zkd.server.frontend.connections.listener import BackgroundTasks
-from zkd.server.frontend.connections.tls_queue import HandshakeQueue
+from zkd.server.frontend.connections.socket_buffers import limit_reads
+from zkd.server.frontend.connections.tls_queue import CrowdEvidence, HandshakeQueue
 from zkd.server.frontend.flow.admission import Admission
 from zkd.server.frontend.flow.rate_limits import bucket_key
 from zkd.server.frontend.grant import Grant
@@ -146,6 +147,8 @@ class TlsPort:
         self._steps = 0
         """The number of steps that the thread has been given and has not returned."""
         self._crowded = False
+        self._crowded_at = 0.0
+        self.evidence = CrowdEvidence()
         registry = metrics.registry
         registry.gauge("outstanding_tls_handshake", lambda: self.handshakes)
         self._exceeded = registry.counter("tls_handshake_exceeded")
@@ -198,6 +201,7 @@ class TlsPort:
 
     def _stepped(self, client: TlsTransport, step: Any) -> None:
         self._steps -= 1
+        self.evidence.steps += 1
         try:
             client.end_step(step.result())
         except _STEP_ERRORS as e:
@@ -205,12 +209,24 @@ class TlsPort:
         self._work()
 
     def check_crowded(self, now: float) -> bool:
-        """Return whether clients have to wait for their handshakes, and log when that begins."""
+        """Return whether known clients crowd the port, so that sessions must be held. Log when
+        handshakes begin to wait, whoever sends them."""
         crowded = self._waiting.busy_for(now) * 1000 > self.config.tick_time * CROWDED_TICKS
         if crowded and not self._crowded:
             self.log.warning("tls.crowded", handshakes=self.handshakes)
         self._crowded = crowded
-        return crowded
+        if crowded:
+            self._crowded_at = now
+        elif not self._waiting:
+            self.evidence.restart()
+            if (now - self._crowded_at) * 1000 > self.config.tick_time:
+                self.evidence.sessions.clear()
+        return crowded and self.evidence.take_verdict()
+
+    def count_session(self, client: ClientConnection) -> None:
+        """Take the session of a TLS client without a certificate as evidence of a crowd."""
+        if self._waiting and client.origin.tls and not client.origin.certificate:
+            self.evidence.count_session(client.session, is_resumed=client.asked_session != 0)
 
     def look_up(self, client: TlsTransport) -> None:
         """Look up the name of a client's address, and pass it to the client's `check_name`."""
@@ -302,6 +318,7 @@ class TlsTransport(asyncio.Protocol):
         self._admitted = True
         port.handshakes += 1
         self.counted = True
+        limit_reads(transport, lambda: 0)
         if self._secure:
             self._start_timer()
         else:
@@ -329,6 +346,7 @@ class TlsTransport(asyncio.Protocol):
     def _connect(self, transport: Any) -> None:
         """Create the client's connection on `transport`: this TLS layer, or the plain socket."""
         self._end_handshake()
+        limit_reads(self.transport, None)
         connection = self._port.acceptor.protocol()
         connection.client.admitted = True
         connection.client.secure = self._secure
@@ -363,7 +381,7 @@ class TlsTransport(asyncio.Protocol):
     def _take_early(self) -> None:
         early, self._early = self._early, b""
         self._in.write(early)
-        if len(early) > READ_BYTES and not self.transport.is_closing():
+        if len(early) > RECORD_BYTES and not self.transport.is_closing():
             self.transport.resume_reading()
 
     def end_step(self, failure: str | None) -> None:
@@ -404,9 +422,11 @@ class TlsTransport(asyncio.Protocol):
             self._fail(f"its certificate is not valid for {self.address[0]}")
 
     def _enter(self) -> None:
+        if self._tls.getpeercert(True):
+            self._port.evidence.known += 1
         self._take_early()
         self._connect(self)
-        self._read()
+        self._read(b"")
 
     def check_name(self, name: str) -> None:
         """Accept the client if its certificate matches its reverse DNS `name`, else refuse it."""
@@ -429,8 +449,7 @@ class TlsTransport(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         if self.connection is not None:
-            self._in.write(data)
-            self._read()
+            self._read(data)
             return
         if not self._speaks_tls:
             if data[0] != HANDSHAKE:
@@ -439,24 +458,21 @@ class TlsTransport(asyncio.Protocol):
             self._speaks_tls = True
             self._start_timer()
         self._early += data
-        if len(self._early) > READ_BYTES:
+        if len(self._early) > RECORD_BYTES:
             self.transport.pause_reading()
         self._ask_for_step()
 
-    def _read(self) -> None:
-        """Decrypt the bytes that have arrived, and pass them to the connection."""
-        read, waiting = self._tls.read, self._in
-        data = b""
+    def _read(self, arrived: bytes) -> None:
+        """Decrypt the bytes that have arrived, and pass them to the connection. OpenSSL gets them
+        in pieces, because a MemoryBIO never shrinks."""
+        parts: list[bytes] = []
         ended = self._ended
         try:
-            while waiting.pending:
-                part = read(READ_BYTES)
-                data = data + part if data else part
-                if not part:
-                    ended = True
-                    break
-        except ssl.SSLWantReadError:
-            pass
+            if len(arrived) <= RECORD_BYTES:
+                ended |= self._decrypt(arrived, parts)
+            else:
+                for start in range(0, len(arrived), RECORD_BYTES):
+                    ended |= self._decrypt(arrived[start : start + RECORD_BYTES], parts)
         except ssl.SSLError as e:
             ended = True
             if not isinstance(e, ssl.SSLZeroReturnError):
@@ -464,10 +480,24 @@ class TlsTransport(asyncio.Protocol):
         if self._out.pending:
             self._send()
         connection = self.connection
-        if data:
-            connection.data_received(data)
+        if parts:
+            connection.data_received(parts[0] if len(parts) == 1 else b"".join(parts))
         if ended and not connection.eof_received():
             self.transport.close()
+
+    def _decrypt(self, piece: bytes, parts: list[bytes]) -> bool:
+        """Add the records that `piece` completes to `parts`. Return whether TLS has ended."""
+        read, waiting = self._tls.read, self._in
+        waiting.write(piece)
+        try:
+            while waiting.pending:
+                part: bytes = read(READ_BYTES)
+                if not part:
+                    return True
+                parts.append(part)
+        except ssl.SSLWantReadError:
+            pass
+        return False
 
     def eof_received(self) -> bool:
         """Return whether to keep the socket open. A client that leaves before its first step costs
@@ -510,11 +540,15 @@ class TlsTransport(asyncio.Protocol):
         The last frame gets its own TLS record. Apache's C client reads one frame each time its
         socket is readable, so it would leave further frames of the last record unread.
         """
-        write = self._tls.write
         last = last_frame(data)
+        self.writelines([data[:last], data[last:]] if last else [data])
+
+    def writelines(self, parts: list[bytes]) -> None:
+        """Encrypt and send bytes. Each part begins a new TLS record."""
+        write = self._tls.write
         records: list[bytes] = []
         try:
-            for part in (data[:last], data[last:]) if last else (data,):
+            for part in parts:
                 sent = write(part[:RECORD_BYTES])
                 while sent < len(part):
                     records.append(self._out.read())  # a MemoryBIO never shrinks
@@ -554,6 +588,9 @@ class TlsTransport(asyncio.Protocol):
     def is_reading(self) -> bool:
         return bool(self.transport.is_reading())
 
+    def set_write_buffer_limits(self, high: int) -> None:
+        self.transport.set_write_buffer_limits(high)
+
     def get_write_buffer_size(self) -> int:
         return int(self.transport.get_write_buffer_size())
 
@@ -561,6 +598,8 @@ class TlsTransport(asyncio.Protocol):
         """Return the transport's item `name`; "certificate" is the client's in DER, or None."""
         if name == "ssl_object":
             return self._tls
+        if name == "below_tls":
+            return self.transport
         if name == "certificate":
             return self._tls.getpeercert(True)
         return self.transport.get_extra_info(name, default)

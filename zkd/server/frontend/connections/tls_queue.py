@@ -15,6 +15,10 @@ BEGUN_IN_A_ROW: Final = 4
 two further steps, but a client that sends single bytes could ask for any number."""
 ROUND_MAX: Final = 65_536
 """The turns after which a round ends although addresses still wait. It bounds the memory."""
+STEPS_JUDGED: Final = 64
+"""The fewest steps on which a verdict rests, so that a few known clients cannot decide it."""
+STEPS_PER_KNOWN: Final = 6
+"""The most steps for each known client in a crowd. A handshake takes two or three steps."""
 
 
 class AddressRounds:
@@ -85,3 +89,33 @@ class HandshakeQueue:
     def busy_for(self, now: float) -> float:
         """Return the time for which the queue has not been empty."""
         return now - self._since if self else 0.0
+
+
+class CrowdEvidence:
+    """Tells a crowd of clients from a flood of strangers, by where the handshakes' steps go.
+
+    A client is *known* if it shows a valid certificate, or resumes a session. A port without client
+    certificates gives sessions to anybody, so a session counts once, and not at all if it is new.
+    """
+
+    def __init__(self) -> None:
+        self.steps = 0
+        self.known = 0
+        self.sessions: set[int] = set()
+        """The sessions of clients without certificates that this crowd has begun or resumed."""
+
+    def count_session(self, session: int, *, is_resumed: bool) -> None:
+        if session not in self.sessions and len(self.sessions) < ROUND_MAX:
+            self.sessions.add(session)
+            self.known += is_resumed
+
+    def take_verdict(self) -> bool:
+        """Return whether the steps since the last verdict prove a crowd of known clients."""
+        if self.steps < STEPS_JUDGED:
+            return False
+        is_proven = self.known * STEPS_PER_KNOWN >= self.steps
+        self.restart()
+        return is_proven
+
+    def restart(self) -> None:
+        self.steps = self.known = 0

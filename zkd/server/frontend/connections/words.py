@@ -138,6 +138,6 @@ class Words:
 
 def _send(client: ClientConnection, text: bytes) -> None:
     if not client.transport.is_closing():
-        client.transport.write(text)
+        client.send(text)
         client.sent += -(-len(text) // PACKET_BYTES)
         client.close("four-letter word answered")

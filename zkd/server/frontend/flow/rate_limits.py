@@ -19,7 +19,8 @@ from typing import Final
 from zkd.config import Config
 from zkd.config.kinds import Network
 from zkd.server.frontend.connections.client import ClientConnection, Clients
-from zkd.server.frontend.connections.states import ADDRESS_RATE
+from zkd.server.frontend.connections.states import NO_ROOM
+from zkd.server.frontend.flow.intake import Intake
 from zkd.server.frontend.flow.limits import ConnectionCounter
 from zkd.server.frontend.flow.tenant_meter import TokenBucket
 
@@ -28,8 +29,6 @@ PAUSE_MAX_S: Final = 0.5
 """The longest pause between checks of delayed requests. Each check keeps the session alive."""
 INCOMPLETE: Final = -1
 """Returned by `_frame_ends` if the data end inside the length prefix of a frame."""
-HELD_BYTES_MAX: Final = 1 << 20
-"""The bytes of rate-limited requests above which a connection's socket is no longer read."""
 SWEEP_EVERY_S: Final = 10.0
 """The interval at which token buckets that have refilled are deleted."""
 
@@ -118,11 +117,11 @@ class RateLimits:
             return ""
         return f"Too many new connections from /{address} (address.connections.rate)"
 
-    def limit(self, client: ClientConnection, protocol: asyncio.Protocol) -> None:
+    def limit(self, client: ClientConnection, protocol: asyncio.Protocol, intake: Intake) -> None:
         """Wrap a new connection's protocol in a `LimitedProtocol` if its address has a limit."""
         key = bucket_key(client.address[0], self._exempt) if self.requests.rate else ""
         if key:
-            client.transport.set_protocol(LimitedProtocol(client, protocol, self, key))
+            client.transport.set_protocol(LimitedProtocol(client, protocol, self, key, intake))
 
     def passing(self, client: ClientConnection, key: str, wanted: int) -> int:
         """Take tokens for up to `wanted` requests of a connection; return how many may pass."""
@@ -135,13 +134,19 @@ class LimitedProtocol(asyncio.Protocol):
     """Wraps a connection's protocol, and delays the requests beyond its address's rate limit."""
 
     def __init__(
-        self, client: ClientConnection, protocol: asyncio.Protocol, limits: RateLimits, key: str
+        self,
+        client: ClientConnection,
+        protocol: asyncio.Protocol,
+        limits: RateLimits,
+        key: str,
+        intake: Intake,
     ) -> None:
         """Wrap `protocol`. `key` names the token bucket of the client's address."""
         self._client = client
-        self._protocol = protocol
+        self.wrapped = protocol
         self._limits = limits
         self._key = key
+        self._intake = intake
         self._held = b""
         """The received bytes that wait for tokens: whole frames, and perhaps a partial one."""
         self._missing = 0
@@ -152,8 +157,9 @@ class LimitedProtocol(asyncio.Protocol):
         self._held += data
         if self._timer is None:
             self._pass_allowed()
-        elif len(self._held) > HELD_BYTES_MAX:
-            self._client.pause_reading(ADDRESS_RATE)
+        else:
+            self._client.delayed_bytes = len(self._held)
+            self._intake.update(self._client)
 
     def _pass_allowed(self) -> None:
         """Give the wrapped protocol the requests within the rate limit; retry the others later."""
@@ -167,28 +173,29 @@ class LimitedProtocol(asyncio.Protocol):
             end = ends[passing - 1] if passing else 0
             self._missing = 0 if passing else self._missing
         self._held = data[end:]
+        client.delayed_bytes = len(self._held) if passing < len(ends) else 0
         if end:
-            self._protocol.data_received(data[:end])
+            self.wrapped.data_received(data[:end])
         if passing < len(ends):
             self._limits.clients.touch(client, monotonic())
             pause_s = min(max(1 / self._limits.requests.rate, PAUSE_MIN_S), PAUSE_MAX_S)
             self._timer = self._limits.loop.call_later(pause_s, self._pass_allowed)
-        else:
-            client.resume_reading(ADDRESS_RATE)
+        if client.delayed_bytes or client.is_paused(NO_ROOM):
+            self._intake.update(client)
 
     def eof_received(self) -> bool | None:
-        return self._protocol.eof_received()
+        return self.wrapped.eof_received()
 
     def pause_writing(self) -> None:
-        self._protocol.pause_writing()
+        self.wrapped.pause_writing()
 
     def resume_writing(self) -> None:
-        self._protocol.resume_writing()
+        self.wrapped.resume_writing()
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._protocol.connection_lost(exc)
+        self.wrapped.connection_lost(exc)
 
 
 def _frame_ends(data: bytes, missing: int) -> tuple[list[int], int]:

@@ -371,13 +371,10 @@ class Tenants:
     # -- the other front-ends, and metrics -----------------------------------------------------
 
     def tick(self, now: float) -> dict[str, Report]:
-        """Keep rate-limited sessions alive. Return each tenant's usage, for other front-ends."""
+        """Return each tenant's usage, for other front-ends."""
         self._divide_limits(now)
         reports: dict[str, Report] = {}
         for name, queue in self.queues.items():
-            for client in queue.clients:
-                if client.backlog is not None and client.backlog.full:
-                    self._clients.touch(client, now)
             report = queue.meter.report(now)
             if report[0] or report[1] or report[2]:
                 reports[name] = report

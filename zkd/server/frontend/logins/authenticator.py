@@ -102,21 +102,24 @@ class Authenticator:
                 self._logins.retry_later(client, scheme, data or b"", result.retry_s)
             self._authenticated(client, xid, scheme, asked, result, named=named)
 
-        self._begin(client, scheme, work, done)
+        self._begin(client, scheme, len(scheme) + len(data or b""), work, done)
 
     def step(self, client: ClientConnection, xid: int, token: bytes) -> None:
         """Pass a SASL token to its provider. The client's later requests wait for the result."""
         work = partial(self._auth.step, client.login, token, client.origin)
-        self._begin(client, SASL, work, partial(self._stepped, client, xid))
+        self._begin(client, SASL, len(token), work, partial(self._stepped, client, xid))
 
     def _begin(
         self,
         client: ClientConnection,
         scheme: str,
+        size: int,
         work: Callable[[], object],
         done: Callable[[Any], None],
     ) -> None:
-        """Suspend a client's requests; run `work` in a thread, and pass its result to `done`."""
+        """Suspend a client's requests; run `work` in a thread, and pass its result to `done`.
+        `size` is the length of the credential."""
+        client.pending_bytes += states.REQUEST_BYTES + size
         self._stop_pings(client)
         self._ping_timers[client] = self._loop.call_later(
             PINGS_EVERY_S, self._on_ping_timer, client
@@ -124,6 +127,7 @@ class Authenticator:
 
         def returned(result: object) -> None:
             self._stop_pings(client)
+            client.pending_bytes -= states.REQUEST_BYTES + size
             done(result)
 
         client.drains = False  # the end of the login resumes it

@@ -20,6 +20,7 @@ from typing import Any
 from zkd.base.defects import DEFECTS
 from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
+from zkd.server.frontend.flow.unread import Unread
 from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.tree.errors import ClientRefusal
@@ -47,6 +48,8 @@ class LongRead:
         self.take = take
         self.end = end
         self.zxid = 0
+        self.reply_bytes = 0
+        """The expected size of the reply, which is reserved while the read runs."""
         self.began = 0.0
         self.is_over = False
         self.has_held = False
@@ -62,6 +65,7 @@ class LongReads:
         clients: Clients,
         replica: Replica,
         reporters: Reporters,
+        unread: Unread,
         ended: Callable[[ClientConnection, bool], None],
     ) -> None:
         """`ended` gets each finished read's client, and whether its requests were suspended."""
@@ -72,6 +76,7 @@ class LongReads:
         self._slow_requests = reporters.slow_requests
         self._traces = reporters.traces
         self._ended = ended
+        self._unread = unread
 
     def start(self, read: LongRead) -> None:
         """Make a read the oldest pending request of its connection, and perform its first step."""
@@ -86,6 +91,7 @@ class LongReads:
             read.has_held = True
             client.hold()
         self._replica.view.holds += 1
+        self._unread.reserve(read.reply_bytes)
         self._continue(read)
 
     def _continue(self, read: LongRead) -> None:
@@ -116,6 +122,7 @@ class LongReads:
         read.is_over = True
         self._replica.view.holds -= 1
         self._ended(client, read.has_held)
+        self._unread.reserve(-read.reply_bytes)
         return False
 
     def _reply(self, read: LongRead, err: int, body: bytes) -> None:

@@ -43,6 +43,12 @@ from zkd.tree.stat import num_children
 _MULTI: Final = Struct(">i?i")
 SLICE_NAMES: Final = 2000
 """The number of names of a long listing that are read before other clients are served."""
+NAME_BYTES: Final = 64
+"""The assumed size of a name, in the estimate of a listing's size."""
+STAT_BYTES: Final = 68
+ESTIMATE_MAX: Final = 1 << 20
+"""The size at which the estimate of a multiRead stops looking up znodes."""
+LISTINGS: Final = (Op.GET_CHILDREN, Op.GET_CHILDREN2, Op.FILTERED_LIST, Op.GET_CHILDREN_PAGE)
 PAGE_MAX: Final = 10_000
 """The maximum number of names that a client may ask for in one paginated getChildren."""
 TRIMMED: Final = "".join(map(chr, range(0x21)))
@@ -321,7 +327,32 @@ class Reads:
         def end() -> bytes:
             return b"".join((int_(total), *parts, stat))
 
-        self._long_reads.start(LongRead(client, xid, Op.GET_CHILDREN, path, steps, take, end))
+        read = LongRead(client, xid, Op.GET_CHILDREN, path, steps, take, end)
+        read.reply_bytes = self._result_bytes(Op.GET_CHILDREN, path)
+        self._long_reads.start(read)
+
+    def reply_bytes(self, op: int, frame: bytes) -> int:
+        """Estimate the size of the reply to a read of znodes. Return 0 for any other request."""
+        size = 0
+        try:
+            if op == Op.MULTI_READ:
+                for part, path, _ in _reads_of(frame, CLICKHOUSE_READS):
+                    size += STAT_BYTES + self._result_bytes(part, path)
+                    if size > ESTIMATE_MAX:
+                        break
+            elif op == Op.GET_DATA or op == Op.GET_ACL or op in LISTINGS:
+                size = self._result_bytes(op, _path(frame)[0])
+        except (Malformed, UnicodeError, ClientRefusal):  # `run` will answer with the error
+            pass
+        return size
+
+    def _result_bytes(self, op: int, path: str) -> int:
+        node = self._replica.view.get(path or "/")
+        if node is None or op == Op.EXISTS:
+            return 0
+        if op in LISTINGS:
+            return num_children(node.stat) * NAME_BYTES
+        return len((node.acl if op == Op.GET_ACL else node.data) or b"")
 
     def takes_long(self, op: int, frame: bytes) -> bool:
         """Return whether a request will be answered in steps, such as a large listing. If so, the

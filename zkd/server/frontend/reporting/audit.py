@@ -48,8 +48,6 @@ STOP_LIMIT_S: Final = 0.5
 """The maximum time that a stopping front-end waits for the audit sinks to take queued events."""
 NAME_WAIT_S: Final = 1.0
 """The maximum wait at startup to look up the server's Unix user name. The fallback is the UID."""
-DEPARTED_BYTES_MAX: Final = 16 << 20
-"""The maximum bytes of closed connections' unanswered writes that are kept for auditing."""
 REQUEST_COST: Final = 200
 """The bytes of memory that a write kept for auditing takes beside its body."""
 USERS_MAX: Final = 1000
@@ -84,8 +82,9 @@ class Audit:
         self._child = child
         self._config: Config = child.config
         self._auth = auth
+        memory, frontends = self._config.memory_budget, self._config.frontends
         dropped = registry.counter_set("zkd_audit_dropped_total")
-        room = budget.ADMIN_QUEUE.of(child.config.memory_budget) // child.config.frontends
+        room = budget.AUDIT_EVENTS.of(memory) // frontends
         self._dispatcher = AuditDispatcher(
             plugins.sinks, faults=plugins.faults, text_bytes=room, on_drop=dropped.add
         )
@@ -98,6 +97,7 @@ class Audit:
         self._departed: dict[int, Departed] = {}
         """The closed connections with unanswered writes, by connection number, the oldest first."""
         self._departed_bytes = 0
+        self._departed_max = budget.AUDIT_DEPARTED.of(memory) // frontends
 
     def _server_user(self) -> str:
         return self._own_name.get() or str(os.geteuid())
@@ -119,7 +119,7 @@ class Audit:
         if waiting:
             self._departed[client.number] = (self._who(client), waiting)
             self._departed_bytes += sum(REQUEST_COST + len(body) for _, _, body in waiting)
-            while self._departed_bytes > DEPARTED_BYTES_MAX:
+            while self._departed_bytes > self._departed_max and len(self._departed) > 1:
                 self._forget(next(iter(self._departed)))
 
     def completed_later(self, txn: Txn) -> None:

@@ -31,6 +31,8 @@ ASK_AFTER_S: Final = 0.1
 """The delay before other processes are asked for a slow write's timing, to batch such queries."""
 ASKED_MAX: Final = 50
 """The maximum number of slow writes per timing query. Further writes are logged without stages."""
+PATH_CHARS_MAX: Final = 4096
+"""The length at which the path of a slow request is cut."""
 KEPT_MAX: Final = 100
 """The number of slow requests that are kept for the console."""
 
@@ -77,7 +79,7 @@ class SlowRequestLog:
         fields = {
             "ms": round(took_ms),
             "op": OP_LABELS.get(op, UNKNOWN_LABEL),
-            "path": path,
+            "path": path[:PATH_CHARS_MAX],
             "client": client.host_port,
             "session": hexadecimal(client.session),
             "in_flight": self._to_peer.in_flight,

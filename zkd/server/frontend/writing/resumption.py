@@ -11,7 +11,6 @@ docs/development/elections.md, and the peer's part in zkd/server/peer/member/cla
 from __future__ import annotations
 
 import asyncio
-import socket
 import time
 from collections.abc import Callable
 from typing import Final
@@ -24,6 +23,12 @@ from zkd.config import Config
 from zkd.config.derived import staleness_s
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
+from zkd.server.frontend.connections.socket_buffers import (
+    ESTABLISHED,
+    TCP_RETRANSMITS,
+    TCP_STATE,
+    tcp_info,
+)
 from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
@@ -38,10 +43,6 @@ from zkd.zab.sessions.local_sessions import makes_ephemeral
 monotonic: Final = time.monotonic
 PING_AFTER_S: Final = 0.25
 """The age above which a request may be waiting for a new leader, so that pings may overtake it."""
-TCP_STATE: Final = 0
-TCP_RETRANSMITS: Final = 2
-"""The offset of the retransmission count in Linux's `struct tcp_info`."""
-ESTABLISHED: Final = 1
 DEPARTED_MAX: Final = 10_000
 """The maximum number of closed connections' unanswered writes remembered across an election."""
 DEPARTED_S: Final = 5.0
@@ -157,7 +158,6 @@ class Resumption:
                 closing.append(client)
         self._close(closing)
         if self._timer is None and self.kept:
-            self._writes.begin_wait_for_role()
             self._since = monotonic()
             self._timer = self._loop.call_later(self._config.election_wait / 1000, self._give_up)
         self.end_overdue(monotonic())
@@ -449,11 +449,11 @@ class Resumption:
         """Return False if TCP's state or a long silence suggests that the client has left."""
         retransmitting = False
         if not client.trusted:
-            info = _tcp_info(client)
+            info = tcp_info(client.transport)
             if not info or info[TCP_STATE] != ESTABLISHED:
                 return False
             retransmitting = info[TCP_RETRANSMITS] > 0
-        if retransmitting and client.is_paused(states.WRITES_WAIT):
+        if retransmitting and client.is_paused(states.WRITES_WAIT | states.NO_ROOM):
             return False  # it counts as heard only because it is not read
         heard_ms, answered_ms = int(client.heard_at * 1000), int(client.answered_at * 1000)
         return rules.is_present(
@@ -468,15 +468,3 @@ class Resumption:
             self._writes.send_again(client)
         elif created_with_ms:
             self._renewals.begin(client, asked, created_with_ms)
-
-
-def _tcp_info(client: ClientConnection) -> bytes:
-    """Return the beginning of the kernel's `struct tcp_info`, or b"" if the socket is closed."""
-    sock = client.transport.get_extra_info("socket")
-    if sock is None:
-        return b""
-    try:
-        info: bytes = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_RETRANSMITS + 1)
-    except OSError:
-        return b""
-    return info

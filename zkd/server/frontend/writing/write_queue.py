@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final
 
+from zkd.base import budget
 from zkd.base.bus.messages import HOLD, HOLD_MULTIS, REFUSE, Txn
 from zkd.base.bus.txns import CONN, LAUNCH, RESULTS, XID
 from zkd.base.jute.protocol import Op
@@ -44,8 +45,6 @@ MULTIS_UNANSWERED: Final = 3
 """The maximum number of unanswered large multis per connection, if they total over MULTIS_BYTES."""
 BULKY: Final = 8 << 10
 """The minimum size in bytes of a bulky write, which is a write that `BulkyBudget` may delay."""
-BULKY_BYTES: Final = 2 << 20
-"""The maximum bytes of bulky writes in flight per server. Small, as many processes copy a write."""
 BULKY_SHARE: Final = 4
 """Bulky writes wait while changes not yet in the tree file take 1/BULKY_SHARE of `cache.bytes`.
 This leaves room for two flushes of the tree file, and for storage's own copy of the data."""
@@ -156,7 +155,7 @@ class WriteQueue:
         # A member's peer sends only committed transactions, and would be idle until the commit.
         self.multis = LargeMultis(launch, 2 if config.distributed else 1)
         self._bulky = BulkyBudget(
-            max(BULKY_BYTES // config.frontends, 1),
+            max(budget.BULKY_WRITES.of(config.memory_budget) // config.frontends, 1),
             min(config.cache_bytes // BULKY_SHARE, replica.cache_bytes),
         )
         self._queued: dict[ClientConnection, deque[QueuedWrite]] = {}
@@ -164,8 +163,6 @@ class WriteQueue:
         self._had_last_write: set[ClientConnection] = set()
         """The connections that have sent the one write that each may still send while the changes
         not yet in the tree file exceed their memory limit."""
-        self._bytes_without_role = 0
-        """The bytes of the writes that have arrived since connections began to wait for a role."""
         self._large_above = 1 << 62
         """The size in bytes above which a request counts against the limit on large requests."""
         self._default_acls: DefaultAcls | None = None
@@ -209,16 +206,14 @@ class WriteQueue:
             if charged < 0:
                 client.refuse("request.large", opcode=op, bytes=len(body))
                 return
-            client.add_forwarded(xid, op, body, charged)
+            client.add_forwarded(xid, op, body, charged, len(body))
         else:
-            client.add_forwarded(xid, op, body if self.outlasts_roles or lacks_role else None, 0)
+            kept = body if self.outlasts_roles or lacks_role else None
+            client.add_forwarded(xid, op, kept, 0, len(body))
         if op == Op.CLOSE_SESSION:
             client.state = states.CLOSING
         if lacks_role:
             self._to_peer.add_in_flight(1)
-            self._bytes_without_role += len(body)
-            if self._bytes_without_role > self._replica.cache_bytes:
-                self._pause(client)
         elif self._must_wait(client, xid, op, body):
             self._enqueue(client, QueuedWrite(xid, op, body))
             return
@@ -370,9 +365,6 @@ class WriteQueue:
         """Drop the requests not yet sent to the peer. Their connections keep them as pending."""
         self._to_peer.forget_unsent()
         self._queued.clear()
-
-    def begin_wait_for_role(self) -> None:
-        self._bytes_without_role = 0
 
     def send_again(self, client: ClientConnection) -> None:
         """Resend to the peer the unanswered writes and syncs of a connection after an election."""
