@@ -90,13 +90,16 @@ zkd/server/frontend/writing/renewals.py
 zkd/server/frontend/writing/resumption.py
 zkd/server/frontend/writing/to_peer.py
 zkd/server/frontend/writing/write_queue.py
+zkd/server/peer/backlog.py
 zkd/server/peer/frontends.py
 zkd/server/peer/member/disk.py
 zkd/server/peer/member/driver.py
+zkd/server/peer/member/flow.py
 zkd/server/peer/member/leader.py
 zkd/server/peer/member/learner.py
 zkd/server/peer/member/metrics.py
 zkd/server/peer/member/links.py
+zkd/server/peer/member/loading.py
 zkd/server/peer/member/pacing.py
 zkd/server/peer/member/process.py
 zkd/server/peer/member/read_only.py
@@ -110,6 +113,7 @@ zkd/server/peer/sessions.py
 zkd/server/peer/standalone.py
 zkd/server/peer/storage_link.py
 zkd/server/peer/validator.py
+zkd/server/peer/wire/lagging.py
 zkd/server/peer/wire/link.py
 zkd/server/peer/wire/link_writer.py
 zkd/server/peer/wire/quorum_port.py

@@ -32,12 +32,45 @@ class Bound:
 
 CACHES: Final = Bound(4, 256 * MIB)
 """The default of `cache.bytes`. Znodes are evicted, and read from the tree file again."""
+UNFLUSHED: Final = Bound(4, 1024 * MIB)
+"""The changes that the tree file lacks, of which storage and each front-end have a copy. Storage
+takes no transactions until it has flushed. A peer postpones its replay until then."""
+LOG_SLICE: Final = Bound(1, 2 * MIB)
+"""The transactions of one query of the log. The reader gets the others from its next query."""
+NEW_TREE: Final = Bound(1, 32 * MIB)
+"""The pages of a tree file that is written from a snapshot. SQLite writes them out."""
 
 REWRITE: Final = Bound(32, 32 * MIB)
 """The content of a database of release 1.1.0 or earlier that is rewritten in memory, so that its
 file can shrink. A larger log is purged first, and a larger tree is converted at the next start."""
 
 # -- replication and the bus -------------------------------------------------------------------
+
+IN_PROGRESS: Final = Bound(32, 64 * MIB)
+"""The transactions on their way into the log. A learner stops reading from its leader. A leader
+also counts them until their commit, and lets the requests of learners wait."""
+FORWARDED: Final = Bound(8, 1024 * MIB)
+"""The requests of learners that wait in the leader. The learner with the most is disconnected."""
+UNCOMMITTED: Final = Bound(8, 2000 * MIB)
+"""The proposals whose commit a serving learner awaits. The learner synchronizes again. Only a
+leader that runs Apache ZooKeeper, or has a larger budget, proposes this much."""
+CATCH_UP: Final = Bound(16, 64 * MIB)
+"""The transactions of a DIFF, and those that arrive during a replay. They are only logged, and
+storage reads them from the log later."""
+AFTER_SNAPSHOT: Final = Bound(1, 2 * MIB)
+"""The transactions that are to be installed with a leader's snapshot. They go to a file."""
+FRONTEND_LAG: Final = Bound(16, 128 * MIB)
+"""The commits that front-ends have not applied. Writes wait for a slow front-end. A front-end that
+stands still gets nothing more; it later closes its connections, and reads from the disk."""
+LEARNER_LAG: Final = Bound(64, 32 * MIB)
+"""The proposals that wait for slow learners. Further ones are read from the log when their turn
+comes. A learner whose proposals have been purged is disconnected."""
+LINK_QUEUES: Final = Bound(8, 256 * MIB)
+"""All packets that wait for other members. The member with the most is disconnected."""
+SNAPSHOT_SENDERS: Final = Bound(8, 1024 * MIB)
+"""The processes that send snapshots. Further learners wait."""
+NOTICES: Final = Bound(1, 4 * MIB)
+"""The messages that no client waits for, from one process to another. Further ones are dropped."""
 
 # -- clients -----------------------------------------------------------------------------------
 

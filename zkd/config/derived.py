@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from zkd.base.budget import REWRITE
+from zkd.base import budget
 from zkd.config import wildcards
 from zkd.config.servers import OBSERVER, Membership, PeerAddress, ServerLine
 from zkd.tree.settings import TreeSettings
@@ -95,12 +95,18 @@ def _waits_for_its_disk(config: Config) -> bool:
     return config.force_sync and not unneeded
 
 
+def unflushed_bytes(config: Config) -> int:
+    """The most memory that one process may use for changes that the tree file lacks."""
+    return budget.UNFLUSHED.of(config.memory_budget) // (config.frontends + 1)
+
+
 def storage_settings(config: Config) -> StorageSettings:
     """What the configuration says about storage."""
     from zkd.storage.settings import StorageSettings
 
     share = max(FLUSH_SHARE, 2 * config.frontends + 1)  # two flushes fit into a front-end's cache
-    flush_bytes = max(FLUSH_MIN, min(FLUSH_MAX, config.cache_bytes // share))
+    unflushed = unflushed_bytes(config)
+    flush_bytes = max(FLUSH_MIN, min(FLUSH_MAX, config.cache_bytes // share, unflushed // 3))
     return replace(
         StorageSettings.of(config),
         force_sync=_waits_for_its_disk(config),
@@ -111,7 +117,8 @@ def storage_settings(config: Config) -> StorageSettings:
         tree=tree_settings(config),
         flush_interval_s=config.flush_interval / 1000,
         flush_bytes=min(flush_bytes, config.flush_bytes or flush_bytes),
-        rewrite_bytes=REWRITE.of(config.memory_budget),
+        rewrite_bytes=budget.REWRITE.of(config.memory_budget),
+        unflushed_bytes=max(unflushed, 3 * flush_bytes),
         flush_slack_bytes=0 if config.flush_bytes else flush_bytes // 2,
     )
 

@@ -39,7 +39,7 @@ NOT_SERVING = "Not serving"
 """The beginning of a member's status text while the member refuses clients."""
 ALIVE_INTERVAL_S = 1.0
 STACKS_INTERVAL_S = 0.5
-TRIM_INTERVAL_S = 60.0
+TRIM_INTERVAL_S = 15.0
 """The seconds between returns of free heap pages to the system. Short-lived buffers, as of TLS
 reads, leave holes too small for the next buffer, so the heap would grow for hours."""
 

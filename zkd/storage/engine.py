@@ -13,8 +13,9 @@ and refuses writes. `open_incarnation` ends the refusal once that file fits on t
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -46,6 +47,7 @@ from zkd.storage.txnlog.keeper import LogKeeper
 from zkd.storage.txnlog.log import MAX_ZXID, count_between, mean_row_bytes
 from zkd.storage.txnlog.mark import MarkClaims
 from zkd.storage.txnlog.replay import EffectsOf, FoldQueue
+from zkd.storage.txnlog.staged import Rows, StagedRows
 
 ROOM_BYTES = 1 << 20
 """The minimum free bytes, besides the file that reserves space, for writing after a full disk."""
@@ -57,8 +59,7 @@ LONG_REPLAY_TXNS = 10_000
 LONG_REPLAY_BYTES = 16 << 20
 REPLAY_DELAY_S = 4.0
 """How long a member postpones a long replay for the tree file, unless a flush is requested. The
-peer and the front-ends replay the same transactions meanwhile, and clients wait only for them.
-Transactions that arrive during the delay join the replay, so that they take no memory."""
+peer and the front-ends replay the same transactions meanwhile, and clients wait only for them."""
 
 
 class Engine:
@@ -289,6 +290,7 @@ class Engine:
         kept, even uncommitted ones. Raises LogFull while the disk is full."""
         self._require_alive()
         self.learners_need_above = MAX_ZXID
+        StagedRows(self.log_dir).remove()
         if self.owns_next_tree:
             self._remove_next_tree()
         if self.full:
@@ -357,11 +359,22 @@ class Engine:
         """Queue the next transactions for the tree, except those whose append has failed."""
         if txns and txns[-1][ZXID] > self.durable:
             txns = [txn for txn in txns if txn[ZXID] <= self.durable]
-        if txns and self._replay_at:
-            self._queue.add_pending(txns[-1][ZXID])
-        elif txns:
+        if txns:
             self._queue.add(txns)
             self._queue.commit(self.committed)
+        if self._replay_at:
+            self._queue.forgive()
+
+    def add_pending(self, rows: list[Txn]) -> None:
+        """Like `add_effects`, for (zxid, body) rows whose effects a replay has to compute."""
+        if rows := [row for row in rows if row[ZXID] <= self.durable]:
+            self._begin_replay()
+            self._queue.add_pending(rows)
+
+    def is_congested(self) -> bool:
+        """Return whether the caller must call `work` instead of appending, to bound the memory."""
+        is_behind = self.tree.pinned_bytes > self.settings.unflushed_bytes or self._queue.is_outrun
+        return is_behind and self.accepting
 
     def commit(self, zxid: int) -> None:
         """In an ensemble, mark the transactions up to `zxid` as committed. They must be durable."""
@@ -393,10 +406,7 @@ class Engine:
         applied; return the copy's path. `alive` is a heartbeat. Raises OperatorError."""
         require_room(self.tree.path)
         self.commit(self.durable)
-        while self._fold(time.monotonic() + 1):
-            alive()
-        if not self.tree.fuzzy:
-            self._guarded(self.tree.flush)
+        self._guarded(lambda: self._flush_committed(alive))
         return rescue(self.tree.db, self.tree.zxid, self.data_dir, alive)
 
     def switch_generation(
@@ -405,13 +415,15 @@ class Engine:
         epochs: tuple[int, int] | None = None,
         rows: Sequence[tuple[int, bytes]] = (),
         fuzzy_upto: int = 0,
+        staged: Iterable[Rows] = (),
     ) -> None:
         """Replace the tree by the next tree-N.db, which holds a leader's snapshot at `zxid`.
 
         One durable commit makes the log refer to the new file, sets `epochs` (accepted, current),
         and replaces all log rows by `rows`, the uncommitted (zxid, body) above `zxid`. Changes that
         are buffered for the old file are dropped, and readers must open the new file. A fuzzy
-        snapshot may already contain changes of `rows` up to the zxid `fuzzy_upto`.
+        snapshot may already contain changes of `rows` up to the zxid `fuzzy_upto`. The batches of
+        `staged` precede `rows`.
         """
         number = self.generation + 1
         path = tree_path(self.data_dir, number)
@@ -421,7 +433,7 @@ class Engine:
                 raise TreeDamaged("this is not the expected tree", str(new.path))
             self._guarded(lambda: new.set_fuzzy(fuzzy_upto))
             self._guarded(lambda: self._configure(new))
-            self._guarded(lambda: self.log.replace(number, zxid, epochs, rows))
+            self._guarded(lambda: self.log.replace(number, zxid, epochs, chain(staged, [rows])))
         except BaseException:
             new.close()
             raise
@@ -553,8 +565,7 @@ class Engine:
         return self.tree.request_flush(age_s, self._recovered)
 
     def _begin_replay(self) -> None:
-        """End the delay of a postponed replay. No row may join it afterward, because a finished
-        replay cannot be resumed."""
+        """End the delay of a postponed replay."""
         if self._replay_at:
             self._replay_at, self._recovered = 0.0, self.committed
 
@@ -568,6 +579,16 @@ class Engine:
     def _fold(self, deadline: float) -> bool:
         """Pass committed transactions to the tree writer until `deadline`; True if some remain."""
         return self._queue.fold(self.committed, deadline)
+
+    def _flush_committed(self, alive: Callable[[], None]) -> None:
+        """Write all committed transactions to the tree file. `alive` is a heartbeat."""
+        while True:
+            while self._fold(time.monotonic() + 1):
+                alive()
+            if self.tree.synced == self.tree.taken:
+                return
+            self.tree.flush()
+            alive()
 
     # -- closing -------------------------------------------------------------------------------
 
@@ -585,11 +606,8 @@ class Engine:
                 lock.release()
 
     def _flush_all(self) -> None:
-        self._fold(float("inf"))
-        if self.tree.fuzzy:
-            return
         try:
-            self.tree.flush()
+            self._flush_committed(lambda: None)
         except apsw.FullError:
             return  # the log has every transaction
         self._claim()

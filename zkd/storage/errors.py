@@ -102,3 +102,7 @@ def inaccessible(path: Path, error: BaseException) -> OperatorError | None:
         return None
     how = mend or "check the disk and the permissions"
     return OperatorError(f"cannot be opened: {error}", str(path), how)
+
+
+class RowsPurged(LogCorrupt):
+    """The transactions that a reader wants have been purged. The tree file has their changes."""

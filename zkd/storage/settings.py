@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from zkd.base.budget import SMALL_BUDGET
 from zkd.tree.settings import TreeSettings
 
 KIB = 1024
@@ -50,6 +51,9 @@ class StorageSettings:
     """The bytes of changes in memory at which they are written to the tree file."""
     flush_slack_bytes: int = 0
     """The further bytes of changes that may wait while many writes replace buffered values."""
+    unflushed_bytes: int = 128 * MIB
+    """The bytes of changes in memory at which appends wait for a flush."""
+    memory_budget: int = SMALL_BUDGET
     log_wal_bytes: int = 32 * MIB
     """The size to which the log's WAL grows, and at which it is checkpointed and reused."""
     tree_wal_bytes: int = 16 * MIB

@@ -27,6 +27,9 @@ STAT: Final = 5
 QUOTA: Final = 6
 SESSION: Final = 7
 CLOSED: Final = 8
+DIGEST: Final = 9
+"""Only within storage: (DIGEST, digest) if a replayed transaction states another digest than the
+tree has. The tree file gets the true digest, so the peer still notices a tree that differs."""
 
 Effect = tuple[Any, ...]
 """One change of the tree: (kind, path or session, ...). A named type is slower across the bus."""

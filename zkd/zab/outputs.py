@@ -59,8 +59,17 @@ class ReceiveSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
+class StageTxns:
+    """Keep transactions that follow the received snapshot, until `InstallSnapshot` or the end of
+    the role. They need not be durable, and there is no answer."""
+
+    txns: Sequence[Txn]
+
+
+@dataclass(frozen=True, slots=True)
 class InstallSnapshot:
-    """Install the received snapshot, `txns` as the log, and the epochs; answer `SnapshotInstalled`.
+    """Install the received snapshot, a new log, and the epochs; answer `SnapshotInstalled`. The log
+    consists of the staged transactions and `txns`, which is empty only if the log is.
 
     The step must be atomic, or acknowledged transactions above `zxid` could be lost. A snapshot of
     Apache ZooKeeper may include changes up to `fuzzy_upto`, the last commit before NEWLEADER.
@@ -457,6 +466,7 @@ Output = (
     | SaveEpochs
     | Truncate
     | ReceiveSnapshot
+    | StageTxns
     | InstallSnapshot
     | SaveLists
     | SaveIdentity

@@ -34,6 +34,10 @@ def last_configuration(txns: Sequence[Txn]) -> Membership | None:
     return None
 
 
+def reconfigs_in(txns: Sequence[Txn]) -> list[Txn]:
+    return [(zxid, body) for zxid, body in txns if body.startswith(_RECONFIG, _TYPE)]
+
+
 def _configuration(zxid: int, body: bytes) -> Membership:
     try:
         record = txn.decode(body).record

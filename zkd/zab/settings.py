@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from zkd.base.budget import AFTER_SNAPSHOT
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.zab.leading.synchronize import DiffLimits
 
@@ -36,6 +37,8 @@ class ZabSettings:
     sync_limits: DiffLimits = field(default_factory=DiffLimits)
     """The limits beyond which a learner gets a snapshot in place of rows of the log
     (`zookeeper.commitLogCount`, `zookeeper.snapshotSizeFactor`)."""
+    staged_bytes: int = AFTER_SNAPSHOT.most
+    """The size at which a learner hands the transactions after a snapshot to its driver."""
     snap_syncs_max: int = 10
     """Observers are refused while this many snapshot transfers are under way
     (`zookeeper.leader.maxConcurrentSnapSyncs`)."""

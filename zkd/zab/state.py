@@ -269,8 +269,6 @@ class PeerState:
     def install(self, zxid: int, txns: list[Txn], fuzzy_upto: int, epoch: int) -> None:
         """Replace the tree with the received snapshot at `zxid`, the log with `txns`, and both
         epochs with `epoch`. The snapshot may already include changes up to `fuzzy_upto`."""
-        if self.settings.reconfig_enabled:
-            self.see_in(txns)
         self.wanted = (epoch, epoch)
         self.installing = zxid
         self.positions.reset(zxid)

@@ -31,7 +31,7 @@ MET = [
     *("DIFF", "TRUNC", "SNAP", "epochs", "OBSERVING", "expired", "refused", "synced"),
     *("crash:torn", "crash:lost", "crash:kept", "crash points:output", "crash points:Append"),
     *("crash points:SaveEpochs", "crash points:InstallSnapshot", "crash points:Stream"),
-    "crash points:Truncate",
+    *("crash points:Truncate", "staged", "final before UPTODATE"),
     *("partitions", "one-way partitions", "connections cut", "losses", "stalls", "clock jumps"),
     *("hand-overs", "hand-overs refused", "trees differ", "leaders outvoted", "blackouts"),
     *("logs lost", "orphans", "ahead of the leader's disk", "oracle's words"),

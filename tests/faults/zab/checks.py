@@ -150,6 +150,18 @@ class Checks:
         if node.role is ServerState.LEADING and node.serving:
             self.acknowledged = max(self.acknowledged, len(mine))
 
+    def final(self, node: Node, zxid: int) -> None:
+        """A learner could write its tree up to `zxid`, before UPTODATE."""
+        if rows := node.disk.above(node.delivered, zxid):
+            self.group.count("final before UPTODATE")
+            have = {sid for sid, disk in self.group.volumes() if disk.holds(rows[-1])}
+            is_of_a_leader = epoch_of(rows[-1][0]) == node.disk.accepted and self._is_quorum(have)
+            self.demand(
+                is_of_a_leader or rows[-1] in self.history,
+                "future",
+                f"{text(zxid)} is final on {node.sid}, but no established leader has committed it",
+            )
+
     def _first_delivery(self, node: Node, txn: Txn) -> None:
         zxid, body = txn
         before = self.history[-1][0] if self.history else 0

@@ -39,6 +39,7 @@ SETTINGS = ZabSettings(
     tick_ms=TICK,
     init_limit=10,
     sync_limit=5,
+    staged_bytes=10,
     election=ElectionSettings(min_interval_ms=50, max_interval_ms=400, finalize_ms=50),
 )
 

@@ -226,6 +226,8 @@ class Node:
             if self.peer is not peer:
                 return
             self._carry(output)
+        if self.peer is peer and isinstance(peer.role, Learner) and not self.serving:
+            group.checks.final(self, peer.role.final_zxid())
         self._events[0:0] = self.front.flush()
 
     def _deadline(self, life: int, deadline: int) -> None:
@@ -245,8 +247,13 @@ class Node:
         elif isinstance(output, o.Truncate):
             self._write(Order(output, i.Truncated(output.zxid)))
         elif isinstance(output, o.ReceiveSnapshot):
+            self._staged = []
             self._receive(output)
+        elif isinstance(output, o.StageTxns):
+            group.count("staged")
+            self._staged += output.txns
         elif isinstance(output, o.InstallSnapshot):
+            output = replace(output, txns=[*self._staged, *output.txns])
             answer = i.SnapshotInstalled(output.zxid)
             self._write(Order(output, answer, self._installed, self.disk.beside))
         elif isinstance(output, o.Notify):

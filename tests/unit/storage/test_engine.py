@@ -323,10 +323,9 @@ def test_the_tree_keeps_up_with_batches_of_many_slices(tmp_path: Path) -> None:
     assert dump(tmp_path) == expected(model)
 
 
-def kill_after_400_transactions(folder: Path, *, fuzzy_upto: int = 0) -> Model:
+def kill_after_400_transactions(folder: Path) -> Model:
     model = Model()
     engine = open_engine(folder, replace(SMALL, flush_interval_s=3600))
-    engine.tree.set_fuzzy(fuzzy_upto)
     engine.open_incarnation()
     feed(engine, random_txns(model, random.Random(6), 400), 10)
     engine.dead = "as by kill -9: nothing is flushed at the end"
@@ -350,15 +349,6 @@ def test_a_long_replay_is_flushed_once_at_its_end(
     model = kill_after_400_transactions(tmp_path)
     engine = open_engine(tmp_path)
     assert (engine.tree.flushes, engine.tree_zxid) == flushed
-    engine.close()
-    assert dump(tmp_path) == expected(model)
-
-
-def test_no_part_of_a_replay_ends_inside_a_fuzzy_snapshot(tmp_path: Path) -> None:
-    """The digest that a flush stores would not be that of the znodes."""
-    model = kill_after_400_transactions(tmp_path, fuzzy_upto=399)
-    engine = open_engine(tmp_path, replace(SMALL, flush_bytes=5000))
-    assert (engine.tree.flushes, engine.tree_zxid) == (1, 399)
     engine.close()
     assert dump(tmp_path) == expected(model)
 

@@ -134,27 +134,6 @@ def test_the_rows_behind_a_snapshot_are_pending(tmp_path: Path) -> None:
     assert check(tmp_path / "data", tmp_path / "log") == []
 
 
-def test_a_tree_that_holds_later_changes_is_not_flushed_before_all_of_them(tmp_path: Path) -> None:
-    """Between, its digest would be none of any transaction's."""
-    settings = replace(SMALL, commit_on_append=False, flush_interval_s=0.0)
-    engine, new = open_engine(tmp_path, settings), other_tree()
-    engine.open_incarnation()
-    writer = new_generation(engine)
-    write_tree(writer, new, random.Random(2))
-    writer.finish(ZXID)
-    new.zxid = ZXID
-    rows = [(txn[0], txn[5]) for txn in [new.create("/r0"), new.create("/r1"), new.create("/r2")]]
-    engine.switch_generation(ZXID, (5, 5), rows, ZXID + 2)
-    engine.commit(ZXID + 1)
-    work_until(engine, lambda: engine.tree.taken == ZXID + 1)
-    engine.close()
-    engine = open_engine(tmp_path, settings)
-    assert (engine.tree_zxid, engine.durable) == (ZXID, ZXID + 3)
-    engine.commit(ZXID + 2)
-    work_until(engine, lambda: engine.tree_zxid == ZXID + 2)
-    engine.close()
-
-
 def test_a_member_shows_its_own_configuration(tmp_path: Path) -> None:
     """Set at the start and over a snapshot's; as Apache ZooKeeper sets it, and no oftener."""
     text = "server.1=127.0.0.1:2888:3888:participant\nversion=100000002"

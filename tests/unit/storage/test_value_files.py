@@ -143,7 +143,7 @@ def test_a_truncated_log_continues_and_a_replaced_log_has_no_files(scene, monkey
     scene.log.append([other])
     with scene.reader() as reader:
         assert_reads(reader, [*scene.rows[:5], other])
-    scene.log.replace(2, 5, None, [other])
+    scene.log.replace(2, 5, None, [[other]])
     assert scene.state() == (1, 0)
     assert scanned(scene.log.path) == ([other], [])
 

@@ -13,7 +13,7 @@ import zmq
 from zkd.base.bus.messages import Message, QueryMessage, ReplyMessage
 from zkd.base.bus.places import UNIX, ZEROMQ
 from zkd.base.bus.queries import Query, Reply, unpack
-from zkd.base.bus.sockets import Inbox, Outbox, QueueOutbox, StreamOutbox
+from zkd.base.bus.sockets import Inbox, NoticeOutbox, Outbox, QueueOutbox, StreamOutbox
 
 if TYPE_CHECKING:
     import socket
@@ -55,6 +55,10 @@ class Bus:
     def connect_queue(self, name: str, launch: int) -> Outbox:
         """Open a ZeroMQ outbox to a process, for messages that are not urgent."""
         return QueueOutbox(self._context, self.runtime_dir, name, launch)
+
+    def connect_notices(self, name: str, launch: int) -> Outbox:
+        """Open a ZeroMQ outbox to a process, for a stream of messages that may be dropped."""
+        return NoticeOutbox(self._context, self.runtime_dir, name, launch)
 
     def send(self, name: str, launch: int, message: Message) -> None:
         """Send one message that is not urgent to a process. Any thread may call this method."""

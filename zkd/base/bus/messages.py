@@ -253,7 +253,7 @@ class CloseConnMessage(NamedTuple):
 
 
 class RejoinMessage(NamedTuple):
-    """Orders a front-end that the peer does not know to JOIN again."""
+    """Orders a front-end to JOIN again, because it is unknown to the peer or too far behind."""
 
     incarnation: int
 
@@ -318,7 +318,8 @@ class RowsMessage(NamedTuple):
     rows: list[Txn]
     """The zxid and the encoded transaction of each."""
     txns: bytes
-    """The same batch for the tree, as an encoded TXNS whose bodies are cut to the TxnHeader."""
+    """The same batch for the tree, as an encoded TXNS whose bodies are cut to the TxnHeader.
+    Empty if the peer has no tree, so that storage must compute the effects."""
 
 
 class OpenMessage(NamedTuple):
@@ -356,6 +357,8 @@ class InstallMessage(NamedTuple):
     current: int
     put_aside: str = ""
     """If not empty, storage keeps a copy of the old tree and log, and logs this as the reason."""
+    staged: int = 0
+    """The number of batches that precede `rows`, in a file (zkd/storage/txnlog/staged.py)."""
 
 
 class LearnersNeedMessage(NamedTuple):

@@ -12,9 +12,9 @@ A sender need not wake the receiver: a message of `send_unheard` is read with th
 any sender. The receiver then stops polling that stream, so each other message on it is followed by
 an empty frame on a second socket, the bell.
 
-An outbox never blocks and never drops. It keeps the messages that the receiver does not take yet;
-the front-ends' limits on admitted requests bound their size. Messages keep their order within one
-outbox, but not between two outboxes to the same receiver.
+An outbox never blocks. It keeps the messages that the receiver does not take yet, and their sender
+must bound them (zkd/base/budget.py). Only a `NoticeOutbox` drops messages. Messages keep their
+order within one outbox, but not between two outboxes to the same receiver.
 
 The supervisor binds the listener for streams before it forks the receiver, so a connect never comes
 too early. Messages to a launch that has ended are dropped without an error: the supervisor reports
@@ -34,6 +34,7 @@ from typing import Any, Final
 import zmq
 from librt.strings import BytesWriter, read_i32_le, write_i32_le
 
+from zkd.base.budget import NOTICES
 from zkd.base.bus.messages import Message, encode
 from zkd.base.bus.places import direct_place, is_there, listen, place
 from zkd.base.bus.shared import BUFFER_BYTES, SharedBuffer
@@ -49,6 +50,9 @@ SHARED_BYTES: Final = 1 << 11
 """From this size on, a message goes through shared memory if there is room."""
 EVENTS_MAX: Final = 32
 """The number of sockets that one poll reports. By default, each poll allocates room for 1,023."""
+SLOT_BYTES: Final = 4 << 10
+SLOTS: Final = NOTICES.most // SLOT_BYTES
+"""The high-water mark for notices. ZeroMQ counts messages, so a long one takes several slots."""
 EMPTY: Final = b""
 LENGTH_BYTES: Final = 4
 RING: Final = bytes(LENGTH_BYTES)
@@ -112,7 +116,7 @@ class Inbox:
         self._name = name
         self._launch = launch
         self.socket = context.socket(zmq.PULL)
-        self.socket.set(zmq.RCVHWM, 0)
+        self.socket.set(zmq.RCVHWM, SLOTS)
         self.socket.set(zmq.LINGER, 0)
         self.socket.bind("ipc://" + place(runtime_dir, name, launch))
         self._zmq_fd: int = self.socket.get(zmq.FD)
@@ -277,7 +281,8 @@ class Inbox:
         """Read the ZeroMQ socket until it is empty, because epoll reports only new messages."""
         with contextlib.suppress(zmq.Again):
             while True:
-                self._ready.append(self.socket.recv(zmq.DONTWAIT))
+                if frame := self.socket.recv(zmq.DONTWAIT):
+                    self._ready.append(frame)
 
     def _accept(self, listener: socket.socket) -> bool:
         """Accept a sender's connection. Return False if none is waiting."""
@@ -329,6 +334,11 @@ class Outbox:
         """Queue an encoded message without waking the receiver; the next wakeup delivers it."""
         self.send_frame(frame)
 
+    def send_state(self, frame: bytes) -> None:
+        """Queue a short message that makes the previous one needless, if that one still waits.
+        The outbox must carry no other messages."""
+        self.send_frame(frame)
+
     def close(self, linger_ms: int = 0) -> None:
         """Close the outbox. Messages that are still queued after `linger_ms` are dropped."""
         raise NotImplementedError
@@ -338,11 +348,11 @@ class QueueOutbox(Outbox):
     """An outbox on a ZeroMQ PUSH socket."""
 
     def __init__(
-        self, context: zmq.Context[Any], runtime_dir: Path, name: str, launch: int
+        self, context: zmq.Context[Any], runtime_dir: Path, name: str, launch: int, slots: int = 0
     ) -> None:
         super().__init__(name, launch)
         self.socket = context.socket(zmq.PUSH)
-        self.socket.set(zmq.SNDHWM, 0)
+        self.socket.set(zmq.SNDHWM, slots)
         self.socket.set(zmq.LINGER, 0)
         self.socket.set(zmq.RECONNECT_IVL, RECONNECT_MS)
         self.socket.connect("ipc://" + place(runtime_dir, name, launch))
@@ -352,10 +362,25 @@ class QueueOutbox(Outbox):
 
     def send_frames(self, frames: list[bytes]) -> None:
         for frame in frames:
-            self.socket.send(frame, zmq.DONTWAIT)
+            self.send_frame(frame)
 
     def close(self, linger_ms: int = 0) -> None:
         self.socket.close(linger_ms)
+
+
+class NoticeOutbox(QueueOutbox):
+    """An outbox that drops messages while the receiver leaves too many bytes unread."""
+
+    def __init__(
+        self, context: zmq.Context[Any], runtime_dir: Path, name: str, launch: int
+    ) -> None:
+        super().__init__(context, runtime_dir, name, launch, SLOTS)
+
+    def send_frame(self, frame: bytes) -> None:
+        with contextlib.suppress(zmq.Again):
+            self.socket.send(frame, zmq.DONTWAIT)
+            for _ in range(len(frame) // SLOT_BYTES):
+                self.socket.send(EMPTY, zmq.DONTWAIT)
 
 
 class StreamOutbox(Outbox):
@@ -402,6 +427,11 @@ class StreamOutbox(Outbox):
         self._send([frame])
         if self._waiting and self._bell is not None:
             self._ring()
+
+    def send_state(self, frame: bytes) -> None:
+        if len(self._waiting) > 1:  # the first may be partly sent
+            self._waiting.pop()
+        self.send_frame(frame)
 
     def _get_bell(self) -> None:
         """Move wakeups to a second socket, so that data on `sock` no longer wakes the receiver."""

@@ -146,9 +146,9 @@ class QuorumSettings:
         "observerMaster.sizeLimit",
         BYTES,
         32 * MIB,
-        "Maximum number of bytes that a follower queues for each of its observers.",
+        "Maximum number of bytes that a follower queues in memory for each of its observers.",
         minimum=1,
-        note="An observer that falls further behind is disconnected, and reconnects.",
+        note="A slow observer gets its transactions from the log, and those do not count.",
         java=Java.INT,
         below=32 * MIB,
     )

@@ -224,7 +224,7 @@ class Admin:
         if self.storage is None or self.storage.launch < launch:
             if self.storage is not None:
                 self.storage.close()
-            self.storage = self.bus.connect_queue("storage", launch)
+            self.storage = self.bus.connect_notices("storage", launch)
             self.storage.send(messages.JoinMessage(self.child.name, self.child.launch, []))
             self._is_known, self._kept = False, None
 

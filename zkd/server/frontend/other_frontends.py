@@ -73,7 +73,7 @@ class OtherFrontEnds:
             return
         if outbox is not None:
             outbox.close()
-        self._outboxes[name] = self._bus.connect_queue(name, launch)
+        self._outboxes[name] = self._bus.connect_notices(name, launch)
         self._admission.set_counts_of(name, {})
         self._must_send_counts = True
 

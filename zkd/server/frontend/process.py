@@ -349,7 +349,7 @@ class FrontEndProcess:
             self.from_peer.join(peer)
         callers = self.reporters.callers
         if _close_if_outdated(callers.admin, launches.get("admin", 0)):
-            callers.connect(bus.connect_queue("admin", launches["admin"]))
+            callers.connect(bus.connect_notices("admin", launches["admin"]))
         for name, launch in launches.items():
             if name.startswith("frontend") and name != child.name:
                 self.other_frontends.connect(name, launch)

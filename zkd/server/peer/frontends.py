@@ -10,8 +10,10 @@ from collections.abc import Callable
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base import budget
 from zkd.base.bus import messages
 from zkd.server.peer.sessions import Conn, FrontEndLink
+from zkd.telemetry import logs
 
 if TYPE_CHECKING:
     from zkd.base.bus.bus import Bus
@@ -23,6 +25,8 @@ if TYPE_CHECKING:
 EVICT_LIMIT_S: Final = 0.5
 """How long a reconnecting client waits at most for its old connection to be closed. If the old
 connection is still open then, it can only read, and only until its front-end's grant expires."""
+STILL_S: Final = 2.0
+"""How long writes wait for a front-end that is far behind and applies nothing."""
 
 
 class _Reattach:
@@ -45,6 +49,7 @@ class FrontEndLinks:
         storage: StorageLink,
         sessions: SessionTable,
         seen_zxid: Callable[[], int],
+        board: Any,
     ) -> None:
         """Start without front-ends. `seen_zxid` returns the zxid that a new client must see."""
         self._bus = bus
@@ -53,6 +58,14 @@ class FrontEndLinks:
         self._seen_zxid = seen_zxid
         self.links: dict[int, FrontEndLink] = {}
         """The link to each running front-end, by its launch."""
+        self._board = board
+        self._lag_max = budget.FRONTEND_LAG.of(config.memory_budget) // config.frontends
+        self._burst_max = budget.UNCOMMITTED.of(config.memory_budget)
+        """The most that can still be committed while writes wait for a front-end."""
+        self.lagging = False
+        """Whether writes must wait for a front-end."""
+        self._left_behind: dict[int, FrontEndLink] = {}
+        """The front-ends that get no messages until they join again, by launch."""
         self._reattaching: list[_Reattach] = []
         self.writes = messages.ACCEPT
         """The rule for writes in the last grant: accept, delay or refuse them."""
@@ -69,10 +82,12 @@ class FrontEndLinks:
                 if link.launch > launch:
                     return None
                 self._forget(link)
+                link.outbox.close()
         joined = self.links.get(launch)
         if joined is None:
-            joined = FrontEndLink(name, launch, self._bus.connect(name, launch))
-            self.links[launch] = joined
+            earlier = self._left_behind.pop(launch, None)
+            outbox = self._bus.connect(name, launch) if earlier is None else earlier.outbox
+            joined = self.links[launch] = FrontEndLink(name, launch, outbox)
         joined.heard_ms = monotonic() * 1000
         return joined
 
@@ -81,17 +96,39 @@ class FrontEndLinks:
         for link in list(self.links.values()):
             if launches.get(link.name, 0) > link.launch:
                 self._forget(link)
+                link.outbox.close()
+        for link in list(self._left_behind.values()):
+            if launches.get(link.name, 0) > link.launch:
+                self._left_behind.pop(link.launch).outbox.close()
+
+    def check_lag(self, committed: int, now: float) -> None:
+        """Update `lagging`, and stop sending to a front-end for which writes cannot wait."""
+        backlog = self._storage.backlog
+        self.lagging = False
+        for link in list(self.links.values()):
+            applied: int = self._board[int(link.name.split()[-1]) - 1]
+            lag = backlog.after(max(applied, link.applied)) - backlog.after(committed)
+            if applied > link.applied or lag <= 0:
+                link.applied, link.moved_at = max(applied, link.applied), now
+            excess = lag - self._lag_max - backlog.largest
+            if excess > self._burst_max or (excess > 0 and now - link.moved_at > STILL_S):
+                logs.get("peer").warning("frontend.left_behind", name=link.name, bytes=lag)
+                link.outbox.send(messages.RejoinMessage(self._storage.incarnation))
+                self._left_behind[link.launch] = link
+                self._forget(link)
+            elif excess > 0:
+                self.lagging = True
 
     def _forget(self, link: FrontEndLink) -> None:
-        """Drop a dead front-end. The sessions of its clients continue, with a full timeout."""
+        """Drop a front-end. The sessions of its clients continue, with a full timeout."""
         del self.links[link.launch]
-        link.outbox.close()
         self._sessions.frontend_died(link, monotonic())
         self._release(lambda waiting: waiting.old.link is link)
 
     def forget_connections(self) -> None:
         """Forget all client connections and their unsent answers, at the end of a role."""
         self._reattaching.clear()
+        self.lagging = False
         for link in self.links.values():
             link.conns.clear()
             link.answers = []
@@ -99,7 +136,7 @@ class FrontEndLinks:
     def ask_to_join(self, launch: int) -> None:
         """Ask an unknown front-end that has sent requests to register first (message JOIN)."""
         for name, present in self._bus.launches.items():
-            if present == launch:
+            if present == launch and launch not in self._left_behind:
                 self._bus.send(name, launch, messages.RejoinMessage(self._storage.incarnation))
 
     # -- their reports -------------------------------------------------------------------------
@@ -203,6 +240,7 @@ class FrontEndLinks:
         `writes`. `pending` has the transactions after the zxid `committed`. `alone` is true on a
         standalone server. `forget` says that the front-end's open requests will get no answer."""
         storage = self._storage
+        link.applied, link.moved_at = committed, monotonic()
         link.outbox.send(
             messages.BeginMessage(
                 storage.incarnation,

@@ -56,7 +56,9 @@ class Parts:
         self.validator = Validator(config, self.log, registry, sessions, self.metrics)
         child.on_reload = self.validator.reloaded
         self.storage = StorageLink(self.bus)
-        self.frontends = FrontEndLinks(config, self.bus, self.storage, sessions, seen_zxid)
+        self.frontends = FrontEndLinks(
+            config, self.bus, self.storage, sessions, seen_zxid, child.board.view
+        )
 
     def reset(self, order: Reset) -> None:
         """Reset the peer's metrics if the command's scope is the whole server."""

@@ -129,7 +129,9 @@ class PeerProcess:
     def _tick(self, now: float) -> None:
         """Do the periodic work that is due: grants, the watchdog's signal, and expiry."""
         self.frontends.attach_overdue(now)
-        if now >= self.next_grant:
+        was_lagging = self.frontends.lagging
+        self.frontends.check_lag(self.parts.storage.durable, now)
+        if now >= self.next_grant or self.frontends.lagging != was_lagging:
             self.next_grant = now + self.frontends.grant_every_s
             self.child.alive(now, self._about)
             self.role.grant(now)

@@ -50,6 +50,10 @@ class FrontEndLink:
     """The open connections that the front-end listed in JOIN, until the peer registers them."""
     heard_ms: float = 0.0
     """The time of the front-end's last report of active sessions, in ms of CLOCK_MONOTONIC."""
+    applied: int = 0
+    """The last zxid that the front-end has applied, or has been told to read from the disk."""
+    moved_at: float = 0.0
+    """The last monotonic time at which the front-end has made progress, or had nothing to do."""
 
     def add(self, number: int, session: int, identities: Any) -> Conn:
         """Register a client's connection, which does not own its session yet."""

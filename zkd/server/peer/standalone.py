@@ -16,11 +16,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus import messages
-from zkd.base.bus.txns import are_large, frames_of
+from zkd.base.bus.txns import ZXID, are_large, frames_of
 from zkd.server.peer.primary import Primary
 from zkd.server.peer.sessions import Conn, FrontEndLink
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S, HeldTxns
 from zkd.storage import identity
+from zkd.storage.errors import RowsPurged
 from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import LogReader
 from zkd.zab.zxid import epoch_of
@@ -114,6 +115,7 @@ class Standalone(Primary):
             large = are_large(batch)
             frame, logged = frames_of(storage.incarnation, storage.seq, batch)
             self.held.add(batch, logged)
+            storage.backlog.add(batch[-1][ZXID], len(frame) + len(logged))
             assert storage.outbox is not None
             failpoints.hit("peer.before-storage")
             if not large:
@@ -143,7 +145,7 @@ class Standalone(Primary):
         """Return the grant's rule for writes, such as ACCEPT or REFUSE."""
         if self.state == FULL or self._refusing:
             return messages.REFUSE
-        return self.validator.writes()
+        return messages.HOLD if self.frontends.lagging else self.validator.writes()
 
     def grant(self, now: float) -> None:
         """Send the front-ends a new grant, if the tree is loaded."""
@@ -252,12 +254,17 @@ class Standalone(Primary):
         began = monotonic()
         validator = self.validator
         validator.drop()
+        self._storage.backlog.clear()
         base = validator.open_tree()
         tree = validator.state_over(base)
         log = LogReader(self._config.data_log_dir / LOG_NAME)
         try:
             for _zxid, body in log.read(base.zxid, durable):
                 tree.apply(body)
+        except RowsPurged:  # storage has flushed meanwhile
+            base.close()
+            self._load(durable)
+            return
         finally:
             log.close()
         validator.begin(base, tree, max(durable, base.zxid), monotonic() - began)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from zkd.base.bus import messages
 from zkd.base.bus.txns import ZXID, of_message
+from zkd.server.peer.backlog import TxnBacklog
 from zkd.zab.zxid import epoch_of
 
 if TYPE_CHECKING:
@@ -34,6 +35,8 @@ class StorageLink:
         """The last zxid that storage has reported as durable."""
         self.tree_version = 0
         """A number that changes whenever storage has written transactions to the tree file."""
+        self.backlog = TxnBacklog()
+        """The sizes of the transactions that were sent to storage."""
 
     def lost(self, launch: int) -> bool:
         """Return whether the link is dead, given storage's current `launch` (0 if it is down)."""
@@ -88,10 +91,6 @@ class HeldTxns:
 
     def __len__(self) -> int:
         return sum([batch.count for batch in self._batches])
-
-    def size(self) -> int:
-        """Return the size of the held messages in bytes."""
-        return sum([len(batch.frame) for batch in self._batches])
 
     def last(self, otherwise: int) -> int:
         """Return the zxid of the newest transaction; `otherwise` if none is held."""

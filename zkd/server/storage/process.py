@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Iterator
 from dataclasses import replace
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any, Final
@@ -38,6 +39,7 @@ from zkd.storage.errors import FilesLost, LogFailed, LogFull
 from zkd.storage.files import LOG_NAME, TREES
 from zkd.storage.repair.presence import touch_live_files
 from zkd.storage.txnlog.replay import replayer
+from zkd.storage.txnlog.staged import Rows, StagedRows
 from zkd.telemetry import logs
 
 if TYPE_CHECKING:
@@ -213,7 +215,10 @@ class StorageProcess:
         now = monotonic()
         while not child.stopping:
             wait_s = PAUSE_S if more_work else IDLE_S
-            frame = recv(wait_s)
+            is_congested = self.engine.is_congested()
+            if is_congested and not more_work:
+                sleep(PAUSE_S)
+            frame = b"" if is_congested else recv(wait_s)
             quiet = not frame
             if not quiet:
                 self._receive(frame)
@@ -240,6 +245,9 @@ class StorageProcess:
         """Give the engine and the metrics the effects of the batches that have been logged."""
         packed, self._packed, self._packed_bytes = self._packed, [], 0
         for message in packed:
+            if isinstance(message, messages.RowsMessage) and not message.txns:
+                self.engine.add_pending(message.rows)
+                continue
             txns = of_message(message)
             self.metrics.count_writes(txns)
             self.engine.add_effects(txns)
@@ -435,13 +443,18 @@ class StorageProcess:
             zxid, rows = message.zxid, message.rows
             if message.put_aside:
                 self._rescue(message.put_aside)
-            engine.switch_generation(
-                zxid, (message.accepted, message.current), rows, message.fuzzy_upto
-            )
+            epochs, staged = (message.accepted, message.current), self._staged(message.staged)
+            engine.switch_generation(zxid, epochs, rows, message.fuzzy_upto, staged)
             failpoints.hit("member.before-installed")
             peer.send(messages.InstalledMessage(message.incarnation, zxid, engine.generation))
-            self.log.info("snapshot.installed", zxid=hex(zxid), rows=len(rows))
+            self.log.info("snapshot.installed", zxid=hex(zxid), rows=engine.keeper.rows)
             self.subscribers.announce()
+
+    def _staged(self, batches: int) -> Iterator[Rows]:
+        """Yield the batches that the peer has staged for a snapshot, with a heartbeat for each."""
+        for rows in StagedRows(self.engine.log_dir).take(batches):
+            self.child.alive()
+            yield rows
 
     def _rescue(self, reason: str) -> None:
         """Keep a copy of the data that the leader's snapshot will replace, and log its path."""

@@ -62,7 +62,7 @@ class Subscribers:
                 if self._admin.launch >= launch:
                     return
                 self._admin.close()
-            self._admin = self._bus.connect_queue(name, launch)
+            self._admin = self._bus.connect_notices(name, launch)
             self._admin_zxid = -1
             return
         old = self._frontends.get(name)
@@ -102,7 +102,7 @@ class Subscribers:
         if self._standalone or tree_changed:
             frame = self._durable(engine.durable)
             for outbox in self._frontends.values():
-                outbox.send_frame(frame)
+                outbox.send_state(frame)
                 failpoints.hit("storage.between-announcements")
         if self._standalone and tree_changed:
             self._send_peer(time.monotonic())

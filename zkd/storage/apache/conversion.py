@@ -30,8 +30,6 @@ from zkd.tree.settings import TreeSettings
 UNKNOWN_ACL: Final = acls.encode([(0, "digest", "unknown:unknown")])
 """The ACL, granting nothing, of a znode whose real ACL is missing from a fuzzy snapshot's list.
 Replaying the log sets the real ACL again."""
-GROUP_NODES: Final = 500
-GROUP_BYTES: Final = 1 << 20
 
 _USAGE: Final = f"/{quota.STATS_NODE}"
 _COUNT: Final = (
@@ -107,25 +105,11 @@ def write_nodes(writer: GenerationWriter, nodes: Iterable[NodeRow]) -> int:
             else:
                 yield node
 
-    count = sum(writer.nodes(group) for group in _groups(others()))
+    count = writer.nodes(others())
     for subtree, path, raw, acl in usages:
         row: Any = writer.db.execute(_COUNT, (subtree, *split(subtree))).fetchone()
         writer.nodes([(path, quota.render({"count": row[0], "bytes": int(row[1])}), raw, acl)])
     return count + len(usages)
-
-
-def _groups(nodes: Iterator[NodeRow]) -> Iterator[list[NodeRow]]:
-    """Yield the znodes in groups that end at GROUP_NODES znodes or GROUP_BYTES of data."""
-    group: list[NodeRow] = []
-    size = 0
-    for node in nodes:
-        group.append(node)
-        size += len(node[1] or b"")
-        if len(group) >= GROUP_NODES or size >= GROUP_BYTES:
-            yield group
-            group, size = [], 0
-    if group:
-        yield group
 
 
 def write_stream(file: snapshot_file.Writable, reader: TreeReader) -> int:

@@ -454,7 +454,7 @@ def replay(
             done += _replay_some(opened, effects_of(reader), done, total, progress)
         if done < total:
             tree.flush()
-    if total >= REPLAY_ROWS and not tree.fuzzy:
+    if total >= REPLAY_ROWS:
         with suppress(apsw.FullError):  # the running server tries again
             tree.flush()
     failpoints.hit("recovery.replayed")
@@ -492,13 +492,13 @@ def _replay_some(
         txns.append(replayed_txn(zxid, body, apply(body)))
         count, size = count + 1, size + len(body)
         is_reported = (done + count) % PROGRESS_ROWS == 0
-        if size < GROUP_BYTES and done + count < total and not (is_reported or tree.fuzzy):
+        if size < GROUP_BYTES and done + count < total and not is_reported:
             continue
         tree.accumulate(txns)
         txns, size = [], 0
         if progress is not None and is_reported:
             progress(done + count, total)
         is_full = tree.pinned_bytes >= 2 * tree.settings.flush_bytes
-        if done + count == total or (is_full and not tree.fuzzy):
+        if done + count == total or is_full:
             break
     return count

@@ -38,6 +38,7 @@ class Changes:
     __slots__ = (
         "_closed_digest",
         "_digest_body",
+        "_true_digest",
         "bytes",
         "effect_count",
         "logged_bytes",
@@ -63,6 +64,7 @@ class Changes:
         """The estimated bytes of memory that all changes take."""
         self._digest_body = b""
         self._closed_digest = 0
+        self._true_digest: int | None = None
 
     def fold(self, txns: Iterable[Txn]) -> None:
         """Merge the effects of transactions, given in zxid order, into the net changes."""
@@ -115,6 +117,9 @@ class Changes:
                 self.sessions[session] = None
                 self._closed_digest = digest
                 self.bytes += SESSION_BYTES
+            elif kind == fx.DIGEST:
+                _, self._true_digest = effect
+                self._digest_body = b""
 
     def _stat(self, effect: fx.Effect) -> None:
         path: str
@@ -171,7 +176,7 @@ class Changes:
         error transactions, which leave the digest unchanged."""
         body = self._digest_body
         if not body:
-            return None
+            return self._true_digest
         try:
             digest = jute.decode(body, len(body)).digest
         except Malformed:

@@ -6,14 +6,13 @@ without a journal or lock, and synced once at the end. After a crash, the next s
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from itertools import islice
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
 import apsw
 
-from zkd.base import failpoints
+from zkd.base import budget, failpoints
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import sync_file, sync_folder
 from zkd.storage.database import INCREMENTAL
@@ -36,13 +35,27 @@ NodeRow = tuple[str, bytes | None, bytes, bytes | None]
 """A znode as (path, data, raw stat, ACL). The stat's dataLength and numChildren may be wrong."""
 
 BATCH = 500
-CACHE_BYTES = 64 << 20
+BATCH_BYTES = 1 << 20
 
 
 def remove_tree(path: Path) -> None:
     """Remove a database, with its WAL, shared memory and journal."""
     for suffix in ("", "-wal", "-shm", "-journal"):
         path.with_name(path.name + suffix).unlink(missing_ok=True)
+
+
+def _batches(nodes: Iterable[NodeRow]) -> Iterator[list[NodeRow]]:
+    """Yield the znodes in batches that end at BATCH znodes, or BATCH_BYTES of data and ACLs."""
+    batch: list[NodeRow] = []
+    size = 0
+    for node in nodes:
+        batch.append(node)
+        size += len(node[1] or b"") + len(node[3] or b"")
+        if len(batch) >= BATCH or size >= BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch
 
 
 class GenerationWriter:
@@ -64,7 +77,7 @@ class GenerationWriter:
         self.db.pragma("locking_mode", "EXCLUSIVE")
         self.db.pragma("journal_mode", "OFF")
         self.db.pragma("synchronous", "OFF")
-        self.db.pragma("cache_size", -CACHE_BYTES // 1024)
+        self.db.pragma("cache_size", -budget.NEW_TREE.most // 1024)
         schema.create_tree(self.db, tree_id, generation)
         self.db.execute("BEGIN")
 
@@ -77,9 +90,8 @@ class GenerationWriter:
 
     def nodes(self, nodes: Iterable[NodeRow]) -> int:
         """Write znodes in any order, and return their number. A duplicate raises OperatorError."""
-        rest = iter(nodes)
         count = 0
-        while batch := list(islice(rest, BATCH)):
+        for batch in _batches(nodes):
             try:
                 self._batch(batch)
             except apsw.ConstraintError as e:

@@ -99,7 +99,6 @@ class TreeWriter:
         self.digest = meta.digest
         self.node_count = meta.node_count
         self.data_bytes = meta.data_bytes
-        self._fuzzy_upto = meta.fuzzy_upto
         values = schema.read_meta(self.db)
         self.based: Any = values.get("based", 0)
         """The zxid of the last full checkpoint, to detect an old main file beside a newer WAL."""
@@ -109,6 +108,8 @@ class TreeWriter:
         """A number that grows whenever readers should refresh their view of the tree file."""
         self.taken = self.zxid
         """The last zxid whose changes this writer has received, whether written yet or not."""
+        self.awaited = 0
+        """A zxid, at most `taken`, up to which a replay waits for a flush."""
         self.full = False
         """Whether the last write or checkpoint of the tree file failed on a full disk."""
         self.refusals = 0
@@ -167,7 +168,7 @@ class TreeWriter:
         new.fold(txns)
         if new.txns:
             self.taken = new.zxid
-            if wal_bytes(new, self.pages.used) >= 2 * self._step and not self.fuzzy:
+            if wal_bytes(new, self.pages.used) >= 2 * self._step:
                 self._waiting.append(new)
                 self._new = Changes()
 
@@ -181,7 +182,6 @@ class TreeWriter:
         """Record that the tree is from a fuzzy snapshot, with some changes up to zxid `upto`."""
         with self.db:
             schema.put_tree_meta(self.db, {"fuzzy_upto": upto})
-        self._fuzzy_upto = upto
 
     def set_configuration(self, text: bytes, version: int, time_ms: int) -> None:
         """Write the data of /zookeeper/config if it differs. No changes may be buffered yet.
@@ -218,19 +218,13 @@ class TreeWriter:
         return count
 
     @property
-    def fuzzy(self) -> bool:
-        """Whether the tree came from a fuzzy snapshot, and has yet to receive all transactions that
-        the snapshot may partly contain. Until then, `work` does not write the tree file."""
-        return self.taken < self._fuzzy_upto
-
-    @property
     def busy(self) -> bool:
         """Whether the background thread is running a flush, a sync or a checkpoint."""
         return self._job is not None
 
     def _due(self, now: float) -> bool:
         new = self._new
-        if not (new.txns or self._waiting) or now < self._retry_at or self.fuzzy:
+        if not (new.txns or self._waiting) or now < self._retry_at:
             return False
         if self._waiting or new.logged_bytes >= self._log_step:
             return True
@@ -238,6 +232,8 @@ class TreeWriter:
             return True
         settings = self.settings
         if self.zxid < self._requested <= self.taken or is_urgent(new, settings):
+            return True
+        if self.zxid < self.awaited:
             return True
         if self._planned_by is not settings or now - self._since >= self._after_s:
             self._planned_by, self._after_s = settings, delay_s(new, settings, self._since_unix)
@@ -334,7 +330,7 @@ class TreeWriter:
     def request_flush(self, age_s: float, at_least: int) -> int:
         """Make a flush due if a buffered change is older than `age_s`, or the file is below the
         zxid `at_least`. Returns the zxid to wait for, or the present one if none can be written."""
-        if self.full or self.fuzzy:
+        if self.full:
             return self.zxid
         is_old = self._new.txns > 0 and time.monotonic() - self._since >= age_s
         if self.zxid < at_least or is_old or self._waiting:
@@ -524,7 +520,7 @@ class TreeWriter:
     @property
     def has_work(self) -> bool:
         """Whether waiting can free disk space, in the WAL or by a flush in the log."""
-        return self._cutting_since > 0 or (self.synced < self.taken and not self.fuzzy)
+        return self._cutting_since > 0 or self.synced < self.taken
 
     @property
     def is_behind(self) -> bool:

@@ -9,6 +9,7 @@ to it (see values.py).
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import secrets
@@ -21,11 +22,11 @@ from typing import Any, Final
 
 import apsw
 
-from zkd.base import failpoints
+from zkd.base import budget, failpoints
 from zkd.base.checksums import crc32
 from zkd.base.errors import OperatorError
 from zkd.storage import database, formats
-from zkd.storage.errors import LogCorrupt
+from zkd.storage.errors import LogCorrupt, RowsPurged
 from zkd.storage.paced_sync import PIECE_BYTES, Patience, write_back
 from zkd.storage.treefile.schema import PUT_META, put_meta, read_meta, require
 from zkd.storage.txnlog.values import (
@@ -40,7 +41,7 @@ from zkd.storage.txnlog.values import (
 )
 
 READ_SLICE = 256
-READ_SLICE_BYTES = 8 << 20
+READ_SLICE_BYTES = budget.LOG_SLICE.most
 """The bytes of transactions at which one query of the log stops reading further rows."""
 ROWS_AT_ONCE: Final = 64
 INSERTS: Final = [
@@ -316,7 +317,7 @@ class LogWriter:
     # -- shortening ------- ---------------------------------------------------------------------
 
     def _release(
-        self, zxid: int, statements: list[tuple[str, Sequence[Any]]], point: str, level: str
+        self, zxid: int, statements: Iterable[tuple[str, Sequence[Any]]], point: str, level: str
     ) -> None:
         """Commit `statements`, which leave no reference up to `zxid`, and remove the value files
         that become unused. `level` is the `PRAGMA synchronous` to use if there are none."""
@@ -328,7 +329,7 @@ class LogWriter:
         if form != self.meta.format:
             changes.extend(_put_format(form))
         with self.syncing("FULL" if unused else level):
-            self._update(changes + statements, point)
+            self._update(itertools.chain(changes, statements), point)
         self.meta.format = form
         self.values.remove(unused)
 
@@ -414,11 +415,10 @@ class LogWriter:
         generation: int,
         zxid: int,
         epochs: tuple[int, int] | None,
-        rows: Sequence[tuple[int, bytes]] = (),
+        batches: Iterable[Sequence[tuple[int, bytes]]] = (),
     ) -> None:
         """In one durable transaction, switch to the tree file `generation`, which is at `zxid`,
-        replace all rows by `rows`, and set `epochs` (accepted, current) if given."""
-        inserts = chained(rows, zxid, 0)
+        replace all rows by those in `batches`, and set `epochs` (accepted, current) if given."""
         values: dict[str, int] = {
             "generation": generation,
             "purged_to": zxid,
@@ -429,11 +429,13 @@ class LogWriter:
             values["accepted_epoch"], values["current_epoch"] = epochs
         puts: list[tuple[str, tuple[Any, ...]]] = [(PUT_META, i) for i in values.items()]
         statements: list[tuple[str, Sequence[Any]]] = [("DELETE FROM txn", ()), *puts]
-        statements.extend(insertion(inserts)[0])
-        self._release(MAX_ZXID, statements, "log.truncate", self._synchronous)
+        inserts = _insertions(batches, zxid)
+        self._release(
+            MAX_ZXID, itertools.chain(statements, inserts), "log.truncate", self._synchronous
+        )
         for key, value in values.items():
             setattr(self.meta, key, value)
-        self.end, _, self._crc = inserts[-3:] or (zxid, b"", 0)
+        self._find_end()
 
     def purge(self, upto: int, limit: int, most_bytes: int = PURGE_BYTES) -> int:
         """Remove the oldest rows up to zxid `upto`, at most `limit` and about `most_bytes`, and
@@ -498,9 +500,10 @@ class LogWriter:
             self.db.pragma("page_count") - self.db.pragma("freelist_count")
         )
 
-    def verify(self, after: int) -> Iterator[tuple[int, bytes]]:
-        """Yield (zxid, body) of the rows above `after`. Raises LogCorrupt at a damaged row."""
-        return _checked(self.db, self._reader, after, MAX_ZXID, self.crc_at(after))
+    def verify(self, after: int, upto: int = MAX_ZXID) -> Iterator[tuple[int, bytes]]:
+        """Yield (zxid, body) of the rows in (after, upto]. Raises LogCorrupt at a damaged row."""
+        after = max(after, self.meta.purged_to)
+        return _checked(self.db, self._reader, after, upto, self.crc_at(after))
 
     def sync_main(self, pages: Iterable[int], patience: Patience) -> None:
         """Sync `pages` of the main file, with pauses so that appends do not wait. Thread-safe."""
@@ -518,6 +521,18 @@ class LogWriter:
         if self._main >= 0:
             os.close(self._main)
             self._main = -1
+
+
+def _insertions(
+    batches: Iterable[Sequence[tuple[int, bytes]]], after: int
+) -> Iterator[tuple[str, Sequence[Any]]]:
+    """Yield the statements that fill an empty log with the (zxid, body) rows above `after`."""
+    crc = 0
+    for rows in batches:
+        if rows:
+            values = chained(rows, after, crc)
+            after, crc = values[-3], values[-1]
+            yield from insertion(values)[0]
 
 
 def _resolved(reader: ValueReader, row: Any) -> Any:
@@ -572,6 +587,18 @@ def _verified(path: Path, row: Any, good: int, crc: int) -> int:
     return crc
 
 
+def _require_kept(path: Path, meta: LogMeta, after: int) -> None:
+    """Raise RowsPurged unless the log still has all rows above `after`."""
+    if after < meta.purged_to:
+        raise RowsPurged(
+            f"transactions up to 0x{meta.purged_to:x} have been removed",
+            str(path),
+            zxid=after + 1,
+            good=after,
+            mend="read the tree, then read the log from the zxid of the tree",
+        )
+
+
 def _checked(
     db: apsw.Connection, reader: ValueReader, after: int, upto: int, crc: int
 ) -> Iterator[tuple[int, bytes]]:
@@ -579,6 +606,8 @@ def _checked(
     good, path = after, reader.log
     while True:
         rows, more = reader.run(_slice, db, reader, SELECT, (good, upto))
+        if good < upto and not (rows and rows[0][0] == good + 1):
+            _require_kept(path, LogMeta.read(db, path), good)
         for row in rows:
             crc = _verified(path, row, good, crc)
             good = row[0]
@@ -589,7 +618,7 @@ def _checked(
 
 class LogReader:
     """Reads the log while its writer runs, in short read transactions. Rows that are purged before
-    they are read raise LogCorrupt."""
+    they are read raise RowsPurged."""
 
     def __init__(self, path: Path, *, cache_bytes: int = 1 << 20, vfs: str = "") -> None:
         self.path = path
@@ -626,14 +655,7 @@ class LogReader:
         with self.db:
             meta = self.meta()
             row: Any = self.db.execute(CRC_UP_TO, (after,)).fetchone()
-        if after < meta.purged_to:
-            raise LogCorrupt(
-                f"transactions up to 0x{meta.purged_to:x} have been removed",
-                str(self.path),
-                zxid=after + 1,
-                good=after,
-                mend="read the tree, then read the log from the zxid of the tree",
-            )
+        _require_kept(self.path, meta, after)
         return _checked(self.db, self.values, after, upto, row[1] if row else meta.chain_base)
 
     def body(self, zxid: int) -> bytes | None:

@@ -1,24 +1,27 @@
 """Passes committed transactions from the log to the tree file's writer, in zxid order.
 
 To *fold* a transaction is to add its effects to the writer's buffer. A transaction from the peer
-brings its effects along. A *pending row*, found in the log at startup or received with a snapshot,
-does not: it is read again when committed, and its effects are computed from the tree.
+usually brings its effects along. A *pending row* is only in the log: it is read again when it is
+committed, and its effects are computed from the tree. That *replay* runs in parts, each of which is
+flushed before the next begins, so its memory does not depend on its length.
 """
 
 from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
+from zkd.base import budget
 from zkd.base.bus.messages import Txn
-from zkd.base.bus.txns import EFFECTS, ZXID
+from zkd.base.bus.txns import BODY, EFFECTS, ZXID
 from zkd.storage.settings import StorageSettings
+from zkd.storage.treefile.changes import ENTRY_BYTES
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.writer import TreeWriter
 from zkd.storage.txnlog.log import LogWriter
-from zkd.tree.effects import Effect
+from zkd.tree.effects import DIGEST, Effect
 from zkd.tree.state import TreeState
 
 EffectsOf = Callable[[TreeReader], Callable[[bytes], list[Effect]]]
@@ -31,13 +34,25 @@ FOLD_TXNS: Final = 64
 """The maximum number of transactions that are passed to the tree file's writer in one call."""
 FOLD_EFFECTS: Final = 256
 """Transactions go to the tree file's writer in groups. A group ends at this many effects."""
+FOLD_BYTES: Final = 1 << 20
+"""A group of replayed transactions also ends at this size."""
+OWED_BYTES_MAX: Final = 8 << 20
+"""Appends wait while the replay is this far from gaining on them."""
 
 
 def replayer(settings: StorageSettings) -> EffectsOf:
     """Return a factory of functions that compute logged transactions' effects over a tree file."""
 
     def over(reader: TreeReader) -> Callable[[bytes], list[Effect]]:
-        return TreeState(reader, cache_bytes=REPLAY_CACHE_BYTES, settings=settings.tree).apply
+        state = TreeState(reader, cache_bytes=REPLAY_CACHE_BYTES, settings=settings.tree)
+
+        def apply(body: bytes) -> list[Effect]:
+            applied = state.process(body)
+            if state.digest_known and applied.digest not in (None, state.digest):
+                applied.effects.append((DIGEST, state.digest))
+            return applied.effects
+
+        return apply
 
     return over
 
@@ -62,6 +77,11 @@ class FoldQueue:
         self._reader: TreeReader | None = None
         """The reader of the tree file, while effects of logged transactions are computed."""
         self._apply: Callable[[bytes], list[Effect]] | None = None
+        self._rows: Iterator[tuple[int, bytes]] | None = None
+        self._waiting_bytes = 0
+        """The size of the transactions that wait in memory behind pending rows."""
+        self._owed_bytes = 0
+        """How much the replay must process to be half as fast again as the appends."""
 
     @property
     def has_pending_rows(self) -> bool:
@@ -73,14 +93,35 @@ class FoldQueue:
         """The number of committed batches that wait in memory."""
         return len(self._committed)
 
-    def add(self, txns: list[Txn]) -> None:
-        self._uncommitted.append(txns)
+    @property
+    def is_outrun(self) -> bool:
+        """Whether appends must wait, because the replay would otherwise never reach them."""
+        return self._owed_bytes > OWED_BYTES_MAX
 
-    def add_pending(self, upto: int) -> None:
-        """Queue the rows up to zxid `upto` without their effects. No `add` may precede this."""
-        assert not self._committed
-        assert not self._uncommitted
-        self._pending_upto = upto
+    def add(self, txns: list[Txn]) -> None:
+        """Queue transactions with their effects. Behind a replay, only a few stay in memory."""
+        self._uncommitted.append(txns)
+        if self.has_pending_rows:
+            size = sum([_size_of(txn[BODY]) for txn in txns])
+            self._owed_bytes += size + size // 2
+            self._waiting_bytes += size + sum([ENTRY_BYTES * len(txn[EFFECTS]) for txn in txns])
+            if self._waiting_bytes > budget.CATCH_UP.of(self._tree.settings.memory_budget):
+                self._leave_in_log(txns[-1][ZXID])
+
+    def add_pending(self, rows: list[Txn]) -> None:
+        """Queue (zxid, body) rows that have no effects."""
+        size = sum([_size_of(row[1]) for row in rows])
+        self._owed_bytes += size + size // 2
+        self._leave_in_log(rows[-1][ZXID])
+
+    def _leave_in_log(self, upto: int) -> None:
+        self._committed.clear()
+        self._uncommitted.clear()
+        self._pending_upto, self._waiting_bytes = upto, 0
+
+    def forgive(self) -> None:
+        """Let appends continue, because the replay cannot or need not run now."""
+        self._owed_bytes = 0
 
     def commit(self, zxid: int) -> None:
         """Mark the queued transactions up to `zxid` as committed."""
@@ -96,12 +137,18 @@ class FoldQueue:
         kept = [_split(txns, zxid)[0] for txns in self._uncommitted]
         self._uncommitted = deque(txns for txns in kept if txns)
         self._pending_upto = min(self._pending_upto, zxid)
+        self.forgive()
 
     def fold(self, committed: int, deadline: float) -> bool:
         """Pass committed transactions to the tree writer until the monotonic `deadline`, but at
-        least one group. Returns True if some remain."""
-        if self.has_pending_rows and self._fold_pending(committed, deadline):
-            return True
+        least one group. Returns True if more can be passed without a flush."""
+        if self._reader is not None or self.has_pending_rows:
+            more = self._fold_pending(min(committed, self._pending_upto), deadline)
+            if self.has_pending_rows:
+                return more
+            self._waiting_bytes = 0
+            if self._committed:
+                self.close()
         batches = self._committed
         while batches:
             txns = batches.popleft()
@@ -114,41 +161,60 @@ class FoldQueue:
                 return bool(batches)
         return False
 
-    def _fold_pending(self, committed: int, deadline: float) -> bool:
-        upto = min(committed, self._pending_upto)
-        more = self._tree.taken < upto
-        while more:
-            more = self._fold_rows(upto)
-            if time.monotonic() >= deadline:
-                break
-        if not self.has_pending_rows:
+    def _fold_pending(self, upto: int, deadline: float) -> bool:
+        """Replay the log up to zxid `upto`. Returns True if `deadline` has interrupted that."""
+        tree = self._tree
+        if self._reader is not None and self._reader.zxid != tree.zxid:
             self.close()
-        return more
+        while tree.taken < upto:
+            if tree.pinned_bytes >= tree.settings.flush_bytes:
+                self.close()
+            if self._apply is None:
+                if tree.zxid < tree.taken:
+                    tree.awaited = tree.taken
+                    return False
+                self._reader = TreeReader(
+                    tree.path, cache_bytes=tree.settings.tree_cache_bytes, vfs=tree.settings.vfs
+                )
+                self._apply = self._effects_of(self._reader)
+            if not self._fold_rows(self._apply, upto):
+                break
+            if tree.taken < upto and time.monotonic() >= deadline:
+                return True
+        if tree.taken == tree.zxid:  # no flush would close the reader
+            self.close()
+        self.forgive()
+        return False
 
-    def _fold_rows(self, upto: int) -> bool:
-        """Read some log rows up to zxid `upto` into the tree writer; True if more may follow."""
-        if self._apply is None:
-            settings = self._tree.settings
-            self._reader = TreeReader(
-                self._tree.path, cache_bytes=settings.tree_cache_bytes, vfs=settings.vfs
-            )
-            self._apply = self._effects_of(self._reader)
-        txns = []
-        for zxid, body in self._log.verify(self._tree.taken):
-            if zxid > upto:
+    def _fold_rows(self, apply: Callable[[bytes], list[Effect]], upto: int) -> bool:
+        """Read one group of rows up to zxid `upto` into the tree writer; False if none is left."""
+        is_continued = self._rows is not None
+        if self._rows is None:
+            self._rows = self._log.verify(self._tree.taken, upto)
+        txns: list[Txn] = []
+        size = 0
+        for zxid, body in self._rows:
+            txns.append(replayed_txn(zxid, body, apply(body)))
+            size += _size_of(body)
+            if len(txns) == FOLD_TXNS or size >= FOLD_BYTES:
                 break
-            txns.append(replayed_txn(zxid, body, self._apply(body)))
-            if len(txns) == FOLD_TXNS:
-                break
+        else:
+            self._rows = None
         self._tree.accumulate(txns)
-        return len(txns) == FOLD_TXNS
+        self._owed_bytes = max(0, self._owed_bytes - size)
+        return is_continued or bool(txns)
 
     def close(self) -> None:
         """Close the reader of the tree, whose read transaction would hold up checkpoints."""
-        self._apply = None
+        self._apply = self._rows = None
         if self._reader is not None:
             self._reader.close()
             self._reader = None
+
+
+def _size_of(body: bytes) -> int:
+    """Estimate the memory of a transaction with one effect."""
+    return 2 * len(body) + ENTRY_BYTES
 
 
 def _split(txns: list[Txn], zxid: int) -> tuple[list[Txn], list[Txn]]:

@@ -300,8 +300,10 @@ class Leader:
         handler = self.handlers.get(conn)
         if handler is None:
             return
-        if handler.phase is HandlerPhase.LIVE:
+        if handler.has_read_up_to_date:
             self.received(conn, ())
+        elif handler.phase is HandlerPhase.LIVE:
+            handler.extend_catch_up()
         elif handler.extend_sync() and not handler.observer:
             self._deadline_ms = self.state.now_ms + self.state.settings.init_ms
 
@@ -322,6 +324,7 @@ class Leader:
 
     def _live_packet(self, handler: LearnerHandler, packet: Packet) -> None:
         kind, zxid, data, authinfo = packet
+        handler.has_read_up_to_date = True
         if kind == Kind.ACK:
             if not handler.observer and counter_of(zxid):
                 handler.acknowledged(zxid, self.broadcast.committed)

@@ -93,6 +93,7 @@ class LearnerHandler:
         """The transfer under way: Kind.SNAP, Kind.DIFF (also for TRUNC), or None."""
         self._sending = False
         """A history or a snapshot is being written, so the learner's answer has no deadline."""
+        self.has_read_up_to_date = False
 
         # Broadcast.
         self.sent = 0
@@ -250,6 +251,12 @@ class LearnerHandler:
         self.enter(HandlerPhase.LIVE)
         self.heard_ms = self._state.now_ms
         self.send((Kind.UP_TO_DATE, -1, self.side_offer(), None))
+
+    def extend_catch_up(self) -> None:
+        """Restart the deadlines of a learner that is reading the proposals before its UPTODATE."""
+        self.enter(HandlerPhase.LIVE)
+        if self.oldest is not None:
+            self.oldest, self._newest = TimedProposal(self.sent, self._state.now_ms), None
 
     def side_offer(self) -> bytes | None:
         """A unique token, sent in UPTODATE, with which the learner opens its second (side)

@@ -4,8 +4,8 @@ After DIFF or TRUNC, rows go to the disk as they arrive, also before NEWLEADER. 
 crashes meanwhile has a longer log under its old epoch. That is safe, because the log comes from a
 leader whose history held every committed transaction.
 
-After SNAP, rows are held back. At NEWLEADER they are installed with the snapshot and the epoch in
-one step, because the snapshot may be older than transactions that this server has acknowledged.
+After SNAP, rows are staged. At NEWLEADER they are installed with the snapshot and the epoch in one
+step, because the snapshot may be older than transactions that this server has acknowledged.
 
 Committed data is never discarded silently. If the leader lacks it, the server halts, and asks the
 driver for a copy (`PutAside`) before a snapshot replaces the data.
@@ -20,9 +20,9 @@ from zkd.zab.electing.lists import Served, lists_in, share_a_server
 from zkd.zab.faults import Diverged, PeerFault
 from zkd.zab.identities import ADOPTED_ID, NO_SHARED_ZXID, read_identity
 from zkd.zab.inputs import TXN_ZXID, Txn
-from zkd.zab.outputs import PutAside, Warned
+from zkd.zab.outputs import PutAside, StageTxns, Warned
 from zkd.zab.quorum import verifier_of
-from zkd.zab.reconfiguration import is_participant, last_configuration, role_of
+from zkd.zab.reconfiguration import is_participant, last_configuration, reconfigs_in, role_of
 from zkd.zab.state import PeerState
 from zkd.zab.zxid import epoch_of, is_new_epoch, text
 
@@ -41,7 +41,10 @@ class CatchUp:
         self.snapshot: int | None = None
         """The zxid of a snapshot that is received and not yet handed to the disk."""
         self._held: list[Txn] = []
-        """The transactions that follow the received snapshot, to be installed with it."""
+        """The last transactions that follow the received snapshot. The earlier ones are staged."""
+        self._held_bytes = 0
+        self._reconfigs: list[Txn] = []
+        """The reconfigs that follow the received snapshot."""
         self._leaders_list: Membership | None = None
         """The member list that the leader uses for quorums, if NEWLEADER has named it."""
         self.identified = False
@@ -61,8 +64,14 @@ class CatchUp:
         """Log the leader's transactions, or hold them until the received snapshot is installed."""
         if self.snapshot is None:
             self._state.append(txns)
-        else:
-            self._held += txns
+            return
+        if self._held_bytes > self._state.settings.staged_bytes:
+            self._state.out.append(StageTxns(self._held))
+            self._held, self._held_bytes = [], 0
+        self._held += txns
+        self._held_bytes += sum([len(body) for _, body in txns])
+        if self._state.settings.reconfig_enabled:
+            self._reconfigs += reconfigs_in(txns)
 
     def truncate(self, zxid: int, epoch: int) -> None:
         """Handle TRUNC from the leader of `epoch`: drop the transactions above `zxid`."""
@@ -117,6 +126,7 @@ class CatchUp:
         if snapshot is None:
             state.save_epochs(epoch, epoch)
         else:
+            state.see_in(self._reconfigs)
             state.install(snapshot, self._held, committed, epoch)
             self.snapshot, self._held = None, []
 
@@ -154,7 +164,9 @@ class CatchUp:
         back after a snapshot contain an earlier reconfig, record that reconfig first."""
         state = self._state
         if self.snapshot is not None:
-            before = last_configuration([t for t in self._held if t[TXN_ZXID] < config.version])
+            before = last_configuration(
+                [t for t in self._reconfigs if t[TXN_ZXID] < config.version]
+            )
             if before is None or before.version <= state.committed.version:
                 state.see(config)
                 return

@@ -116,6 +116,8 @@ class Learner:
         """The zxid of the last COMMIT. It takes effect only with UPTODATE."""
         self.heard_ms = self._began_ms = state.now_ms
         """When the leader was last heard, or the phase began if that is later."""
+        self._head_zxid = 0
+        """The zxid in DIFF, TRUNC or SNAP."""
         self._skip_upto = 0
         """The zxid of the received snapshot. Proposals up to this zxid are skipped."""
         self._history_end = 0
@@ -181,6 +183,17 @@ class Learner:
         if self.following is None:
             raise DriverFault("a request before this server serves")
         return self.following
+
+    def final_zxid(self) -> int:
+        """A zxid up to which the log is durable here and will never be truncated; 0 if unknown.
+        A leader that has committed a transaction of its own epoch is established, so its COMMITs
+        are final before UPTODATE."""
+        state = self.state
+        is_established = max(self._head_zxid, self.committed) > start_of(self.epoch)
+        is_replaced = self.catch_up.snapshot is not None or state.installing is not None
+        if self.phase not in _STREAMING or is_replaced or state.truncating is not None:
+            return 0
+        return min(self.committed, state.positions.logged) if is_established else 0
 
     # ---- the phases
 
@@ -277,7 +290,7 @@ class Learner:
     def _head(self, conn: int, kind: int, zxid: int) -> None:
         """Handle the packet that begins the synchronization: DIFF, TRUNC or SNAP."""
         state = self.state
-        self.head = kind
+        self.head, self._head_zxid = kind, zxid
         if kind == Kind.SNAP:
             self._enter(LearnerPhase.RECEIVING)
             state.receive_snapshot(conn, zxid)
@@ -442,11 +455,11 @@ class Learner:
         elif txns:
             self.catch_up.take(txns)
             if self._accepts_observers():
-                self._for_observers += txns
-                if self.phase is LearnerPhase.SYNCING:
-                    self._for_observers = [
-                        t for t in self._for_observers if t[TXN_ZXID] > committed
-                    ]
+                if self.phase is not LearnerPhase.SYNCING:
+                    committed = min(committed, self.state.positions.logged)
+                self._for_observers = [
+                    txn for txn in self._for_observers + txns if txn[TXN_ZXID] > committed
+                ]
 
     def _control_packet(self, packet: Packet) -> None:
         kind, zxid, data, _ = packet

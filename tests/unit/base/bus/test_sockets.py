@@ -16,7 +16,7 @@ import zmq
 
 from zkd.base.bus.places import listen
 from zkd.base.bus.shared import BUFFER_BYTES
-from zkd.base.bus.sockets import Inbox, QueueOutbox, StreamOutbox
+from zkd.base.bus.sockets import Inbox, NoticeOutbox, QueueOutbox, StreamOutbox
 
 LAUNCH = 7
 WAIT_S = 30.0
@@ -253,3 +253,28 @@ def test_what_is_meant_for_a_launch_that_has_ended_is_dropped(bus: Bus) -> None:
 
 def test_an_empty_inbox_says_so_in_time(bus: Bus) -> None:
     assert not bus.inbox("peer").recv(0.01)
+
+
+def test_notices_that_nobody_reads_are_dropped_by_their_bytes(bus: Bus) -> None:
+    out = NoticeOutbox(bus.context, bus.folder, "admin", LAUNCH)
+    for number in range(20):
+        out.send_frame(marshal.dumps((number, bytes(1 << 20))))
+    receiver = bus.inbox("admin")
+    assert [number for number, _ in take(receiver, 4)] == [0, 1, 2, 3]
+    while not (frame := receiver.recv(0.01)):
+        out.send_frame(marshal.dumps(("later", b"")))
+    assert marshal.loads(frame)[0] == "later"
+    out.close()
+
+
+def test_only_the_last_state_waits_for_a_receiver(bus: Bus) -> None:
+    receiver, sender = bus.inbox("frontend 1"), bus.inbox("storage")
+    out = StreamOutbox(sender, bus.folder, "frontend 1", LAUNCH)
+    for number in range(20_001):
+        out.send_state(marshal.dumps(number))
+    found = take(receiver, 1)
+    while found[-1] < 20_000:
+        sender.recv()
+        found += take(receiver, 1)
+    assert len(found) < 10_000
+    out.close()

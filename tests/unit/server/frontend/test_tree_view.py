@@ -239,7 +239,7 @@ def test_a_listing_in_slices_is_one_moments() -> None:
     view.install(4, (fx.DELETED, "/d/9", 0))
     view.applied = 4
     disk.zxid, disk.nodes = 4, {}
-    assert not view.advance()
+    assert view.advance(), "overlapping listings would keep all changes in memory"
     for part in steps:
         names += part
     view.holds -= 1

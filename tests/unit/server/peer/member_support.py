@@ -110,7 +110,7 @@ class Member:
     def __init__(self, folder: Path, **keys: str) -> None:
         self.config = configured(folder, **SERVERS, **LIMITS, **keys)
         child: Any = Child(self.config)
-        self.bus = child.bus
+        self.bus, self.board = child.bus, child.board.view
         self.loop = Loop()
         loop: Any = self.loop
         self.sessions = MemberSessions(self.config)
@@ -135,7 +135,7 @@ class Member:
         self.installed: list[int] = []
         self.disk = Disk(
             loop,
-            self.config.data_log_dir,
+            self.config,
             self.driver,
             parts.storage,
             parts.validator,
@@ -200,12 +200,12 @@ class Member:
         self.bus.take("frontend 1")
         return learner
 
-    def synchronize(self) -> None:
-        """Server 3 leads, and has begun a DIFF."""
+    def synchronize(self, kind: int = Kind.DIFF) -> None:
+        """Server 3 leads, and has begun a DIFF or a snapshot."""
         self.hand.learn(3)
         self.hand.packets(1, leader_info(1))
         self.hand.disk()
-        self.hand.packets(1, bare(Kind.DIFF, 0))
+        self.hand.packets(1, bare(kind, 0))
         self._begin()
 
     def read_only(self) -> ReadOnlyRole:

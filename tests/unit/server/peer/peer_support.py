@@ -14,6 +14,7 @@ from zkd.base.bus.txns import of_message
 from zkd.config import Config, load
 from zkd.config.derived import storage_settings
 from zkd.plugins.running import RunningPlugins
+from zkd.server.child import Board
 from zkd.storage.engine import Engine
 from zkd.storage.txnlog.replay import replayer
 
@@ -42,7 +43,7 @@ class _Socket:
 
     def send(self, frame: bytes, flags: int = 0) -> None:
         message = bus.decode(frame)
-        if isinstance(message, bus.RowsMessage):
+        if isinstance(message, bus.RowsMessage) and message.txns:
             message = bus.decode(message.txns)._replace(txns=of_message(message))
         self._sent.append(message)
 
@@ -106,6 +107,7 @@ class Child:
         self.launch = LAUNCH
         self.config = config
         self.deaths = 0
+        self.board = Board(8)
         self.progress = ""
         self.on_launches: Callable[[dict[str, int]], None] | None = None
         self.bus = Bus()

@@ -385,8 +385,8 @@ def test_a_server_without_a_leader_serves_sessions_of_its_own(member: Member) ->
 
 
 @pytest.mark.parametrize("clients_wait", [False, True])
-def test_a_diff_is_freed_as_it_becomes_durable(clients_wait, tmp_path: Path) -> None:
-    """The front-ends read the committed part from the log, also if their clients turn up later."""
+def test_a_short_diff_goes_to_frontends_whose_clients_wait(clients_wait, tmp_path: Path) -> None:
+    """Without such clients, the front-ends read the committed part from the log."""
     for name in ("leader", "learner"):
         (tmp_path / name).mkdir()
     leader, member = Member(tmp_path / "leader"), Member(tmp_path / "learner")
@@ -397,7 +397,6 @@ def test_a_diff_is_freed_as_it_becomes_durable(clients_wait, tmp_path: Path) -> 
     member.packets(*proposals, bare(Kind.COMMIT, EPOCH + 1), bare(Kind.COMMIT, EPOCH + 2))
     assert len(member.service.held) == 3
     member.stores()
-    assert len(member.service.held) == 1
     if clients_wait:
         member.service.take(member.roles.read_only())  # this role commits nothing
         member.service.end(keep=False)
@@ -407,8 +406,10 @@ def test_a_diff_is_freed_as_it_becomes_durable(clients_wait, tmp_path: Path) -> 
     member.packets(bare(Kind.UP_TO_DATE))
     member.service.take(member.roles.learner(), o.Serving(ServerState.FOLLOWING, 1))
     sent = {type(message): message for message in member.bus.take("frontend 1")}
-    assert sent[bus.TermMessage][-1] == sent[bus.BeginMessage].committed == EPOCH + 2
-    assert [txn[ZXID] for txn in sent[bus.BeginMessage].pending] == [EPOCH + 3]
+    begin = sent[bus.BeginMessage]
+    assert begin.committed == EPOCH + 2
+    assert sent[bus.TermMessage].after == (0 if clients_wait else EPOCH + 2)
+    assert [txn[ZXID] - EPOCH for txn in begin.pending] == ([1, 2, 3] if clients_wait else [3])
 
 
 # -- a role's end ------------------------------------------------------------------------------

@@ -94,7 +94,7 @@ def test_others_connect_to_the_leader(tmp_path: Path, sid: int, port: str) -> No
 def test_what_may_wait_in_a_follower_for_an_observer(tmp_path: Path) -> None:
     config = member(tmp_path, **{"observerMaster.sizeLimit": "5000000"})
     assert settings.master_link_settings(config, PLAIN).queue_bytes_max == 5_000_000
-    assert settings.link_settings(config, PLAIN).queue_bytes_max == settings.QUORUM_QUEUE_BYTES_MAX
+    assert settings.link_settings(config, PLAIN).queue_bytes_max == 256 << 20
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
 """Reads that take long, and are performed in steps between the other work of the event loop.
 
 A long read shows the tree as it was when the read began, and its reply has the zxid of that moment.
-Until the reply is queued, the tree file's reader does not advance, and the connection neither
+Until the reply is queued, the read keeps its version of the tree file, and the connection neither
 handles requests nor sends anything. Events of later changes follow the reply, because a client
 restores its watches from the zxid of its last reply, and must see all zxids in ascending order.
 

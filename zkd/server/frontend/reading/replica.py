@@ -5,6 +5,7 @@ A watch event is queued before the change that it announces can be read.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 from zkd.base.bus.messages import ConfiguredMessage
@@ -18,6 +19,7 @@ from zkd.server.frontend.grant import AppliedZxid
 from zkd.server.frontend.reading.cache import CHILDREN, CHILDREN2, EXISTS, GET_DATA, Cache
 from zkd.server.frontend.reading.tree_view import TreeView
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
+from zkd.storage.errors import RowsPurged
 from zkd.storage.files import LOG_NAME
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.txnlog.log import LogReader
@@ -166,6 +168,12 @@ class Replica:
         """
         if self.started and self.applied >= zxid and not self._replaced():
             return
+        while True:
+            with suppress(RowsPurged):  # storage has flushed meanwhile
+                self._replay(zxid)
+                return
+
+    def _replay(self, zxid: int) -> None:
         applied = self.applied
         reader = self.open_tree()
         if not self.started:

@@ -115,7 +115,7 @@ class TreeView:
         self.reader = reader
         self.applied = self.reader.zxid
         self.holds = 0
-        """The number of multi-step reads in progress, during which `reader` must not advance."""
+        """The number of multi-step reads in progress, which keep the `reader` of their start."""
         self._cache = cache
         self._budget = cache.limit
         self._cache_max = cache.limit
@@ -495,18 +495,20 @@ class TreeView:
     def advance(self) -> bool:
         """Switch to the tree file's newest version, unless it is beyond the applied zxid or of
         another generation. Return whether it switched; if so, call `unpin` to free memory."""
-        if self.holds:
-            return False
         reader = self._open_reader()
         if reader.zxid > self.applied or reader.generation != self.reader.generation:
             reader.close()
             return False
-        self.reader.close()
-        self.reader = reader
-        self._listed, self.needs_flush = {}, False
+        self._switch_to(reader)
         if self._bucket.last and self.applied <= reader.zxid:
             self._next_bucket(self.applied + 1)
         return True
+
+    def _switch_to(self, reader: TreeOnDisk) -> None:
+        if not self.holds:  # otherwise the last long read frees the old reader
+            self.reader.close()
+        self.reader = reader
+        self._listed, self.needs_flush = {}, False
 
     def unpin(self, limit: int = UNPIN_AT_ONCE) -> bool:
         """Do one step of freeing the changed znodes that are now in the tree file. `limit` scales
@@ -563,12 +565,9 @@ class TreeView:
 
     def restart(self, reader: TreeOnDisk) -> None:
         """Discard all changes and cached entries, and continue at the zxid of `reader`."""
-        if not self.holds:  # otherwise the last long read frees the old reader
-            self.reader.close()
-        self.reader = reader
+        self._switch_to(reader)
         self.applied = reader.zxid
         self._changed = {}
-        self._listed, self.needs_flush = {}, False
         self._turns.clear()
         self._cache.clear()
         self._cache.limit = self._budget

@@ -130,7 +130,10 @@ class FromPeer:
             self._gap(seq)
             return
         self.next_seq = seq + 1
-        self.txns.extend(message.txns)
+        txns, applied = message.txns, self._replica.applied
+        if txns and txns[0][ZXID] <= applied:  # the tree file was ahead of BEGIN
+            txns = [txn for txn in txns if txn[ZXID] > applied]
+        self.txns.extend(txns)
         self._writes.multis.note_txns(message.txns)
         failpoints.hit("frontend.after-txns")
 

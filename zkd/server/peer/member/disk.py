@@ -4,26 +4,34 @@
 needs each transaction's effects, which are computed by applying it to the peer's tree. Appends, and
 the writes behind them, therefore wait until the tree is loaded. After TRUNC or a snapshot the tree
 is reloaded in short slices, so that elections and heartbeats continue.
+
+If the transactions that the tree file lacks do not fit in memory, the peer is *behind*: it has no
+tree and serves no clients, but still logs and acknowledges. Storage computes the effects from the
+log. Once the tree file has come close to the end of the log, the peer loads the tree again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from time import monotonic
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from zkd.base import budget
 from zkd.base.bus import messages
 from zkd.base.bus.txns import ZXID
+from zkd.server.peer.member.loading import TreeLoading
 from zkd.server.peer.validator import DIGEST_EVERY
-from zkd.storage.errors import LogCorrupt
+from zkd.storage.errors import LogCorrupt, RowsPurged
 from zkd.storage.files import LOG_NAME, tree_path
 from zkd.storage.txnlog.log import LogReader
+from zkd.storage.txnlog.staged import StagedRows
+from zkd.telemetry import logs
 from zkd.zab.inputs import TXN_ZXID, Appended, EpochsSaved, SnapshotInstalled, Truncated
-from zkd.zab.outputs import Append, InstallSnapshot, SaveEpochs, Truncate
+from zkd.zab.learning.learner import Learner
+from zkd.zab.outputs import Append, InstallSnapshot, SaveEpochs, StageTxns, Truncate
 
 if TYPE_CHECKING:
     import asyncio
-    from pathlib import Path
 
     from zkd.config import Config
     from zkd.server.peer.member.driver import Driver
@@ -31,12 +39,12 @@ if TYPE_CHECKING:
     from zkd.server.peer.member.service import ClientService
     from zkd.server.peer.storage_link import StorageLink
     from zkd.server.peer.validator import Validator
-    from zkd.tree.state import Applied, TreeState
+    from zkd.tree.state import Applied
 
 SLICE_S = 0.003
 """The longest time for which loading the tree occupies the event loop at a stretch."""
-ROWS_AT_ONCE = 32
-"""The number of transactions that are replayed between two checks of the clock."""
+ROW_BYTES: Final = 400
+"""The memory of a transaction in this process and in storage, beside two copies of its body."""
 
 Write = Append | SaveEpochs | Truncate | InstallSnapshot
 
@@ -47,7 +55,7 @@ class Disk:
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
-        log_dir: Path,
+        config: Config,
         driver: Driver,
         storage: StorageLink,
         validator: Validator,
@@ -62,7 +70,9 @@ class Disk:
         serving. `halt` is called with a reason when only a snapshot can repair this server's data.
         `installed` is called with the zxid of each installed snapshot."""
         self._loop = loop
-        self._log_path = log_dir / LOG_NAME
+        self._config = config
+        self._in_progress_max = budget.IN_PROGRESS.of(config.memory_budget)
+        self._catch_up_max = budget.CATCH_UP.of(config.memory_budget)
         self._driver = driver
         self._storage = storage
         self._validator = validator
@@ -73,15 +83,23 @@ class Disk:
         self._snapshot_installed = installed
         self.logged = self.sent = 0
         self._queue: list[Write] = []
+        self._queued_bytes = 0
+        """The size of the appends that have had to wait since the queue was last empty."""
+        self.is_behind = False
+        self._behind_at = 0
+        """The zxid that the tree file must reach before the tree is loaded again."""
+        self._tree_zxid = 0
+        self._staged = StagedRows(config.data_log_dir)
+        self._staged_batches = 0
         self._under_way: Truncate | InstallSnapshot | None = None
-        self._loading: _Loading | None = None
+        self._loading: TreeLoading | None = None
         self._scheduled = False
         self._version_read = -1
         """Storage's version number of the tree file when the peer last opened that file."""
         self._put_aside = ""
         """The reason to keep a copy of the data that the next snapshot replaces; "" if none."""
         self._fenced = False
-        """Whether a digest mismatch has stopped all writes until the next incarnation."""
+        """Whether a digest mismatch or an error stops all writes until the next incarnation."""
         self._differs: Applied | None = None
         """The last applied transaction, if its digest differs from the digest of the tree."""
         self._awaits_snapshot = False
@@ -92,6 +110,7 @@ class Disk:
         self.logged = self.sent = durable
         self._awaits_snapshot = awaits_snapshot
         self._queue.clear()
+        self._queued_bytes = 0
         self._under_way = None
         self._fenced = False
         self.reload()
@@ -100,7 +119,8 @@ class Disk:
         """Return False if this learner's digest differs from the leader's after synchronization.
         The check is needed because a DIFF compares only zxids: the learner may have another
         ensemble's data with the same zxids."""
-        if self._differs is not None and self._fences(self._differs):
+        is_loaded = self._validator.tree is not None
+        if is_loaded and self._differs is not None and self._fences(self._differs):
             self._fenced = True
         return not self._fenced
 
@@ -120,16 +140,43 @@ class Disk:
         """Queue a disk write of the Zab core. Writes are sent to storage in order."""
         self._queue.append(write)
         self._pump()
+        if self._queue and isinstance(write, Append):
+            self._queued_bytes += _size_of(write)
+
+    def is_congested(self) -> bool:
+        """Return whether too many transactions are on their way into the log."""
+        return self._queued_bytes + self._storage.backlog.after(self.logged) > self._in_progress_max
+
+    def stage(self, write: StageTxns) -> None:
+        """Keep transactions in a file until the snapshot is installed. After an OSError, nothing
+        is written until the next incarnation."""
+        if self._fenced:
+            return
+        self._staged_batches += 1
+        try:
+            self._staged.add(write.txns, is_first=self._staged_batches == 1)
+        except OSError:
+            self._fenced = True
+            raise
+
+    def role_over(self) -> None:
+        """Remove the transactions of a snapshot that will not be installed."""
+        if self._staged_batches:
+            self._staged_batches = 0
+            self._staged.remove()
 
     def _pump(self) -> None:
         storage, queue = self._storage, self._queue
         while queue and self._under_way is None and not self._fenced:
             write = queue[0]
             if isinstance(write, Append):
-                if self._validator.tree is None:
+                if self._validator.tree is None and not self.is_behind:
                     return
                 queue.pop(0)
-                self._append(write)
+                if self.is_behind:
+                    self._append_without_effects(write)
+                else:
+                    self._append(write)
             elif isinstance(write, SaveEpochs):
                 queue.pop(0)
                 storage.send(
@@ -151,8 +198,12 @@ class Disk:
                             write.accepted,
                             write.current,
                             self._put_aside,
+                            self._staged_batches,
                         )
                     )
+                    self._staged_batches = 0
+        if not queue:
+            self._queued_bytes = 0
 
     def _append(self, write: Append) -> None:
         service, txns = self._service, write.txns
@@ -182,12 +233,50 @@ class Disk:
                 )
         self.sent = txns[-1][TXN_ZXID]
         service.distribute(batch)
+        if (
+            service.role is None
+            and self._storage.backlog.after(service.announced) > self._catch_up_max
+        ):
+            self._fall_behind()
+
+    # -- being behind --------------------------------------------------------------------------
+
+    def _fall_behind(self) -> None:
+        differs = self._differs
+        self._drop()
+        self.is_behind, self._behind_at, self._differs = True, self.sent, differs
+        logs.get("peer").info("member.far_behind", zxid=hex(self.sent))
+
+    def _append_without_effects(self, write: Append) -> None:
+        storage = self._storage
+        self.sent = write.txns[-1][TXN_ZXID]
+        storage.backlog.add(self.sent, _size_of(write))
+        storage.send(messages.RowsMessage(storage.incarnation, list(write.txns), b""))
+
+    def _catch_up(self) -> None:
+        """While behind, let storage apply what is committed, and load the tree once it fits."""
+        core, backlog = self._driver.core, self._storage.backlog
+        if core is None:
+            return
+        role = core.role
+        self._service.skip_to(role.final_zxid() if isinstance(role, Learner) else 0)
+        unflushed = backlog.after(self._tree_zxid) - backlog.after(self.logged)
+        fits = self._tree_zxid >= self._behind_at and unflushed <= self._catch_up_max
+        if fits and (role is None or core.serving):
+            self.is_behind = False
+            self._load_soon()
+
+    def tick(self) -> None:
+        """While behind, ask storage not to postpone its replay and its flushes."""
+        if self.is_behind:
+            self._catch_up()
+            self._storage.send(messages.FlushMessage(0))
 
     # -- storage's answers ---------------------------------------------------------------------
 
     def on_durable(self, message: messages.DurableMessage) -> None:
         if message.incarnation == self._storage.incarnation and self._driver.core is not None:
-            self._storage.durable = message.durable
+            self._storage.durable, self._tree_zxid = message.durable, message.tree_zxid
             self.durable(message.durable, message.tree_version)
 
     def on_done(
@@ -208,8 +297,8 @@ class Disk:
             self.logged = zxid
             self._metrics.latencies.durable(zxid)
             self._driver.feed(Appended(zxid))
-            if self._service.role is None:
-                self._service.release_synchronized(zxid)
+        if self.is_behind:
+            self._catch_up()
         if tree_version != self._storage.tree_version:
             self._storage.tree_version = tree_version
             if self._validator.tree is not None:
@@ -238,6 +327,7 @@ class Disk:
         assert isinstance(under_way, InstallSnapshot)
         end = under_way.txns[-1][TXN_ZXID] if under_way.txns else zxid
         self.logged = self.sent = end
+        self._tree_zxid = zxid
         self._put_aside = ""
         self._awaits_snapshot = False
         self._service.snapshot_installed(zxid, end)
@@ -258,6 +348,8 @@ class Disk:
             self._loading.close()
             self._loading = None
         self._differs = None
+        self.is_behind = False
+        self._storage.backlog.clear()
         self._validator.drop()
         self._service.held.replace([])
         self._service.prepared.clear()
@@ -268,7 +360,7 @@ class Disk:
             self._validator.tree is None
             and self._under_way is None
             and self.logged == self.sent
-            and not self._scheduled
+            and not (self._scheduled or self.is_behind)
         ):
             self._scheduled = True
             self._loop.call_soon(self._load)
@@ -282,25 +374,30 @@ class Disk:
         if self._loading is None:
             self._version_read = storage.tree_version
             announced = self._service.announced
-            self._loading = _Loading(validator, self._log_path, announced, self.logged)
+            self._loading = TreeLoading(self._config, validator, announced, self.logged)
         loading = self._loading
         try:
-            more = loading.work(monotonic() + SLICE_S)
+            loading.work(monotonic() + SLICE_S)
         except LogCorrupt as e:
             loading.close()
             self._loading = None
             if self._awaits_snapshot:
                 return  # receiving a snapshot needs no tree
-            if e.good != loading.base.zxid or storage.tree_version == self._version_read:
-                raise  # real damage, and not rows that were purged during the load
-            more = True
-        if more:
+            if not isinstance(e, RowsPurged):
+                raise
+        if loading.is_too_large():
+            self._fall_behind()
+            self._pump()
+            return
+        if not loading.is_done:
             self._load_soon()
             return
         self._loading = None
         self._service.held.replace(loading.held)
+        storage.backlog.clear()
+        storage.backlog.add(self.logged, loading.held_bytes)
         validator.begin(loading.base, loading.tree, loading.tree.zxid, loading.took_s)
-        if self._service.role is not None:
+        if self._service.role is not None and self.may_serve():
             self._service.begin()
         if storage.tree_version != self._version_read:
             self._rebase()
@@ -311,44 +408,8 @@ class Disk:
         self._validator.rebase()
 
 
-class _Loading:
-    """A tree that is being loaded, by replaying the log over the tree file."""
-
-    def __init__(self, validator: Validator, log: Path, committed: int, upto: int) -> None:
-        """Prepare to replay the log up to zxid `upto`, and to keep the uncommitted transactions."""
-        self.took_s = 0.0
-        self.held: list[messages.Txn] = []
-        self.base = validator.open_tree()
-        self.tree: TreeState = validator.state_over(self.base)
-        self._log = LogReader(log)
-        self._rows: Iterator[tuple[int, bytes]] = self._log.read(self.base.zxid, upto)
-        self._committed = committed
-
-    def work(self, until: float) -> bool:
-        """Replay the log until the monotonic time `until`. Return True if more is left."""
-        began = now = monotonic()
-        process = self.tree.process
-        while now < until:
-            for _ in range(ROWS_AT_ONCE):
-                row = next(self._rows, None)
-                if row is None:
-                    self._log.close()
-                    self.took_s += monotonic() - began
-                    return False
-                zxid, body = row
-                applied = process(body)
-                if zxid < self.base.fuzzy_upto:
-                    self.tree.digest_mismatches = 0  # the snapshot holds later changes too
-                if zxid > self._committed:
-                    outcome = (applied.err, body, applied.effects, applied.results)
-                    self.held.append((zxid, 0, 0, 0, *outcome))
-            now = monotonic()
-        self.took_s += now - began
-        return True
-
-    def close(self) -> None:
-        self._log.close()
-        self.base.close()
+def _size_of(write: Append) -> int:
+    return sum([2 * len(body) + ROW_BYTES for _, body in write.txns])
 
 
 class LogHistory:

@@ -15,7 +15,7 @@ from zkd.config import Config
 from zkd.server.peer.member.driver import Driver, now_ms
 from zkd.server.peer.member.links import QuorumLinks
 from zkd.server.peer.member.metrics import Latencies
-from zkd.server.peer.member.settings import QUORUM_QUEUE_BYTES_MAX
+from zkd.server.peer.wire.link import QUEUE_BYTES_MAX
 from zkd.storage.txnlog.log import count_between
 from zkd.telemetry import logs
 from zkd.telemetry.logs import Log
@@ -101,7 +101,7 @@ class LearnerMonitor:
         self._links = links
         self._latencies = latencies
         sync_ms = config.sync_limit * config.tick_time
-        self._lagging = LagMonitor(sync_ms // 2, QUORUM_QUEUE_BYTES_MAX // 4)
+        self._lagging = LagMonitor(sync_ms // 2, QUEUE_BYTES_MAX // 4)
         self._joined: set[int] = set()
         self._check_at = 0.0
 

@@ -42,6 +42,12 @@ UNCHECKED: Final = frozenset({Op.CREATE_SESSION, Op.CLOSE_SESSION})
 """The opcodes for which the leader does not check that the sender owns the session."""
 REASON_MAX: Final = 400
 """The maximum number of characters logged of a refused reconfiguration's reason."""
+REQUEST_BYTES: Final = 200
+"""The memory of a learner's request without its body."""
+
+
+def _size_of(request: LearnerRequest | RevalidateAsked) -> int:
+    return REQUEST_BYTES + (len(request.body) if isinstance(request, LearnerRequest) else 0)
 
 
 class _Slot:
@@ -84,6 +90,8 @@ class LeaderRole(Primary):
         self._multi_address = multi_address
         self._asked: deque[LearnerRequest | RevalidateAsked] = deque()
         """The learners' requests that are not handled yet, in the order of arrival."""
+        self.asked_bytes = 0
+        """The memory that those requests take."""
         self._syncs: dict[int, tuple[FrontEndLink, Conn, int]] = {}
         """The front-end, connection and xid of each sync in progress, by the sync's number."""
         self._last_tag = 0
@@ -216,17 +224,35 @@ class LeaderRole(Primary):
     def learner_asks(self, request: LearnerRequest | RevalidateAsked) -> None:
         """Queue a learner's request until the Zab core's current outputs have been executed."""
         self._asked.append(request)
+        self.asked_bytes += _size_of(request)
+
+    def drop_most_asked(self) -> int:
+        """Drop the waiting requests of the learner that has the most, and return its connection.
+        The caller must close that connection before it reads from it again."""
+        sizes: dict[int, int] = {}
+        for request in self._asked:
+            sizes[request.conn] = sizes.get(request.conn, 0) + _size_of(request)
+        conn = max(sizes, key=sizes.__getitem__)
+        kept = [request for request in self._asked if request.conn != conn]
+        self._asked.clear()
+        self._asked.extend(kept)
+        self.asked_bytes -= sizes[conn]
+        return conn
 
     def touched(self, output: Touched) -> None:
         self._sessions.heard_by_learner(output.sessions, monotonic())
 
     def resume(self) -> None:
-        """Handle the queued requests of learners."""
+        """Handle the queued requests of learners, as far as there is room for proposals."""
         asked = self._asked
         if not asked or self.validator.tree is None:
             return
-        while asked:
+        room = self._service.room_bytes()
+        while asked and room > 0:
             request = asked.popleft()
+            size = _size_of(request)
+            room -= size
+            self.asked_bytes -= size
             if isinstance(request, RevalidateAsked):
                 self._revalidate(request)
             elif request.op == Op.SYNC:

@@ -68,6 +68,7 @@ class Lifecycle:
     ) -> None:
         log, storage, validator = parts.log, parts.storage, parts.validator
         self._config = config
+        self._loop = loop
         self._configurations = configurations
         self._log = log
         self._storage = storage
@@ -90,7 +91,7 @@ class Lifecycle:
             restart_core=self._restart_core,
         )  # fmt: skip
         self.disk = Disk(
-            loop, config.data_log_dir, driver, storage, validator, service, metrics,
+            loop, config, driver, storage, validator, service, metrics,
             fences=self.divergence.fences, halt=self._halt, installed=self._snapshot_installed,
         )  # fmt: skip
         self.freshness = Freshness()
@@ -114,6 +115,7 @@ class Lifecycle:
             o.SaveEpochs: disk.submit,
             o.Truncate: disk.submit,
             o.PutAside: lambda output: disk.keep_old_data(output.reason),
+            o.StageTxns: self._stage,
             o.InstallSnapshot: self._install,
             o.SaveIdentity: self.identity.save,
             o.Stranger: self.identity.stranger,
@@ -129,6 +131,7 @@ class Lifecycle:
     def tick(self, now: float) -> None:
         """Do the periodic work: log stalls and waits, enter read-only mode, and retry storage."""
         core, service = self._driver.core, self._service
+        self.disk.tick()
         self.disk_stall.check(core, now)
         if service.awaited and core is not None and (core.disk.stalled or core.abstains()):
             service.dismiss()
@@ -235,6 +238,13 @@ class Lifecycle:
         self._trusted = False
         self._restart_core(reason)
 
+    def _stage(self, output: o.StageTxns) -> None:
+        try:
+            self.disk.stage(output)
+        except OSError as e:
+            reason = f"the transactions after the snapshot cannot be stored: {e}"
+            self._loop.call_soon(self._restart_core, reason)
+
     def _install(self, output: o.InstallSnapshot) -> None:
         if self.disk.logged:
             self._log.info("member.data_replaced", before=hex(self.disk.logged))
@@ -318,6 +328,7 @@ class Lifecycle:
         self.confirmations.role_over()
         self._end_service(keep=keep)
         self._network.role_over()
+        self.disk.role_over()
         self._leader_move.role_over()
 
     def _end_service(self, *, keep: bool) -> None:

@@ -14,8 +14,11 @@ from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
+from zkd.base import budget
 from zkd.base.jute import quorum
 from zkd.base.jute.quorum import PACKET_KIND, Kind, Packet, encode
+from zkd.server.peer.wire.history import watch_backlog
+from zkd.server.peer.wire.lagging import LaggingLearners
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.remote import GREETINGS, Remote
 from zkd.telemetry.logs.format import stamp
@@ -50,6 +53,7 @@ class QuorumLinks:
         sessions: MemberSessions,
         metrics: MemberMetrics,
         remote: Remote,
+        lagging: LaggingLearners,
         read_timeout_s: float,
     ) -> None:
         self._config = config
@@ -59,6 +63,8 @@ class QuorumLinks:
         self._sessions = sessions
         self._metrics = metrics
         self._remote = remote
+        self.lagging = lagging
+        self._lag_max = budget.LEARNER_LAG.of(config.memory_budget)
         self._read_timeout_s = read_timeout_s
         self.by_number: dict[int, Link] = {}
         self._numbers: dict[Link, int] = {}
@@ -126,6 +132,7 @@ class QuorumLinks:
         self._numbers.clear()
         for link in links:
             link.abort("the role has ended")
+        self.lagging.clear()
 
     async def wait_closed(self) -> None:
         """Wait until the closing connections have ended, so that followers can read the name of the
@@ -232,14 +239,27 @@ class QuorumLinks:
                 self._remote.greet(link, first, partial(self._send, (output.conn,)))
                 return
         self._send((output.conn,), quorum.encode_all(output.packets))
+        if kind == Kind.UP_TO_DATE and output.conn in self.by_number:
+            watch_backlog(self.by_number[output.conn])
+
+    def _send_txns(self, conns: Sequence[int], txns: Sequence[i.Txn], kind: int) -> None:
+        """Send PROPOSALs at once, or buffer INFORMs. A slow learner gets them from the log."""
+        data = quorum.encode_proposals(txns, kind)
+        prompt: list[int] = []
+        for conn in conns:
+            link = self.by_number.get(conn)
+            if link is not None and link.writer.backlog_bytes * len(conns) > self._lag_max:
+                self.lagging.send(link, kind, txns, data)
+            else:
+                prompt.append(conn)
+        self._send(prompt, data, len(txns), at_once=kind == Kind.PROPOSAL)
 
     def send_proposals(self, output: o.SendProposals) -> None:
-        self._send(output.conns, quorum.encode_proposals(output.txns), len(output.txns))
+        self._send_txns(output.conns, output.txns, Kind.PROPOSAL)
 
     def send_informs(self, output: o.SendInforms) -> None:
         began = monotonic()
-        informs = quorum.encode_proposals(output.txns, Kind.INFORM)
-        self._send(output.conns, informs, len(output.txns), at_once=False)
+        self._send_txns(output.conns, output.txns, Kind.INFORM)
         if self._observer_master:
             self._metrics.master_sent(monotonic() - began)
 

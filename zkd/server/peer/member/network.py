@@ -25,6 +25,7 @@ from zkd.server.peer.member.ports import LearnerPorts
 from zkd.server.peer.member.transfers import SyncTransfers
 from zkd.server.peer.wire.election_port import ElectionNet
 from zkd.server.peer.wire.history import PurgeHolds
+from zkd.server.peer.wire.lagging import LaggingLearners
 from zkd.server.peer.wire.reachability import ReachabilityCheck, Watched
 from zkd.server.peer.wire.remote import Remote
 from zkd.server.peer.wire.sockets import Tasks, log
@@ -142,8 +143,9 @@ class Network:
             settings.remote_settings(config, snapshots), metrics.compressed, holds
         )
         self.election = ElectionChannel(loop, config, security, configurations, driver)
+        lagging = LaggingLearners(config.data_log_dir, holds)
         self.links = links = QuorumLinks(
-            config, log, driver, service, sessions, metrics, remote, link.read_timeout_s
+            config, log, driver, service, sessions, metrics, remote, lagging, link.read_timeout_s
         )
         self.connector = LeaderConnector(loop, config, link, driver, links, remote, tasks)
         self.ports = LearnerPorts(

@@ -17,6 +17,7 @@ from zkd.server.peer.member.claims import SessionClaims
 from zkd.server.peer.member.clickhouse import ClickHouseVoters
 from zkd.server.peer.member.configurations import Configurations
 from zkd.server.peer.member.driver import Driver
+from zkd.server.peer.member.flow import FlowControl
 from zkd.server.peer.member.lag import LearnerMonitor
 from zkd.server.peer.member.leader import LeaderRole
 from zkd.server.peer.member.leader_move import LeaderMove
@@ -92,6 +93,9 @@ class MemberProcess:
         )
         self.lifecycle = lifecycle = Lifecycle(
             loop, config, configurations, parts, sessions, driver, service, network, move, metrics
+        )
+        self.flow = FlowControl(
+            config, driver, parts.storage, parts.frontends, service, lifecycle.disk, network.links
         )
         self.questions = MemberQuestions(
             config, parts.bus, network.election.port, lifecycle.identity.current
@@ -254,6 +258,7 @@ class MemberProcess:
     def _settled(self) -> None:
         self.service.flush()
         self.links.flush()
+        self.flow.regulate()
 
     def _learner_asks(self, output: o.LearnerRequest | o.RevalidateAsked) -> None:
         role = self.service.role
@@ -300,6 +305,7 @@ class MemberProcess:
             self.lifecycle.roles.local_clients.expire(now)
         self.frontends.attach_overdue(now)
         self.lifecycle.tick(now)
+        self.flow.tick(now)
         if self.config.clickhouse_extensions:
             self.clickhouse.update(monotonic())
         if service.begun and now >= self._next_grant:

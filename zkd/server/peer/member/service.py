@@ -11,9 +11,9 @@ their connections get every transaction with the next BEGIN. An ended role's req
 from __future__ import annotations
 
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
-from zkd.base import failpoints
+from zkd.base import budget, failpoints
 from zkd.base.bus import messages
 from zkd.base.bus.txns import BODY, ZXID, frames_of, without_bodies
 from zkd.config.derived import election_wait_s, staleness_s
@@ -24,7 +24,6 @@ from zkd.server.peer.sessions import FrontEndLink
 from zkd.server.peer.storage_link import HeldTxns
 from zkd.zab.electing.votes import ServerState
 from zkd.zab.inputs import Propose
-from zkd.zab.learning.learner import Learner
 
 if TYPE_CHECKING:
     from zkd.config import Config
@@ -35,9 +34,6 @@ if TYPE_CHECKING:
     from zkd.server.peer.validator import Validator
     from zkd.tree.state import Applied
     from zkd.zab.outputs import Committed, Serving, Synced, Touched
-
-BEGIN_BYTES: Final = 64 << 20
-"""The most bytes of transactions in a BEGIN; beyond that, front-ends read commits from disk."""
 
 
 class _Queued:
@@ -83,8 +79,7 @@ class ClientService:
         self.committed = 0
         """The last zxid that the Zab core has committed; front-ends may not know it yet."""
         self.held = HeldTxns()
-        self._released = 0
-        """The zxid up to which `held` may lack transactions, even those above `announced`."""
+        self._in_progress_max = budget.IN_PROGRESS.of(config.memory_budget)
         self.prepared: list[messages.Txn] = []
         """This leader's transactions, with effects, that are proposed but not sent to storage."""
         self._pacing = Pacing()
@@ -104,7 +99,7 @@ class ClientService:
 
     def snapshot_installed(self, zxid: int, end: int) -> None:
         """Reset the last committed zxid after a snapshot at `zxid`. The log ends at `end`."""
-        self.announced = self._storage_knows = self._released = zxid
+        self.announced = self._storage_knows = zxid
         # The ensemble may have continued from less than was committed here.
         self.committed = max(zxid, min(self.committed, end))
 
@@ -128,7 +123,7 @@ class ClientService:
         serves = not role.leads or self._config.leader_serves
         if not serves or role.read_only:
             self.dismiss()
-        if not self.awaited or self._released > self.announced or self.held.size() > BEGIN_BYTES:
+        if not self.awaited:
             self.flush()  # front-ends read from the disk what is committed
         if serves:
             self.begun = True
@@ -138,14 +133,11 @@ class ClientService:
             self.flush()
         role.resume()
 
-    def release_synchronized(self, durable: int) -> None:
-        """During a synchronization, free the durable transactions for which COMMIT has arrived.
-        A leader or learner commits them before it serves, and front-ends read them from the log."""
-        core = self._driver.core
-        if core is not None and isinstance(core.role, Learner) and not self.awaited:
-            upto = min(durable, core.role.committed)
-            self.held.drop(upto)
-            self._released = max(self._released, upto)
+    def skip_to(self, committed: int) -> None:
+        """Let storage apply the log up to `committed`, while this process has no tree. The
+        front-ends will read those transactions from the disk."""
+        self.announced = self.committed = max(self.committed, self.announced, committed)
+        self.announce_to_storage()
 
     def end(self, *, keep: bool) -> None:
         """End the role. `keep`: the clients' connections may wait for the next role."""
@@ -248,7 +240,7 @@ class ClientService:
         """Return the grant's rule for writes, such as ACCEPT or HOLD."""
         if self.role is not None and self.role.read_only:
             return messages.READ_ONLY
-        return self._validator.writes()
+        return messages.HOLD if self._frontends.lagging else self._validator.writes()
 
     # -- proposals and commits -----------------------------------------------------------------
 
@@ -256,6 +248,16 @@ class ClientService:
     def leads(self) -> bool:
         """Whether this server is the leader of an established epoch."""
         return self.role is not None and self.role.leads
+
+    def room_bytes(self) -> int:
+        """Return the size of the requests that this leader may still turn into proposals."""
+        if self._frontends.lagging:
+            return 0
+        room = (self._in_progress_max - self._storage.backlog.after(self.committed)) // 2
+        for txn in self.prepared:
+            body: bytes = txn[BODY]
+            room -= len(body)
+        return room
 
     def seen_zxid(self) -> int:
         """Return the zxid up to which a newly connected client must see writes."""
@@ -327,6 +329,7 @@ class ClientService:
         incarnation, seq = storage.incarnation, storage.seq + len(self._queue)
         frame, logged = frames_of(incarnation, seq, batch)
         self.held.add(batch, logged)
+        storage.backlog.add(batch[-1][ZXID], len(frame) + len(logged))
         assert storage.outbox is not None
         failpoints.hit("peer.before-storage")
         if self.announced <= self._storage_knows:

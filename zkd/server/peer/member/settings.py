@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from zkd.config import Config
     from zkd.config.servers import ServerLine
 
-QUORUM_QUEUE_BYTES_MAX = 256 << 20
 BRIEF_FINALIZE_MS: Final = 20
 """How long an election waits for a better vote when the remaining voters already agree."""
 DIFF_BYTES: Final = 16 << 20
@@ -198,7 +197,6 @@ def link_settings(config: Config, secured: Security) -> LinkSettings:
     ticks = max(config.init_limit, config.sync_limit)
     return LinkSettings(
         limit=config.jute_maxbuffer + config.jute_maxbuffer_extrasize,
-        queue_bytes_max=QUORUM_QUEUE_BYTES_MAX,
         read_timeout_s=ticks * config.tick_time / 1000,
         options=_options(config, ticks),
         security=secured,
@@ -214,7 +212,9 @@ def master_link_settings(config: Config, secured: Security) -> LinkSettings:
 def snapshot_settings(config: Config, tree: TreeSettings) -> SnapshotSettings:
     limit = config.jute_maxbuffer + config.jute_maxbuffer_extrasize
     stall_s = max(STALL_S, config.init_limit * config.tick_time / 1000)
-    return SnapshotSettings(config.data_dir, config.data_log_dir, tree, limit, stall_s)
+    return SnapshotSettings(
+        config.data_dir, config.data_log_dir, tree, limit, stall_s, config.memory_budget
+    )
 
 
 def remote_settings(config: Config, snapshots: SnapshotSettings) -> RemoteSettings:

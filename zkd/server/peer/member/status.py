@@ -319,6 +319,8 @@ class MemberStatus:
             return lifecycle.disk_stall.reason
         if self._is_stale():
             return STALE
+        if lifecycle.disk.is_behind and not lifecycle.looking:
+            return "it is applying the transactions that it has missed"
         blocked = "" if core is None or self._service.begun else election_blocker(core)
         if lifecycle.looking and not blocked:
             blocked = self._network.election.port.rejection()

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import apsw
 
+from zkd.base import budget
 from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import Kind, Packet
 from zkd.server.peer.wire.history import PurgeHolds, TransferProgress, history
@@ -30,6 +31,9 @@ if TYPE_CHECKING:
     from zkd.server.peer.wire.remote import Remote
     from zkd.server.peer.wire.sockets import Tasks
     from zkd.zab.peer import QuorumPeer
+
+SENDER_BYTES: Final = 32 << 20
+"""The memory of a process that sends a snapshot."""
 
 
 class SyncTransfers:
@@ -58,6 +62,8 @@ class SyncTransfers:
         self._tasks = tasks
         self._metrics = metrics
         self._send_failed = send_failed
+        senders = budget.SNAPSHOT_SENDERS.of(settings.memory_budget) // SENDER_BYTES
+        self._senders = asyncio.Semaphore(max(1, senders))
         self._received: int | None = None
         """The generation number of a received snapshot that is not installed yet, or None."""
 
@@ -76,9 +82,16 @@ class SyncTransfers:
             self._tasks.spawn(self._send_snapshot(link, output.conn))
 
     async def _send_snapshot(self, link: Link, conn: int) -> None:
+        """Send a snapshot, once there is memory for the process that encodes it."""
+        async with self._senders:
+            await self._start_snapshot(link, conn)
+            if link.snapshot_process is not None:
+                await link.snapshot_process.wait()
+
+    async def _start_snapshot(self, link: Link, conn: int) -> None:
         self._holds.hold(link, 0)  # the zxid of the snapshot is not known yet
         try:
-            # The learner keeps all transactions above the snapshot in memory until it has them.
+            # The learner installs all transactions above the snapshot in one commit.
             await asyncio.to_thread(self._refresh_tree)
             if link.closed:
                 return

@@ -142,3 +142,16 @@ class TransferProgress:
             return 0, 0
         acked = _ACKED.unpack(info)[0] if len(info) == _ACKED.size else 0
         return acked, _INT.unpack(waiting)[0]
+
+
+def watch_backlog(link: Link) -> None:
+    """Count the transfer of the proposals that have piled up for a learner as a sign of life."""
+    if not link.writer.deferred_bytes:
+        return
+    progress = TransferProgress(link)
+
+    async def written(writer: LinkWriter) -> None:
+        await writer.drained()
+        progress.written()
+
+    link.produce(written)

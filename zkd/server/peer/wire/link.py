@@ -22,6 +22,7 @@ from typing import Any, Protocol, cast
 
 import apsw
 
+from zkd.base.budget import LINK_QUEUES
 from zkd.base.errors import OperatorError
 from zkd.base.jute import quorum
 from zkd.base.jute.codec import DEFAULT_LIMIT, Malformed
@@ -37,7 +38,7 @@ from zkd.server.peer.wire.link_writer import (
 from zkd.server.peer.wire.reachability import acknowledges, unanswered_ms
 from zkd.server.peer.wire.sockets import Address, Exchange, discard_unsent, log
 
-QUEUE_BYTES_MAX = 256 << 20
+QUEUE_BYTES_MAX = LINK_QUEUES.most
 """The default limit on the bytes in a link's send queue; above it, the connection is reset."""
 FIRST_MAX = 4096
 """The maximum size in bytes of a learner's first packet."""
@@ -161,6 +162,8 @@ class Link(asyncio.Protocol):
         self.unfinished = False
         """Whether part of a packet, DIFF or snapshot got through since the Zab core was last told.
         The core counts that as a sign of life, because a long transfer may exceed syncLimit."""
+        self.snapshot_process: Any = None
+        """The asyncio process that was started to encode a snapshot for this link, or None."""
         self.traffic = Traffic()
         self.writer = LinkWriter(loop)
         self._queue_bytes_max = queue_bytes_max
@@ -189,9 +192,12 @@ class Link(asyncio.Protocol):
         if self.closed or not data:
             return
         self.writer.add(data)
+        if self.writer.backlog_bytes - self.writer.deferred_bytes > self._queue_bytes_max:
+            self.reset_as_too_slow()
+
+    def reset_as_too_slow(self) -> None:
         backlog = self.writer.backlog_bytes
-        if backlog > self._queue_bytes_max:
-            self.reset(f"too slow: {backlog} bytes are waiting for the peer to read them")
+        self.reset(f"too slow: {backlog} bytes are waiting for the peer to read them")
 
     def flush(self) -> None:
         self.writer.flush()

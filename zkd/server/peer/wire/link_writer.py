@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
+from typing import Final
 
 from zkd.server.peer.wire.compression import Deflater, Linger, stored
 
@@ -14,6 +15,19 @@ COMPRESS_BYTES = 128 << 10
 """The maximum bytes compressed per connection and event loop turn, so heartbeats stay on time."""
 HIGH_WATER = 256 << 10
 """The number of bytes in the transport's buffer at which writing pauses."""
+ENTRY_BYTES: Final = 200
+"""The memory of an entry in the queue, without its packets."""
+
+
+class DeferredPackets:
+    """Queued packets that take no memory until they are written."""
+
+    def __init__(self, size: int) -> None:
+        self.size = size
+
+    def take(self) -> bytes:
+        """Return the packets. If that fails, end the link and return b""."""
+        raise NotImplementedError
 
 
 class LinkWriter:
@@ -27,9 +41,11 @@ class LinkWriter:
         self._open = False
         """True from the end of the login to the end of the link."""
         self._end_reason = ""
-        self._queue: deque[bytes | Producer] = deque()
+        self._queue: deque[bytes | DeferredPackets | Producer] = deque()
         self.backlog_bytes = 0
         """The number of queued bytes that the transport does not have yet."""
+        self.deferred_bytes = 0
+        """The part of `backlog_bytes` that is not in memory."""
         self.producing: asyncio.Task[None] | None = None
         """The task that is writing a DIFF or a snapshot; the queue waits until it ends."""
         self._flush_scheduled = False
@@ -60,7 +76,7 @@ class LinkWriter:
         """Drop the queue when the connection ends, and wake a task that waits to write."""
         self._open, self._end_reason = False, reason
         self._queue.clear()
-        self.backlog_bytes = 0
+        self.backlog_bytes = self.deferred_bytes = 0
         self._writable.set()
 
     # -- the queue -----------------------------------------------------------------------------
@@ -76,6 +92,16 @@ class LinkWriter:
         """The number of queue entries that are not completely sent."""
         deflating = self._compression is not None and self._compression.deflater.waiting > 0
         return len(self._queue) + (deflating or self.queued_bytes > self.backlog_bytes)
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory that the queue takes."""
+        return self.backlog_bytes - self.deferred_bytes + ENTRY_BYTES * len(self._queue)
+
+    def defer(self, packets: DeferredPackets) -> None:
+        self._queue.append(packets)
+        self.backlog_bytes += packets.size
+        self.deferred_bytes += packets.size
 
     def add(self, data: bytes) -> None:
         self._queue.append(data)
@@ -105,6 +131,9 @@ class LinkWriter:
             if data:
                 self.backlog_bytes -= len(data)
                 transport.write(data)
+            if self.deferred_bytes:  # a fast peer must not keep the loop
+                self.flush_soon()
+                break
 
     def pause(self) -> None:
         """Stop writing: the transport's buffer is full."""
@@ -124,7 +153,12 @@ class LinkWriter:
         size = 0
         while queue and size < WRITE_BYTES:
             item = queue.popleft()
-            if not isinstance(item, bytes):
+            if isinstance(item, DeferredPackets):
+                self.deferred_bytes -= item.size
+                item = item.take()
+                if not item:
+                    return b""
+            elif not isinstance(item, bytes):
                 if batch:
                     queue.appendleft(item)
                 else:

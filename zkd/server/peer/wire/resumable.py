@@ -49,7 +49,7 @@ WAITING_MAX: Final = 4
 """The maximum number of snapshots that are kept for disconnected learners."""
 HISTORY_BYTES_MAX: Final = QUEUE_BYTES_MAX
 """A snapshot is not resumed if more bytes of transactions than this have been logged after it,
-because the learner must hold those transactions in memory until it installs the snapshot."""
+because the learner must install those transactions with the snapshot, in one commit."""
 PART_BYTES: Final = FRAME_BYTES - len(encode(Kind.SNAP_PART, 0))
 POLL_S: Final = 0.01
 KEEP_ALIVE_S: Final = 0.5

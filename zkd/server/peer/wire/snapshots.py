@@ -18,6 +18,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from zkd.base.budget import SMALL_BUDGET
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import DEFAULT_LIMIT
 from zkd.base.jute.quorum import Kind, encode
@@ -49,6 +50,7 @@ class SnapshotSettings:
     """The maximum size in bytes of a packet's data, and of a value in a snapshot."""
     stall_s: float = STALL_S
     """The seconds without progress after which a snapshot transfer fails."""
+    memory_budget: int = SMALL_BUDGET
 
 
 class HeldTree(NamedTuple):
@@ -234,6 +236,7 @@ class SnapshotChild:
         """Start a process that sends a snapshot, and wait until it has opened the tree file.
         `options` are fields of its `Job`. The caller gives it a descriptor and stops it."""
         child = await cls._start(True, settings, settings.stall_s, **options)
+        link.snapshot_process = child._process
         try:
             message = await child.receive()
             if link.closed:

@@ -1,0 +1,100 @@
+"""Keeps what a member holds for other servers within its bounds (zkd/base/budget.py).
+
+A learner whose storage or front-end is slow stops reading from its leader. The leader then sends
+from its log. If a quorum is slow, commits take longer, and the front-ends admit fewer writes.
+
+A connection that carries the awaited COMMITs or ACKs cannot be paused, so it ends at its bound.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from zkd.base import budget
+from zkd.server.peer.member.leader import LeaderRole
+from zkd.zab.learning.learner import Learner
+
+if TYPE_CHECKING:
+    from zkd.config import Config
+    from zkd.server.peer.frontends import FrontEndLinks
+    from zkd.server.peer.member.disk import Disk
+    from zkd.server.peer.member.driver import Driver
+    from zkd.server.peer.member.links import QuorumLinks
+    from zkd.server.peer.member.service import ClientService
+    from zkd.server.peer.storage_link import StorageLink
+    from zkd.server.peer.wire.link import Link
+
+
+class FlowControl:
+    """Pauses or ends the quorum connections whose packets take too much memory."""
+
+    def __init__(
+        self,
+        config: Config,
+        driver: Driver,
+        storage: StorageLink,
+        frontends: FrontEndLinks,
+        service: ClientService,
+        disk: Disk,
+        links: QuorumLinks,
+    ) -> None:
+        self._driver = driver
+        self._backlog = storage.backlog
+        self._frontends = frontends
+        self._service = service
+        self._disk = disk
+        self._links = links
+        self._uncommitted_max = budget.UNCOMMITTED.of(config.memory_budget)
+        self._forwarded_max = budget.FORWARDED.of(config.memory_budget)
+        self._queued_max = budget.LINK_QUEUES.of(config.memory_budget)
+        self._paused: Link | None = None
+
+    def regulate(self) -> None:
+        """Pause or resume reading from the leader. Call this after the Zab core has run."""
+        must_wait = self._disk.is_congested() or self._frontends.lagging
+        if self._paused is not None and (self._paused.closed or not must_wait):
+            self._paused.resume_reading()
+            self._paused = None
+        elif must_wait and self._paused is None and (learner := self._learner()) is not None:
+            self._paused = self._links.by_number.get(learner.conn or 0)
+            if self._paused is not None:
+                self._paused.pause_reading()
+
+    def tick(self, now: float) -> None:
+        """Check the bounds that need no immediate reaction."""
+        service = self._service
+        if service.begun:
+            self._frontends.check_lag(service.announced, now)
+            service.grant_if_changed()
+            service.resume()
+        self.regulate()
+        self._links.lagging.tick(self._disk.logged)
+        self._check_uncommitted()
+        self._check_forwarded()
+        self._check_queues()
+
+    def _learner(self) -> Learner | None:
+        role = None if self._driver.core is None else self._driver.core.role
+        return role if isinstance(role, Learner) else None
+
+    def _check_uncommitted(self) -> None:
+        learner = self._learner()
+        if learner is None or not (self._service.begun or learner.master is not None):
+            return
+        if self._backlog.after(learner.committed) > self._uncommitted_max + self._backlog.largest:
+            self._reset(learner.conn or 0, "the leader's uncommitted proposals")
+
+    def _check_forwarded(self) -> None:
+        role = self._service.role
+        if isinstance(role, LeaderRole) and role.asked_bytes > self._forwarded_max:
+            self._reset(role.drop_most_asked(), "the learner's waiting requests")
+
+    def _check_queues(self) -> None:
+        sizes = {conn: link.writer.memory_bytes for conn, link in self._links.by_number.items()}
+        if sum(sizes.values()) > self._queued_max + self._backlog.largest:
+            self._reset(max(sizes, key=sizes.__getitem__), "too slow: the packets for that server")
+
+    def _reset(self, conn: int, what: str) -> None:
+        link = self._links.by_number.get(conn)
+        if link is not None:
+            link.reset(f"{what} exceed their share of memory.budget")
