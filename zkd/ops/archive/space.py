@@ -42,6 +42,8 @@ class _Folder:
         self._path, self._pattern = path, pattern
         self._sizes: dict[str, int] = {}
         self._size = 0
+        self._listed: float | None = None
+        """The modification time of the directory for which `_sizes` is valid."""
         self._list_at = 0.0
 
     def size(self) -> int:
@@ -50,14 +52,21 @@ class _Folder:
         return self._size
 
     def _list(self) -> None:
-        began, known = time.thread_time(), self._sizes
-        self._sizes, self._size = {}, 0
+        began, known, before = time.thread_time(), self._sizes, self._listed
+        self._sizes, self._size, self._listed = {}, 0, None
         with suppress(OSError):
-            self._sizes = {
-                name: known.get(name) or file_bytes(f"{self._path}/{name}")
-                for name in os.listdir(self._path)  # noqa: PTH208  a Path for each name is slow
-                if name in known or self._pattern.fullmatch(name)
-            }
+            changed = self._path.stat().st_mtime
+            is_settled = time.time() - changed > 2  # a further change would have a later time
+            self._sizes = (
+                known
+                if changed == before
+                else {
+                    name: known.get(name) or file_bytes(f"{self._path}/{name}")
+                    for name in os.listdir(self._path)  # noqa: PTH208  a Path for each name is slow
+                    if name in known or self._pattern.fullmatch(name)
+                }
+            )
+            self._listed = changed if is_settled else None
             self._size = self._removable_bytes()
         self._list_at = time.monotonic() + PAUSE * (time.thread_time() - began)
 
