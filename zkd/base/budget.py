@@ -96,8 +96,8 @@ ADMIN_BATCH: Final = Bound(64, 4 * MIB)
 segment of the history has twice this size. The rest is read from a file later."""
 ADMIN_QUEUE: Final = Bound(32, 256 * MIB)
 """Each of these holders. The history's callers: a segment is written early, or else the oldest are
-forgotten. Traces, and a sink's audit events: new ones are dropped and counted. Sign-ins: the
-largest ends. Large HTTP bodies: stalled ones lose their connections, or else new ones get 503."""
+forgotten. Traces: new ones are dropped and counted. Sign-ins: the largest ends. Large HTTP bodies:
+stalled ones lose their connections, or else new ones get 503."""
 CONSOLE_REQUEST: Final = Bound(64, 64 * MIB)
 """The data of one request of the console. A page of the history ends early, a past tree is flushed
 to its file, and a plan or an export is refused with the command to use. For each SMALL_BUDGET, one

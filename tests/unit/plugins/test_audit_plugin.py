@@ -83,7 +83,7 @@ def test_the_queue_of_a_sink_holds_few_long_paths() -> None:
         dispatcher.emit(long)
     sink.gate.set()
     queued = 50 - dispatcher.dropped
-    assert 16 <= queued <= 17
+    assert 4 <= queued <= 5
     await_(partial(has, sink, queued))
     dispatcher.emit(long)
     dispatcher.stop(DEADLINE_S)

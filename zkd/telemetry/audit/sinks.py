@@ -19,7 +19,7 @@ from zkd.plugins.guard import PluginFaults
 from zkd.plugins.loader import Loaded
 
 QUEUE_MAX: Final = 10_000
-TEXT_BYTES: Final = budget.ADMIN_QUEUE.of(budget.SMALL_BUDGET)
+TEXT_BYTES: Final = budget.AUDIT_EVENTS.of(budget.SMALL_BUDGET)
 
 
 class AuditDispatcher:
