@@ -92,6 +92,7 @@ zkd/server/frontend/writing/to_peer.py
 zkd/server/frontend/writing/write_queue.py
 zkd/server/peer/backlog.py
 zkd/server/peer/frontends.py
+zkd/server/peer/growth.py
 zkd/server/peer/member/disk.py
 zkd/server/peer/member/driver.py
 zkd/server/peer/member/flow.py
@@ -143,6 +144,7 @@ zkd/tree/operations.py
 zkd/tree/paths.py
 zkd/tree/prepare.py
 zkd/tree/quota.py
+zkd/tree/room.py
 zkd/tree/settings.py
 zkd/tree/stat.py
 zkd/tree/tenant_usage.py

@@ -252,11 +252,12 @@ groups:
 
       # --- disk and data ---
       - alert: ZkdDiskFull
-        expr: zkd_disk_free_bytes < 16 * 1024 * 1024  # a full server frees its reserve of 8 MB
+        # A server whose disk is full frees its reserve of 8 MB.
+        expr: zkd_disk_free_bytes < 16 * 1024 * 1024 or ignoring (directory) zkd_tree_full == 1
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.directory }} on {{ $labels.instance }} is full"
-          action: "free some space: the server resumes writes automatically"
+          summary: "{{ or $labels.directory `the tree` }} on {{ $labels.instance }} is full"
+          action: "run zkd status; delete znodes with zkd shell deleteall, or free some space: writes resume automatically"
           runbook: docs/runbooks/disk-full.md
       - alert: ZkdDiskFullSoon
         expr: zkd_disk_full_seconds < 4 * 3600
@@ -272,7 +273,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "less than 1 GiB is free in {{ $labels.directory }}"
-          action: "free some space or move the directory; on a full disk, writes are refused but reads still work"
+          action: "free some space or move the directory; on a full disk, writes that grow the tree are refused"
           runbook: docs/runbooks/disk-full.md
       - alert: ZkdStartWillBeSlow
         expr: zkd_log_backlog_txns > 5000000

@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+NO_SPACE_MEND = "delete znodes with `zkd shell deleteall PATH`, or add disk space"
+"""The remedy for a tree that has filled its volume."""
 INTERRUPTED = 130
 """The exit status of a program that was interrupted by Ctrl-C, as shells report it."""
 BAD_JSON = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)

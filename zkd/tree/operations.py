@@ -15,7 +15,7 @@ from librt.strings import read_i32_be
 
 from zkd.base.jute.codec import Malformed, Reader, boolean, int_, int_at, long, long_at, string
 from zkd.base.jute.names import CREATES
-from zkd.base.jute.protocol import Err, Op, Perm
+from zkd.base.jute.protocol import NO_SPACE, Err, Op, Perm
 from zkd.base.jute.txn import DIGEST_BYTES, HEADER_BYTES
 from zkd.tree import acl as acls
 from zkd.tree import quota
@@ -25,6 +25,7 @@ from zkd.tree.ephemeral import CONTAINER_OWNER, MAX_TTL_MS, NORMAL, kind, ttl_ow
 from zkd.tree.errors import BadForm, ClientRefusal, TooLong
 from zkd.tree.multi import SEQUENTIAL_FLAGS
 from zkd.tree.paths import CONFIG, KEEPER, QUOTA, ROOT, SPECIAL, is_below, is_valid
+from zkd.tree.room import UNLIMITED
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import (
     AVERSION,
@@ -35,7 +36,7 @@ from zkd.tree.stat import (
     num_children,
     owner,
 )
-from zkd.tree.state import TreeState
+from zkd.tree.state import TreeState, acl_bytes, overhead_of
 from zkd.tree.tenant_usage import TenantRefusal
 
 _REFUSALS_MAX: Final = 1000
@@ -97,6 +98,8 @@ class Refusals:
         self.acls: deque[AclRefusal] = deque(maxlen=_REFUSALS_MAX)
         self.tenants: list[tuple[int, str, TenantRefusal]] = []
         """The writes that a tenant's limits refused, as (session, path, reason)."""
+        self.no_space = 0
+        """The number of writes that got NO_SPACE."""
 
     def any(self) -> bool:
         return bool(self.too_large or self.quotas or self.tenants or self.acls)
@@ -139,6 +142,8 @@ class Operations:
         self.acl_limits = acls.NO_LIMITS
         self.record_max = settings.txn_max_bytes - HEADER_BYTES - DIGEST_BYTES
         """The maximum length of a transaction's record, in bytes."""
+        self.ceiling = UNLIMITED
+        """The footprint up to which writes may grow the tree. Sessions and reconfigs are exempt."""
         self._checks_acl = not settings.skip_acl
         self._enforces = settings.enforce_quota
         self._reserves_keeper = settings.clickhouse_extensions
@@ -265,6 +270,8 @@ class Operations:
             tail = boolean(ephemeral) + int_(cversion)
         if len(head) + len(tail) > self.record_max:
             self.refuse_as_too_large(op, path, len(head) + len(tail), context.session)
+        if not self._in_multi:
+            self._check_room(overhead_of(path, acl) + len(path) + acl_start - data_start)
         context.changed = True
         state.create(
             path,
@@ -326,8 +333,8 @@ class Operations:
         data = body[data_start:data_end] if data_size >= 0 else None
         if path.startswith(QUOTA):
             self._check_quota_text(path, data)
+        grown = data_end - data_start - data_length(node.stat)
         if self._enforces and state.quotas.limits:
-            grown = data_end - data_start - data_length(node.stat)
             self._check_quota(path, 0, grown, context.session)
         version: int = read_i32_be(node.stat, VERSION)
         if expected != -1 and expected != version:
@@ -335,7 +342,9 @@ class Operations:
         if data_end + 4 > self.record_max:
             self.refuse_as_too_large(op, path, data_end + 4, context.session)
         if state.tenants.owners:
-            self._check_tenant(path, 0, data_end - data_start - data_length(node.stat), 0, context)
+            self._check_tenant(path, 0, grown, 0, context)
+        if grown > 0 and not self._in_multi:
+            self._check_room(grown)
         version = next_version(version)
         context.changed = True
         state.set_data(path, node, data, version, context.zxid, context.time_ms, effects)
@@ -418,6 +427,7 @@ class Operations:
         head = body[:path_end] + acls.expand(acl)
         if len(head) + 4 > self.record_max:
             self.refuse_as_too_large(op, path, len(head) + 4, context.session)
+        self._check_room(acl_bytes(acl) - acl_bytes(node.acl))
         context.changed = True
         self._state.set_acl(path, node, acl, aversion, context.zxid, effects)
         return head, int_(aversion)
@@ -511,6 +521,18 @@ class Operations:
             limit = self.acl_limits.entries * MULTI_FACTOR
             if 0 < limit < self._entries_in_multi:
                 raise TooLong(acls.ENTRIES_KEY, limit)
+
+    def refuses_growth(self, before: int, after: int) -> bool:
+        """Return whether a change of the tree's footprint must get NO_SPACE, and count that."""
+        if after <= self.ceiling or after <= before:
+            return False
+        self.refusals.no_space += 1
+        return True
+
+    def _check_room(self, growth: int) -> None:
+        footprint = self._state.footprint()
+        if self.refuses_growth(footprint, footprint + growth):
+            raise ClientRefusal(NO_SPACE)
 
     def _check_quota_text(self, path: str, data: bytes | None) -> None:
         """Refuse unparsable data for a quota node: it would crash Apache ZooKeeper up to 3.9.6."""

@@ -25,7 +25,7 @@ from librt.strings import BytesWriter, write_i32_be, write_i64_be
 
 from zkd.base.defects import DEFECTS
 from zkd.base.jute.codec import Malformed, int_, string
-from zkd.base.jute.protocol import Err, Op
+from zkd.base.jute.protocol import NO_SPACE, Err, Op
 from zkd.base.jute.txn import DIGEST_VERSION, HEADER_BYTES
 from zkd.tree import acl as acls
 from zkd.tree import multi, rewrite
@@ -186,12 +186,15 @@ class Preparer:
         self.operations.check_session(context)
         if body and self.on_long_work is not None:
             self.on_long_work(context.zxid)
+        footprint = state.footprint()
         state.begin()
         try:
             kind, parts = rewrite.prepare(state, body, context, effects)
             size = sum(map(len, parts))
             if size > self.operations.record_max:
                 self.operations.refuse_as_too_large(Op.REWRITE, None, size, context.session)
+            if self.operations.refuses_growth(footprint, state.footprint()):
+                raise ClientRefusal(NO_SPACE)
         except BaseException:
             state.rollback()
             raise
@@ -203,7 +206,8 @@ class Preparer:
 
     def _multi(self, body: bytes, xid: int, context: RequestContext) -> Prepared:
         """Prepare a multi: all operations or none. The transaction of a failed multi has an error
-        code for the failed operation and for each later one."""
+        code for the failed operation and for each later one. If the tree has no room for the net
+        growth, the first operation after which the tree was larger fails."""
         is_extended = self.settings.clickhouse_extensions and multi.is_extended(body)
         ops = multi.split(body, is_extended)
         self._grows(len(ops))
@@ -211,6 +215,7 @@ class Preparer:
         effects: list[Effect] = []
         results: list[int] = []
         failed = 0
+        footprint, grows_at = state.footprint(), -1
         full = HEADER_BYTES + self.operations.record_max
         txn = _multi_header(context, xid, len(ops))
         state.begin()
@@ -228,6 +233,8 @@ class Preparer:
                             room = full - len(txn)
                             parts = self._clickhouse.perform(op, request, context, effects, room)
                             results += [_write_part(txn, kind, part) for kind, part in parts]
+                        if grows_at < 0 and state.footprint() > footprint:
+                            grows_at = place
                         if len(txn) > full:
                             break  # refused below; `auth` can make it grow a thousandfold
                         continue
@@ -242,20 +249,24 @@ class Preparer:
                     state.rollback()
                     effects.clear()
                     if len(results) > place:  # undone removals would fill the log
-                        txn = _multi_header(context, xid, len(ops))
-                        for _ in range(place):
-                            _write_part(txn, Op.CHECK, (string(ROOT), ANY_VERSION))
+                        txn = _undone_multi(context, xid, len(ops), place)
                     results = [Err.OK] * place
                     code = failed
                 else:
                     code = Err.RUNTIME_INCONSISTENCY
-                write_i32_be(txn, Op.ERROR)
-                write_i32_be(txn, 4)
-                write_i32_be(txn, code)
+                _write_error(txn, code)
                 results.append(code)
             size = len(txn) - HEADER_BYTES
             if size > self.operations.record_max:
                 self.operations.refuse_as_too_large(Op.MULTI, None, size, context.session)
+            if grows_at >= 0 and self.operations.refuses_growth(footprint, state.footprint()):
+                state.rollback()
+                effects.clear()
+                txn = _undone_multi(context, xid, len(ops), grows_at)
+                errors = [NO_SPACE] + [Err.RUNTIME_INCONSISTENCY] * (len(ops) - grows_at - 1)
+                for code in errors:
+                    _write_error(txn, code)
+                results = [Err.OK] * grows_at + errors
         except Exception:
             state.rollback()
             context.changed = False
@@ -276,6 +287,20 @@ def _multi_header(context: RequestContext, xid: int, parts: int) -> BytesWriter:
     txn = _header(context.session, xid, context.zxid, context.time_ms, Op.MULTI)
     write_i32_be(txn, parts)
     return txn
+
+
+def _undone_multi(context: RequestContext, xid: int, parts: int, undone: int) -> BytesWriter:
+    """Begin a failed multi's transaction, with a check in place of each undone operation."""
+    txn = _multi_header(context, xid, parts)
+    for _ in range(undone):
+        _write_part(txn, Op.CHECK, (string(ROOT), ANY_VERSION))
+    return txn
+
+
+def _write_error(txn: BytesWriter, code: int) -> None:
+    write_i32_be(txn, Op.ERROR)
+    write_i32_be(txn, 4)
+    write_i32_be(txn, code)
 
 
 def _write_part(txn: BytesWriter, op: int, record: Record) -> int:

@@ -46,6 +46,18 @@ from zkd.tree.stat import (
 from zkd.tree.tenant_usage import TenantUsage
 
 _WORLD_SIZE: Final = len(acls.WORLD_ALL)
+ROW_BYTES: Final = 110
+"""The approximate bytes of a znode in the tree file, without its path, data and ACL."""
+
+
+def acl_bytes(acl: bytes | None) -> int:
+    """Return the bytes by which an ACL is longer than the open ACL."""
+    return 0 if acl is None else len(acl) - _WORLD_SIZE
+
+
+def overhead_of(path: str, acl: bytes | None) -> int:
+    """Return what a znode takes besides its path and data. The index repeats the path."""
+    return ROW_BYTES + len(path) + acl_bytes(acl)
 
 
 class Applied:
@@ -87,6 +99,7 @@ class TreeState:
         self.digest_mismatches = 0
         self.node_count = base.node_count
         self.data_bytes = base.data_bytes
+        self._overhead = ROW_BYTES * base.node_count
         self.ephemerals_created = self.ephemerals_deleted = 0
         """The numbers of ephemerals created and deleted since this object was created."""
         self.ttl_created = self.ttl_deleted = 0
@@ -107,6 +120,10 @@ class TreeState:
     def get(self, path: str) -> PNode | None:
         """Return the node at `path`, or None. Later transactions change the object in place."""
         return self.nodes.get(path)
+
+    def footprint(self) -> int:
+        """Estimate the bytes of the tree file. Only the changes of the estimate include ACLs."""
+        return self.data_bytes + self._overhead
 
     def specials(self) -> list[tuple[str, int]]:
         """Return the path and the stored ephemeralOwner of each container and TTL node."""
@@ -151,15 +168,15 @@ class TreeState:
         """Undo the changes since `begin`."""
         (
             self.digest, self.node_count, self.data_bytes, self.ephemerals_created,
-            self.ephemerals_deleted, self.ttl_created, self.ttl_deleted,
+            self.ephemerals_deleted, self.ttl_created, self.ttl_deleted, self._overhead,
         ) = self._saved_totals  # fmt: skip
         self._in_group, self._parent = False, None
         self.nodes.rollback()
 
-    def _totals(self) -> tuple[int, int, int, int, int, int, int]:
+    def _totals(self) -> tuple[int, int, int, int, int, int, int, int]:
         return (
             self.digest, self.node_count, self.data_bytes, self.ephemerals_created,
-            self.ephemerals_deleted, self.ttl_created, self.ttl_deleted,
+            self.ephemerals_deleted, self.ttl_created, self.ttl_deleted, self._overhead,
         )  # fmt: skip
 
     # ---- changes
@@ -245,6 +262,7 @@ class TreeState:
 
         self.node_count += 1
         self.data_bytes += len(path) + size
+        self._overhead += overhead_of(path, acl)
         if self._tenant_paths:
             self.tenants.charge(path, 1, size)
         effects.append((fx.CREATED, path, stat, data, acl))
@@ -303,6 +321,7 @@ class TreeState:
         old = node.stat
         node.stat = stat = old[:AVERSION] + int_(aversion) + old[OWNER:]
         self._redigest(node)
+        self._overhead += acl_bytes(acl) - acl_bytes(node.acl)
         node.acl = acl
         self.nodes.touch(path, node, zxid)
         effects.append((fx.ACL, path, stat, acl))
@@ -335,6 +354,7 @@ class TreeState:
         old = node.stat
         raw_owner = owner(old)
         size = data_length(old)
+        self._overhead -= overhead_of(path, node.acl)
         node.stat, node.acl = b"", None
         self.nodes.touch(path, node, zxid)
 

@@ -412,6 +412,13 @@ class DurableMessage(NamedTuple):
     """Changes whenever storage writes the tree file, so that readers know when to refresh."""
 
 
+class RoomMessage(NamedTuple):
+    """Storage's report to the peer that the tree may grow by `room_bytes` after `zxid`."""
+
+    zxid: int
+    room_bytes: int
+
+
 class FailedMessage(NamedTuple):
     """Storage's report that it has failed, and accepts nothing more in this incarnation."""
 
@@ -538,6 +545,7 @@ KINDS: Final[dict[type, int]] = {
     KeepMessage: 27,
     TracesMessage: 31,
     TenantsMessage: 40,
+    RoomMessage: 41,
     ConfirmMessage: 50,
     ConfirmedMessage: 51,
     TermMessage: 52,

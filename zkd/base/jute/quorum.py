@@ -64,6 +64,8 @@ class Kind:
     NEIGHBOUR: Final = 0x7A40
     FEEDS: Final = 0x7A41
     MOVED: Final = 0x7A42
+    ROOM: Final = 0x7A50
+    FULL: Final = 0x7A51
 
 
 NAMES: Final[dict[int, str]] = {

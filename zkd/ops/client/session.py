@@ -58,6 +58,8 @@ LISTING_BATCH = 200
 LISTINGS_IN_FLIGHT = 3
 """The server prepares the next listings while this client reads one."""
 MULTIS_IN_FLIGHT = 10
+PART_BYTES = 17
+"""The bytes of a delete in a multi, without its path."""
 WATCHES_BATCH = 200
 """The number of watches of each kind in one setWatches2, which must not exceed `jute.maxbuffer`."""
 
@@ -321,15 +323,33 @@ class Client:
 
     def children_of_many(self, paths: Sequence[str]) -> list[list[str] | int]:
         """Return for each path the names of its children, or an error code."""
-        batches = (paths[i : i + LISTING_BATCH] for i in range(0, len(paths), LISTING_BATCH))
+        count = self._fitting(paths, LISTING_BATCH)
+        batches = (paths[i : i + count] for i in range(0, len(paths), count))
         asked = (
-            (self.send(rq.multi_read(Op.GET_CHILDREN, map(self.full, batch))), batch[0])
+            (self.send(rq.multi_read(Op.GET_CHILDREN, map(self.full, batch))), batch)
             for batch in batches
         )
-        results = (
-            result for sent in ahead(asked, LISTINGS_IN_FLIGHT) for result in self.receive(*sent)
-        )
-        return [result if isinstance(result, int) else list(result.children) for result in results]
+        return [one for sent in ahead(asked, LISTINGS_IN_FLIGHT) for one in self._listings(*sent)]
+
+    def _listings(self, sent: Sent, paths: Sequence[str]) -> list[list[str] | int]:
+        """Receive a multiRead of listings. If it exceeds the server's limits, list each path."""
+        with ignoring(Err.BAD_ARGUMENTS):
+            results = self.receive(sent, paths[0])
+            return [one if isinstance(one, int) else list(one.children) for one in results]
+        listings: list[list[str] | int] = []
+        for path in paths:
+            try:
+                listings.append(self.children(path)[0])
+            except ZkError as error:
+                if error.code not in (Err.NO_NODE, Err.NO_AUTH):
+                    raise
+                listings.append(error.code)
+        return listings
+
+    def _fitting(self, paths: Sequence[str], most: int) -> int:
+        """Return how many of these paths, up to `most`, are sure to fit into one request."""
+        longest = max((len(self.full(path).encode()) for path in paths), default=0)
+        return max(1, min(most, REQUEST_MAX // (longest + PART_BYTES) - 1))
 
     def deletes_subtrees(self) -> bool:
         """Return whether the server announces ClickHouse Keeper's recursive removal."""
@@ -352,7 +372,7 @@ class Client:
     ) -> bool:
         """Delete in this order, `batch` znodes a transaction; False if a transaction has failed.
         `progress` gets the number of deleted znodes."""
-        done = True
+        done, batch = True, self._fitting(paths, batch)
         batches = (paths[i : i + batch] for i in range(0, len(paths), batch) if done)
         multis = (rq.multi(rq.delete(self.full(path), -1) for path in some) for some in batches)
         for number, sent in enumerate(ahead(map(self.send, multis), MULTIS_IN_FLIGHT), 1):

@@ -12,6 +12,8 @@ from collections.abc import Mapping, Sequence
 from zkd.base.errors import OperatorError
 from zkd.base.escape import printable
 from zkd.base.jute.protocol import PERM_LETTERS
+from zkd.base.errors import NO_SPACE_MEND
+from zkd.base.jute.protocol import NO_SPACE
 from zkd.base.jute.records import ACL, Id, Stat
 from zkd.base.units import hexadecimal
 from zkd.ops.client.session import NotLoggedIn, ZkError
@@ -69,6 +71,8 @@ def explain(error: ZkError) -> str:
     path = "null" if error.path is None else printable(error.path)
     if error.code in _PHRASES:
         return _PHRASES[error.code].format(path)
+    if error.code == NO_SPACE:
+        return f"{code_message(error)}: the disk has no room for the tree to grow; {NO_SPACE_MEND}"
     return code_message(error)
 
 

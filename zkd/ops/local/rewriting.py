@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from zkd.base import budget
-from zkd.base.errors import OperatorError
+from zkd.base.errors import NO_SPACE_MEND, OperatorError
 from zkd.base.jute.codec import int_, string
-from zkd.base.jute.protocol import Err, Op
+from zkd.base.jute.protocol import NO_SPACE, Err, Op
 from zkd.base.system import rights
 from zkd.base.units import plural
 from zkd.config import Config
@@ -177,5 +177,8 @@ class RestoreSession(TrustedSession):
     def _take(self) -> None:
         err, _ = self.reply()
         self._parts.popleft()
+        if err == NO_SPACE:
+            mend = f"{NO_SPACE_MEND}; then {AGAIN}"
+            raise OperatorError("the disk has no room for the tree to grow", "the ensemble", mend)
         if err not in (Err.OK, Err.NO_NODE):  # a client has deleted it: the next round sees it
             raise OperatorError(f"a write was refused: error {err}", "the ensemble", AGAIN)

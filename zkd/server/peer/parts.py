@@ -84,6 +84,8 @@ class Parts:
         } | role
         if tree is None:
             return answer
+        if (full_member := self.validator.growth.fullness.member) is not None:
+            answer["full_member"] = full_member
         if tree.digest_known:
             answer["tree_mismatches"] = tree.digest_mismatches
         if asked.steps:

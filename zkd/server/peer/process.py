@@ -60,6 +60,7 @@ class PeerProcess:
             messages.OpenedMessage: self.role.on_opened,
             messages.FailedMessage: self.role.on_failed,
             messages.DurableMessage: self.role.on_durable,
+            messages.RoomMessage: self.validator.growth.on_room,
             messages.JoinMessage: self.role.on_join,
             messages.TouchMessage: self.frontends.on_touch,
             messages.ConnClosedMessage: self.frontends.on_conn_closed,

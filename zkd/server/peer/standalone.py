@@ -268,6 +268,7 @@ class Standalone(Primary):
         finally:
             log.close()
         validator.begin(base, tree, max(durable, base.zxid), monotonic() - began)
+        validator.growth.begin(validator.preparer)
         self.sessions.restart(tree.sessions, monotonic())
         for session in self.ended_sessions():  # no client may reattach, even while the disk is full
             self.sessions.close(session)

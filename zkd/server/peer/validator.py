@@ -18,6 +18,7 @@ from zkd.base.jute import txn as jute
 from zkd.base.jute.protocol import Op
 from zkd.base.units import hexadecimal
 from zkd.config.derived import tree_settings
+from zkd.server.peer.growth import GrowthLimit
 from zkd.server.peer.sessions import Conn
 from zkd.server.peer.tenants import PeerTenants
 from zkd.storage.treefile.reader import TreeReader, open_tree
@@ -84,6 +85,7 @@ class Validator:
         self._metrics = metrics
         self.settings = tree_settings(config)
         self.tenants = PeerTenants(config, log, metrics)
+        self.growth = GrowthLimit(config.my_id or 0, log, metrics)
         self.tree: TreeState | None = None
         """The tree after the last prepared transaction; None while it is being loaded."""
         self.zxid = 0
@@ -167,6 +169,7 @@ class Validator:
             self.tree = None
             self._has_dropped = True
             self.tenants.use(None)
+            self.growth.end()
             assert isinstance(base, TreeReader)
             base.close()
 
@@ -231,6 +234,7 @@ class Validator:
         self.submitted_at = monotonic()
         batch, self.batch = self.batch, []
         self._note_digest(batch)
+        self.growth.prepared(self.zxid)
         return batch
 
     def _note_digest(self, batch: list[Txn]) -> None:

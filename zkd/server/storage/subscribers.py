@@ -12,7 +12,7 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from zkd.base import failpoints
-from zkd.base.bus.messages import durable_frame
+from zkd.base.bus.messages import RoomMessage, durable_frame
 
 if TYPE_CHECKING:
     from zkd.base.bus.bus import Bus
@@ -23,6 +23,8 @@ PEER_EVERY_S: Final = 0.05
 """The minimum interval between DURABLE messages to a standalone server's peer."""
 ADMIN_EVERY_S: Final = 0.1
 """The minimum interval between DURABLE messages to the admin process."""
+ROOM_EVERY_S: Final = 0.5
+"""The interval between ROOM messages while the room does not change."""
 
 
 class Subscribers:
@@ -40,7 +42,8 @@ class Subscribers:
         """The tree file's version (`Engine.tree_version`) at the last DURABLE announcement."""
         self._peer_is_behind = False
         """Whether the peer has yet to be sent the latest DURABLE message."""
-        self._peer_at = 0.0
+        self._peer_at = self._room_at = 0.0
+        self._room_bytes = 0
         self._admin_zxid = -1
         """The last committed zxid that was sent to the admin process."""
         self._admin_at = 0.0
@@ -53,6 +56,7 @@ class Subscribers:
             if self.peer is not None:
                 self.peer.close()
             self.peer = self._bus.connect("peer", launch)
+            self._send_room(time.monotonic())
         return self.peer
 
     def join(self, name: str, launch: int) -> None:
@@ -108,9 +112,16 @@ class Subscribers:
             self._send_peer(time.monotonic())
 
     def notify_peer(self, now: float) -> None:
-        """Send the peer a postponed DURABLE message, if any, at most every PEER_EVERY_S."""
+        """Send the peer a postponed DURABLE message and the tree's room, as each is due."""
         if self._peer_is_behind and now >= self._peer_at:
             self._send_peer(now)
+        if now >= self._room_at or self._room_bytes != self._engine.room_bytes:
+            self._send_room(now)
+
+    def _send_room(self, now: float) -> None:
+        self._room_at, self._room_bytes = now + ROOM_EVERY_S, self._engine.room_bytes
+        if self.peer is not None:
+            self.peer.send(RoomMessage(self._engine.durable, self._room_bytes))
 
     def _send_peer(self, now: float) -> None:
         self._peer_is_behind = False

@@ -34,7 +34,8 @@ KINDS: Final[Mapping[str, str]] = {
         "fsync": "log.slow_commit",
         "request": "request.slow",
         "disk": "disk.low disk.enough log.full log.accepting storage.away storage.files_lost "
-        "storage.files_saved storage.files_not_saved storage.migrated tree.damaged",
+        "storage.files_saved storage.files_not_saved storage.migrated tree.damaged "
+        "tree.full tree.has_room",
         "restore": "restore.begins restore.done restore.failed restore.taken_back",
         "snapshot": "snapshot.received snapshot.sent snapshot.failed member.data_replaced",
     }.items()

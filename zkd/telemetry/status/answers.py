@@ -16,6 +16,8 @@ DEFAULT_TRACE_MASK: Final = 306
 OLD_READS: Final = "new connections are refused; clients that still read: "
 STALE: Final = "its data is older than observer.maxStaleness"
 """The hindrance of an observer that has a role, and refuses all clients even so."""
+TREE_FULL: Final = "the tree has no room to grow"
+"""The beginning of the complaint of a server that refuses growth."""
 
 
 class ConnectionStats(TypedDict):
@@ -104,6 +106,8 @@ class Peer(TypedDict):
     read_only: bool
     hindrance: NotRequired[str]
     """Why writes wait (alone) or no client is served (in an ensemble); empty without a reason."""
+    full_member: NotRequired[int]
+    """While growth is refused: the ID of the server whose volume the tree has filled."""
     zxid: int
     node_count: int
     session_count: NotRequired[int]
@@ -193,9 +197,13 @@ class Gathered:
 
     @property
     def complaints(self) -> list[str]:
-        """The problems that no metric shows; `srvr` has a line for each."""
+        """The problems that must be visible without the metrics; `srvr` has a line for each."""
         refused = any(frontend.get("reload_refused") for frontend in self.answered)
-        return ["the last reload was refused: see reload.refused in the log"] if refused else []
+        texts = ["the last reload was refused: see reload.refused in the log"] if refused else []
+        if self.peer is not None and (member := self.peer.get("full_member")) is not None:
+            who = "this server" if self.peer["mode"] == "standalone" else f"server {member}"
+            texts.append(f"{TREE_FULL} on the disk of {who}")
+        return texts
 
     @property
     def is_stale(self) -> bool:

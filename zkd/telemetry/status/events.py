@@ -85,6 +85,8 @@ _TEXTS: Final = {
     "disk.low": "the disk of {folder} is nearly full: {free} bytes are free",
     "disk.enough": "the disk of {folder} has free space again",
     "log.full": "the disk is full and writes are refused: {reason}",
+    "tree.full": "the tree has no room to grow: {what}",
+    "tree.has_room": "the tree has room to grow again",
     "log.accepting": "the disk has free space and writes are accepted again",
     "storage.away": "the storage process cannot be restarted and writes are refused",
     "storage.files_lost": "data files were removed or moved: {files}",

@@ -12,8 +12,9 @@ from dataclasses import asdict, dataclass, field
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
+from zkd.base.errors import NO_SPACE_MEND
 from zkd.base.units import duration, size
-from zkd.telemetry.status.answers import OLD_READS, STALE
+from zkd.telemetry.status.answers import OLD_READS, STALE, TREE_FULL
 from zkd.telemetry.status.clocks import describe_clock
 from zkd.telemetry.status.contacts import contacts_in
 from zkd.telemetry.status.health import LAG_MAX
@@ -181,8 +182,12 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
         action = "Check this machine's load and memory, and the log."
         yield Problem(CRITICAL, "process_silent", text, action, "out-of-memory")
     for complaint in seen.complaints:
-        text = f"The server reports that {complaint}."
-        yield Problem(WARNING, "complaint", text, "Correct the cause.", None)
+        if complaint.startswith(TREE_FULL):
+            text = f"{complaint.capitalize()}, so writes that add data fail with SystemError."
+            yield Problem(CRITICAL, "tree_full", text, f"To fix it, {NO_SPACE_MEND}.", "disk-full")
+        else:
+            text = f"The server reports that {complaint}."
+            yield Problem(WARNING, "complaint", text, "Correct the cause.", None)
 
 
 def _outage(seen: Symptoms, because: str) -> str:

@@ -112,6 +112,8 @@ class LearnerHandler:
         """The heartbeat exchange with the learner; None until the learner asks for it."""
         self.feeds: tuple[int, ...] = ()
         """The observers to which the learner relays the leader's stream."""
+        self.room: tuple[int, int] | None = None
+        """The zxid and the bytes in the learner's last ROOM."""
 
         # Deadlines.
         reply_ms = state.now_ms + state.settings.init_ms

@@ -10,6 +10,7 @@ offer in SIDE, the first packet of the new connection.
     ACK(the last zxid received)                 COMMIT(the last zxid committed), twice a tick
     BEAT (`heartbeats.py`)                      BEAT, from a leader or a relay
     FEEDS(its observers), from a relay
+    ROOM(zxid, the bytes left for the tree)     FULL(the member without room, or -1)
 
 The end of a side connection does not end the main connection, whose last packets may still arrive.
 The learner's end is in `learning/reports.py`.
@@ -21,7 +22,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from zkd.base.jute.codec import Malformed
+from zkd.base.jute.codec import Malformed, long_at
 from zkd.base.jute.neighbors import delay, read_feeds
 from zkd.base.jute.quorum import PACKET_KIND, Kind, Packet, name, read_touches
 from zkd.zab.electing.lists import moved
@@ -194,6 +195,8 @@ class Learners:
             handler.read = max(handler.read, zxid)
         elif kind == Kind.FEEDS:
             handler.feeds = read_feeds(data)
+        elif kind == Kind.ROOM:
+            handler.room = (zxid, long_at(data or b"", 0))
         elif kind == Kind.BEAT and state.settings.heartbeat_timeout_ms:
             if handler.heartbeats is None:
                 handler.heartbeats = Heartbeats(state.settings, state.now_ms)

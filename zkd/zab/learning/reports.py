@@ -98,6 +98,8 @@ class SessionReports:
         """The leader's token for the second (side) connection; None if none will be opened."""
         self.side: int | None = None
         self.side_lost_ms: int | None = None
+        self.full_member: int | None = None
+        """The number in the leader's last FULL."""
         self.leader_committed = 0
         """The last commit announced on the second (side) connection; the main one may lag."""
         self.marked_ms = state.now_ms
@@ -227,6 +229,8 @@ class SessionReports:
                 self._confirm(min(zxid, self._sent), read_delay(data))
             elif kind == Kind.QUESTION:
                 state.out.append(SendPackets(conn, (packet,)))
+            elif kind == Kind.FULL:
+                self.full_member = zxid
             elif kind == Kind.COMMIT:
                 self.marked_ms = state.now_ms - read_delay(data)
                 state.mark(zxid, self.marked_ms)

@@ -12,7 +12,7 @@ from typing import Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Reader, buffer, int_, long_at, string
-from zkd.base.jute.protocol import Err, Op, Perm
+from zkd.base.jute.protocol import NO_SPACE, Err, Op, Perm
 from zkd.base.jute.records import Create2Response, Stat
 from zkd.config.gate import LATE
 from zkd.ops.local.trusted import HEADER_BYTES, TrustedSession
@@ -39,6 +39,7 @@ REFUSALS: Final[dict[int, tuple[str, str]]] = {
     Err.INVALID_ACL: ("refused", "The leader does not accept this ACL."),
     Err.UNIMPLEMENTED: ("refused", "TTL znodes require extendedTypesEnabled=true."),
     Err.QUOTA_EXCEEDED: ("refused", "This change would exceed a quota."),
+    NO_SPACE: ("refused", "The tree has no room to grow. Delete znodes, or add disk space."),
     Err.BAD_ARGUMENTS: ("refused", "The server does not allow this change to this znode."),
     Err.OPERATION_TIMEOUT: ("unavailable", LATE),
     Err.NOT_READONLY: ("unavailable", "The server has no leader and serves only reads."),

@@ -106,6 +106,7 @@ class LeaderRole(Primary):
         self.validator.zxid = self._first
         self.validator.preparer.operations.next_configuration = self._next_configuration
         self.validator.preparer.on_long_work = self._driver.busy
+        self.validator.growth.begin(self.validator.preparer)
         self._sessions.lead(tree.sessions, monotonic())
         if epoch_of(self._first) - epoch_of(self._service.committed) > EPOCH_JUMP:
             self.begin_renewed_epoch()

@@ -63,12 +63,12 @@ class LeaderMove:
         if better is not None:
             self.request(better)
 
-    def step_down(self) -> None:
-        """Let another server lead if one can, because this server's tree file is damaged."""
+    def step_down(self, to: int | None = None) -> None:
+        """Let another server lead if one can, because the tree file is damaged or lacks room."""
         now = self._loop.time()
         if self._leads() and not self._stopping and now >= self._step_down_at:
             self._step_down_at = now + STEP_DOWN_EVERY_S
-            self._move(None)
+            self._move(to)
 
     def on_asked(self, output: HandOverAsked) -> None:
         """Start the leader handover that another member has requested."""

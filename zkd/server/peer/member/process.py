@@ -27,6 +27,7 @@ from zkd.server.peer.member.metrics import MemberMetrics
 from zkd.server.peer.member.network import Network
 from zkd.server.peer.member.pacing import FULL_BATCH
 from zkd.server.peer.member.questions import MemberQuestions
+from zkd.server.peer.member.rooms import MemberRooms
 from zkd.server.peer.member.service import ClientService
 from zkd.server.peer.member.sessions import MemberSessions
 from zkd.server.peer.member.status import MemberStatus
@@ -91,6 +92,7 @@ class MemberProcess:
         self.leader_move = move = LeaderMove(
             loop, parts.log, driver, lambda: service.leads, self.over.set
         )
+        self.rooms = MemberRooms(parts.validator.growth, driver, network.links, move)
         self.lifecycle = lifecycle = Lifecycle(
             loop, config, configurations, parts, sessions, driver, service, network, move, metrics
         )
@@ -154,6 +156,7 @@ class MemberProcess:
             bus.OpenedMessage: lifecycle.on_opened,
             bus.FailedMessage: lifecycle.on_failed,
             bus.DurableMessage: disk.on_durable,
+            bus.RoomMessage: self.validator.growth.on_room,
             bus.SavedMessage: disk.on_done,
             bus.TruncatedMessage: disk.on_done,
             bus.InstalledMessage: disk.on_done,
@@ -313,10 +316,12 @@ class MemberProcess:
             service.grant()
         self.links.report_progress()
         self.learners.tick(now)
+        self.rooms.tick(now, leads=isinstance(service.role, LeaderRole))
         self.network.ports.tick(now)
         self._expire_sessions(now)
         if self.config.leader_preferred and service.leads:
-            self.leader_move.prefer(self.config, self.learners.in_step(), now)
+            candidates = self.learners.in_step() - self.rooms.cramped()
+            self.leader_move.prefer(self.config, candidates, now)
         if now - self.validator.submitted_at < TICK_S:
             service.submit_paced()
         else:  # the role may be about to end, and an unproposed batch costs a reload of the tree

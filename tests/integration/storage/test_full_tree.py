@@ -1,0 +1,182 @@
+"""A tree that fills its volumes: the servers refuse growth, and serve everything else."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Iterable
+from pathlib import Path
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.exceptions import ConnectionLoss, SystemZookeeperError
+
+from tests.harness import wire
+from tests.harness.disks import mounted
+from tests.harness.ensemble import Ensemble
+from tests.harness.process_tree import still
+from tests.harness.servers import later_states
+from tests.harness.variants import slow
+from tests.harness.waiting import until
+from tests.harness.words import metric
+from tests.integration.conftest import RunZkd
+from tests.integration.storage.leaks import SMALL_MIB, leak, on_volumes, resize
+from zkd import testing
+from zkd.base.errors import NO_SPACE_MEND
+from zkd.testing import Server
+
+DEFAULTS = {"tickTime": 2000, "initLimit": 10, "syncLimit": 5}
+
+
+def grows(client: KazooClient) -> bool:
+    try:
+        client.create("/grown-", sequence=True)
+    except (SystemZookeeperError, ConnectionLoss):
+        return False
+    return True
+
+
+def fill_tree(port: int, size: int, *, random_names: bool = False) -> None:
+    """Leak until the tree stays full. Room can return while storage writes the last znodes."""
+    while not metric(port, "zkd_tree_full"):
+        leak(port, size, random_names=random_names)
+        time.sleep(3)
+
+
+def assert_serves_while_full(server: Server) -> None:
+    until(lambda: metric(server.port, "zkd_tree_full"))
+    assert metric(server.port, "zkd_accepting_writes")
+    client = server.client()
+    with pytest.raises(SystemZookeeperError):
+        client.create("/more")
+    client.set("/mine", client.get("/mine")[0])
+    client.stop()
+
+
+def assert_unharmed(servers: Iterable[Server]) -> None:
+    for server in servers:
+        log = server.log.read_text()
+        assert not [one for one in ("log.full", "session.expired", "process.died") if one in log]
+
+
+def tree_bytes(server: Server) -> int:
+    return sum(file.stat().st_blocks * 512 for file in server.data_dir.glob("tree-*"))
+
+
+def test_a_full_server_says_so_and_resumes_after_deleteall(tmp_path: Path, run_zkd: RunZkd) -> None:
+    with mounted(tmp_path, SMALL_MIB), testing.server(dataDir=tmp_path / "data") as server:
+        client = server.client(timeout=30)
+        client.create("/mine", b"1", ephemeral=True)
+        fill_tree(server.port, 500_000)
+        assert metric(server.port, "zkd_growth_refused_total")
+        assert "tree.full" in server.log.read_text()
+        server.restart()
+        assert_serves_while_full(server)
+        status, printed = run_zkd("shell", "-s", server.hosts, "create", "/more")
+        assert (status, NO_SPACE_MEND in printed) == (1, True)
+        status, printed = run_zkd("status", server.hosts, "--json")
+        assert status == 0
+        assert NO_SPACE_MEND in json.loads(printed)["servers"][0]["problems"][0]
+        assert run_zkd("shell", "-s", server.hosts, "deleteall", "/leak")[0] == 0
+        until(lambda: grows(client), 10)
+        assert client.exists("/mine")
+        assert_unharmed([server])
+
+
+@pytest.mark.zookeeper(**{"multiRead.maxResponseBytes": 100_000})
+def test_deleteall_copes_with_the_limits_of_requests(zookeeper: Server, run_zkd: RunZkd) -> None:
+    client = zookeeper.client()
+    client.ensure_path("/app/leak")
+    for done in [client.create_async(f"/app/leak/{n:06000}") for n in range(250)]:
+        done.get()
+    assert run_zkd("shell", "-s", zookeeper.hosts, "deleteall", "/app")[0] == 0
+    assert not client.exists("/app")
+
+
+@pytest.mark.parametrize("observers", [0, slow(1)])
+def test_the_member_with_the_least_room_stops_growth(observers: int, run_zkd: RunZkd) -> None:
+    sizes = [SMALL_MIB + 12] * (3 + observers)
+    with on_volumes(Ensemble(3, observers), *sizes) as ensemble:
+        leader, servers = ensemble.leader(), ensemble.servers
+        least = 4 if observers else leader % 3 + 1
+        resize(servers[least].data_dir, SMALL_MIB)
+        client = ensemble.client(leader, timeout_s=30)
+        client.create("/mine", b"1", ephemeral=True)
+        states = later_states(client)
+        fill_tree(servers[leader].port, 500_000)
+        for server in servers.values():
+            assert_serves_while_full(server)
+            assert f"disk of server {least}" in run_zkd("status", server.hosts, "--json")[1]
+        assert run_zkd("shell", "-s", servers[least].hosts, "deleteall", "/leak")[0] == 0
+        until(lambda: grows(client), 10)
+        until(lambda: not metric(servers[least].port, "zkd_tree_full"))
+        assert states == []
+        assert_unharmed(servers.values())
+
+
+@pytest.mark.slow("repetitions")
+def test_writes_in_flight_count_against_the_room(tmp_path: Path) -> None:
+    with mounted(tmp_path, SMALL_MIB), testing.server(dataDir=tmp_path / "data") as server:
+        create = wire.create("/n", bytes(500_000), wire.OPEN, 2)
+        with wire.Client(server.port, timeout_ms=30_000) as client:
+            while metric(server.port, "zkd_tree_room_bytes") > 3 << 20:
+                client.ask(wire.CREATE, create)
+                time.sleep(0.3)
+            with still(server, "storage"):
+                for _ in range(10):
+                    client.begin(wire.CREATE, create)
+                until(lambda: "tree.full" in server.log.read_text())
+            assert 1 <= [client.next().err for _ in range(10)].count(0) < 10
+
+
+@pytest.mark.slow("ensembles")
+def test_a_leader_that_alone_lacks_room_hands_over() -> None:
+    with on_volumes(Ensemble(3), 400, 400, 400) as ensemble:
+        leader = ensemble.leader()
+        client = ensemble.client(leader % 3 + 1)
+        resize(ensemble.servers[leader].data_dir, SMALL_MIB)
+        while metric(ensemble.servers[leader].port, "zkd_tree_room_bytes") > SMALL_MIB << 20:
+            time.sleep(0.05)
+        leak(ensemble.servers[leader % 3 + 1].port, 100_000)
+        until(lambda: ensemble.leader() != leader and grows(client))
+        ensemble.all_serve()
+
+
+@pytest.mark.slow("large")
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+@pytest.mark.parametrize("size", [1_000_000, 2100, 50])
+def test_deleteall_ends_a_leak_that_has_filled_all_volumes(
+    size: int, restarts: bool, run_zkd: RunZkd
+) -> None:
+    with on_volumes(Ensemble(3, **DEFAULTS), 200, 200, 200) as ensemble:
+        servers = list(ensemble.servers.values())
+        client = ensemble.client(timeout_s=30)
+        client.create("/mine", b"1", ephemeral=True)
+        states = later_states(client)
+        fill_tree(servers[0].port, size, random_names=restarts)
+        flips = servers[0].log.read_text().count("tree.has_room")
+        if restarts:
+            ensemble.kill(*ensemble.servers)
+            ensemble.start()
+            ensemble.all_serve()
+            ensemble.servers[ensemble.leader()].restart()
+            ensemble.all_serve()
+        for server in servers:
+            assert_serves_while_full(server)
+        count = until(lambda: client.connected and client.exists("/leak")).numChildren
+        leaked, began = min(map(tree_bytes, servers)), time.monotonic()
+        assert leaked > 100 << 20
+        hosts = ",".join(server.hosts for server in servers)
+        assert run_zkd("shell", "-s", hosts, "deleteall", "/leak")[0] == 0
+        deleted = time.monotonic()
+        until(lambda: grows(client), 10)
+        print(f"\n{count} znodes in {leaked >> 20} MiB, {flips} early resumptions")
+        print(f"deleted in {deleted - began:.1f} s, growth {time.monotonic() - deleted:.1f} s later")
+        assert_unharmed(servers)
+        assert not client.exists("/leak")
+        until(lambda: max(map(tree_bytes, servers)) < leaked / 5, 300)
+        print(f"80% returned {time.monotonic() - deleted:.1f} s after the deletion")
+        assert client.exists("/mine")
+        assert "LOST" not in states if restarts else states == []
+        assert_unharmed(servers)
