@@ -41,7 +41,7 @@ def status(target: Target, wait: float, as_json: bool) -> None:
     Serving is "yes" if clients can read and write. It is "no writes" if the server responds but
     refuses writes: its disk is full, its storage process is restarting, or it is in read-only mode.
     It is "no" if the server serves no clients or does not respond. Problems lists anything else
-    that needs attention, such as damaged data or an old backup.
+    that needs attention, such as a tree without room to grow, damaged data or an old backup.
 
     The command uses four-letter commands, so it also works with Apache ZooKeeper as far as the
     whitelist allows.

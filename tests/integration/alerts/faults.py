@@ -31,6 +31,7 @@ from tests.harness.process_tree import Group, still
 from tests.harness.servers import free_port
 from tests.harness.waiting import until
 from tests.integration.alerts.lab import PATIENT, Lab
+from tests.integration.storage.leaks import SMALL_MIB, fill_tree
 from zkd.testing.throwaway import Server
 
 Cause = Callable[[Lab], None]
@@ -535,6 +536,13 @@ def disk_full(lab: Lab) -> None:
     fill(folder)
     for _ in range(6):
         client.ask(wire.SET_DATA, wire.set_data("/a", bytes(900_000), -1))
+
+
+@fault("DiskFull", held="DiskLow")
+def tree_full(lab: Lab) -> None:
+    """a client leaks znodes until the tree has filled the disk"""
+    fill_tree(lab.server(disk_mib=2 * SMALL_MIB).port, 500_000)
+    lab.monitor()
 
 
 @fault("StartWillBeSlow", busy=True)

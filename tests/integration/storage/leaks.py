@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import shutil
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -12,6 +13,7 @@ from pathlib import Path
 from tests.harness import wire
 from tests.harness.disks import mounted
 from tests.harness.ensemble import Ensemble
+from tests.harness.words import metric
 from zkd.base.jute.protocol import NO_SPACE
 
 SMALL_MIB = 64
@@ -61,3 +63,10 @@ def leak(port: int, size: int, *, random_names: bool = False) -> None:
         for _ in range(IN_FLIGHT - 1):
             is_refused()
         client.close()
+
+
+def fill_tree(port: int, size: int, *, random_names: bool = False) -> None:
+    """Leak until the tree stays full. Room can return while storage writes the last znodes."""
+    while not metric(port, "zkd_tree_full"):
+        leak(port, size, random_names=random_names)
+        time.sleep(3)

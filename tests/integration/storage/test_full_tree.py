@@ -20,7 +20,7 @@ from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import metric
 from tests.integration.conftest import RunZkd
-from tests.integration.storage.leaks import SMALL_MIB, leak, on_volumes, resize
+from tests.integration.storage.leaks import SMALL_MIB, fill_tree, leak, on_volumes, resize
 from zkd import testing
 from zkd.base.errors import NO_SPACE_MEND
 from zkd.testing import Server
@@ -34,13 +34,6 @@ def grows(client: KazooClient) -> bool:
     except (SystemZookeeperError, ConnectionLoss):
         return False
     return True
-
-
-def fill_tree(port: int, size: int, *, random_names: bool = False) -> None:
-    """Leak until the tree stays full. Room can return while storage writes the last znodes."""
-    while not metric(port, "zkd_tree_full"):
-        leak(port, size, random_names=random_names)
-        time.sleep(3)
 
 
 def assert_serves_while_full(server: Server) -> None:
@@ -135,15 +128,14 @@ def test_a_leader_that_alone_lacks_room_hands_over() -> None:
         leader = ensemble.leader()
         client = ensemble.client(leader % 3 + 1)
         resize(ensemble.servers[leader].data_dir, SMALL_MIB)
-        while metric(ensemble.servers[leader].port, "zkd_tree_room_bytes") > SMALL_MIB << 20:
-            time.sleep(0.05)
+        port = ensemble.servers[leader].port
+        until(lambda: metric(port, "zkd_tree_room_bytes") < SMALL_MIB << 20)
         leak(ensemble.servers[leader % 3 + 1].port, 100_000)
         until(lambda: ensemble.leader() != leader and grows(client))
         ensemble.all_serve()
 
 
 @pytest.mark.slow("large")
-@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
 @pytest.mark.parametrize("size", [1_000_000, 2100, 50])
 def test_deleteall_ends_a_leak_that_has_filled_all_volumes(
@@ -172,7 +164,9 @@ def test_deleteall_ends_a_leak_that_has_filled_all_volumes(
         deleted = time.monotonic()
         until(lambda: grows(client), 10)
         print(f"\n{count} znodes in {leaked >> 20} MiB, {flips} early resumptions")
-        print(f"deleted in {deleted - began:.1f} s, growth {time.monotonic() - deleted:.1f} s later")
+        print(
+            f"deleted in {deleted - began:.1f} s, growth {time.monotonic() - deleted:.1f} s later"
+        )
         assert_unharmed(servers)
         assert not client.exists("/leak")
         until(lambda: max(map(tree_bytes, servers)) < leaked / 5, 300)

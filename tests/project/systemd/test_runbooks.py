@@ -57,12 +57,23 @@ def session_expiry(booted: Machine) -> None:
 
 
 def disk_full(booted: Machine) -> None:
-    booted.run("zkd snapshot /etc/zkd/zoo.cfg")
+    """A leak fills the tree. The small disk of zk1 counts, because the quorum needs zk1."""
+    booted.run("systemctl stop zkd@zk3; zkd status -s zk1:2181,zk2:2181 --wait 60")
+    create = "zk.create, '/leak/n', os.urandom(90_000), sequence=True, makepath=True"
+    client(booted, f"for n in range(1000): zk.retry({create})", more="|| true")
+    booted.until("journalctl -u zkd", "tree.full")
+
+
+def one_disk_full() -> str:
+    """The commands with which another program fills the disk of zk1, until zk1 stops serving."""
     replaced = "/var/lib/zkd/replaced-20260101-000000"
-    booted.run(f"install -d -m 700 -o zkd -g zkd {replaced}")
-    booted.run(f"cat /dev/zero > {replaced}/old || true")
-    client(booted, "for n in range(300): zk.retry(zk.create, '/n', bytes(9000), sequence=True)")
-    booted.until("journalctl -u zkd", "log.full")
+    return (
+        "ssh zk3 systemctl start zkd; zkd status -s $ALL --wait 60; "
+        f"install -d -m 700 -o zkd -g zkd {replaced}; "
+        "until journalctl -u zkd | grep log.full; do "
+        f"cat /dev/zero >> {replaced}/old; "
+        "zkd shell -s zk2:2181 create -s /n $(printf %0100000d 0) || true; done"
+    )
 
 
 def slow_writes(booted: Machine) -> None:
@@ -137,11 +148,12 @@ def test_every_page_has_its_state() -> None:
 
 
 SECTIONS = {
+    "disk-full": {"One member's disk is full": one_disk_full()},
     "quorum-loss": {
         "If the others and their disks are lost": (
             "ssh zk2 systemctl stop zkd; ssh zk3 systemctl stop zkd"
         ),
-    }
+    },
 }
 """What happens before a section, where a page has ways for several states: see `pages.follow`."""
 PROCEDURES = {"machine-replaced": ("ensembles.md", "Replace a member")}

@@ -9,11 +9,9 @@ import base64
 import json
 from collections.abc import Mapping, Sequence
 
-from zkd.base.errors import OperatorError
+from zkd.base.errors import NO_SPACE_MEND, OperatorError
 from zkd.base.escape import printable
-from zkd.base.jute.protocol import PERM_LETTERS
-from zkd.base.errors import NO_SPACE_MEND
-from zkd.base.jute.protocol import NO_SPACE
+from zkd.base.jute.protocol import NO_SPACE, PERM_LETTERS
 from zkd.base.jute.records import ACL, Id, Stat
 from zkd.base.units import hexadecimal
 from zkd.ops.client.session import NotLoggedIn, ZkError

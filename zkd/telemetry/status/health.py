@@ -5,7 +5,8 @@
 
 A server that looks for a leader, or whose disk is full, is alive and not ready: to start it again
 would make it worse. zkd restarts its own processes one by one; only if none of them answers any
-more is there something to be done from outside.
+more is there something to be done from outside. A server that only refuses to grow the tree stays
+ready, because clients must reach it to delete znodes.
 """
 
 from __future__ import annotations
