@@ -14,7 +14,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kazoo.exceptions import ConnectionLoss, NodeExistsError, OperationTimeoutError
+from kazoo.exceptions import (
+    ConnectionLoss,
+    NodeExistsError,
+    OperationTimeoutError,
+    SystemZookeeperError,
+)
 from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.retry import KazooRetry
 
@@ -51,13 +56,15 @@ class Writer:
         self.number = 0
         self.done: dict[str, bytes] = {}
 
-    def write(self) -> bool:
-        """Whether it was acknowledged."""
+    def write(self) -> bool | None:
+        """Whether it was acknowledged; None if the server has refused only the growth."""
         path = f"/n{self.number:05d}"
         self.number += 1
         data = path.encode() + DATA
         try:
             self.client.create(path, data)
+        except SystemZookeeperError:
+            return None
         except GIVEN_UP:
             return False
         self.done[path] = data
@@ -178,6 +185,6 @@ def created(client: Any, path: str) -> bool:
         client.create(path, b"y")
     except NodeExistsError:
         return True
-    except GIVEN_UP:
+    except (*GIVEN_UP, SystemZookeeperError):
         return False
     return True

@@ -164,9 +164,7 @@ def test_deleteall_ends_a_leak_that_has_filled_all_volumes(
         deleted = time.monotonic()
         until(lambda: grows(client), 10)
         print(f"\n{count} znodes in {leaked >> 20} MiB, {flips} early resumptions")
-        print(
-            f"deleted in {deleted - began:.1f} s, grew {time.monotonic() - deleted:.1f} s later"
-        )
+        print(f"deleted in {deleted - began:.1f} s, grew {time.monotonic() - deleted:.1f} s later")
         assert_unharmed(servers)
         assert not client.exists("/leak")
         until(lambda: max(map(tree_bytes, servers)) < leaked / 5, 300)
