@@ -2,7 +2,8 @@
 
 A member reports its *room*: the bytes by which its tree file may grow after a certain zxid. The
 growth of `TreeState.footprint` since that zxid is subtracted, so an old report, or the report of a
-member that lags, permits no more than a current one.
+member that lags, permits no more than a current one. Deletes count only once a report includes
+them, because they need not free a page.
 
 The tree is *full* from the moment at which the room is used up. The tree stays full until there
 has been RESUME_BYTES of room for RESUME_AFTER_S, so that small deletes do not switch the state.

@@ -125,6 +125,11 @@ class TreeState:
         """Estimate the bytes of the tree file. Only the changes of the estimate include ACLs."""
         return self.data_bytes + self._overhead
 
+    def unflushed_growth(self) -> int:
+        """Estimate by how many bytes the changes in memory will grow the tree file."""
+        base = self.nodes.base
+        return self.data_bytes - base.data_bytes + ROW_BYTES * (self.node_count - base.node_count)
+
     def specials(self) -> list[tuple[str, int]]:
         """Return the path and the stored ephemeralOwner of each container and TTL node."""
         return self.nodes.specials()

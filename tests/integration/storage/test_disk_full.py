@@ -37,6 +37,7 @@ LONGER_S = 5.0
 """By then a session has expired of which nothing was heard."""
 GIVEN_UP = (ConnectionLoss, OperationTimeoutError, KazooTimeoutError)
 DATA = bytes(range(256)) * 8
+LARGE = DATA * 200
 
 
 @pytest.fixture
@@ -52,6 +53,7 @@ class Writer:
 
     def __init__(self, server: Any) -> None:
         self.client = server.client(timeout=SESSION_S)
+        self.client.create("/large", LARGE)
         self.server = server
         self.number = 0
         self.done: dict[str, bytes] = {}
@@ -75,6 +77,20 @@ class Writer:
         began = time.monotonic()
         until(lambda: self.write() is acknowledged, limit_s)
         return time.monotonic() - began
+
+    def exhaust(self, disk: Path) -> Path:
+        """Take all space, also what the server gives up, until the log fails; the ballast."""
+
+        def fails() -> bool:
+            fill(disk)
+            try:
+                self.client.set("/large", LARGE)
+            except GIVEN_UP:
+                return True
+            return self.write() is False
+
+        until(fails)
+        return fill(disk)
 
 
 def new_session(server: Any) -> bytes:
@@ -102,8 +118,7 @@ def test_writes_are_refused_while_the_disk_is_full_and_nothing_else(disk: Path) 
         first = writer.client.client_id[0]
         writer.until(acknowledged=True)
         for _ in range(2):
-            ballast = fill(disk)
-            writer.until(acknowledged=False)
+            ballast = writer.exhaust(disk)
             end = time.monotonic() + LONGER_S
             while time.monotonic() < end:
                 assert witness.get(mine)[1].owner_session_id == witness.client_id[0]
@@ -131,8 +146,7 @@ def test_status_shell_and_log_say_that_the_disk_is_full(
 ) -> None:
     with testing.server({**SETTINGS, "dataDir": str(disk / "data")}) as server:
         writer = Writer(server)
-        ballast = fill(disk)
-        writer.until(acknowledged=False)
+        ballast = writer.exhaust(disk)
         assert cli.main(["status", server.hosts]) == 1
         assert f"no writes: {DISK_FULL}" in capsys.readouterr().out
         assert cli.main(["status", server.hosts, "--json"]) == 1

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -71,7 +72,8 @@ def test_a_full_server_says_so_and_resumes_after_deleteall(tmp_path: Path, run_z
         assert status == 0
         assert NO_SPACE_MEND in json.loads(printed)["servers"][0]["problems"][0]
         assert run_zkd("shell", "-s", server.hosts, "deleteall", "/leak")[0] == 0
-        until(lambda: grows(client), 10)
+        assert run_zkd("status", server.hosts, "--wait", "10")[0] == 0
+        assert grows(client)
         assert client.exists("/mine")
         assert_unharmed([server])
 
@@ -104,17 +106,17 @@ def test_the_member_with_the_least_room_stops_growth(observers: int, run_zkd: Ru
         until(lambda: grows(client), 10)
         until(lambda: not metric(servers[least].port, "zkd_tree_full"))
         assert states == []
+        assert servers[leader].log.read_text().count("tree.full") == 1
         assert_unharmed(servers.values())
 
 
-@pytest.mark.slow("repetitions")
 def test_writes_in_flight_count_against_the_room(tmp_path: Path) -> None:
     with mounted(tmp_path, SMALL_MIB), testing.server(dataDir=tmp_path / "data") as server:
         create = wire.create("/n", bytes(500_000), wire.OPEN, 2)
         with wire.Client(server.port, timeout_ms=30_000) as client:
-            while metric(server.port, "zkd_tree_room_bytes") > 3 << 20:
-                client.ask(wire.CREATE, create)
-                time.sleep(0.3)
+            room = partial(metric, server.port, "zkd_tree_room_bytes")
+            (tmp_path / "ballast").write_bytes(bytes(int(room()) - (3 << 20)))
+            until(lambda: room() < 4 << 20)
             with still(server, "storage"):
                 for _ in range(10):
                     client.begin(wire.CREATE, create)

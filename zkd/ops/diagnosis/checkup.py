@@ -26,7 +26,7 @@ from zkd.telemetry.status.problems import CRITICAL, Problem, problems
 LOOK_AGAIN_S: Final = 0.2
 _FAULTS: Final = frozenset(
     ("process_silent", "complaint", "tree_damaged", "data_put_aside", "files_exposed",
-     "connections_refused", "requests_throttled")
+     "connections_refused", "requests_throttled", "tree_full")
 )  # fmt: skip
 """The problems for which `zkd doctor` exits with 1, besides critically many open files. Scripts
 rely on that status, so every other problem is only a warning there."""
@@ -58,7 +58,7 @@ def statuses_of(target: Target, servers: Sequence[str], wait_s: float = 0) -> li
     end = time.monotonic() + wait_s
     while True:
         statuses = [inquire(server, target.timeout_s, target.context()) for server in servers]
-        if all(status.usable for status in statuses) or time.monotonic() >= end:
+        if all(map(_takes_all_writes, statuses)) or time.monotonic() >= end:
             break
         time.sleep(LOOK_AGAIN_S)
     for inquired in statuses:
@@ -69,6 +69,10 @@ def statuses_of(target: Target, servers: Sequence[str], wait_s: float = 0) -> li
             )
             inquired.facts["problems"] = list(map(str, problems(inquired.symptoms)))
     return statuses
+
+
+def _takes_all_writes(status: ServerStatus) -> bool:
+    return status.usable and all(one.code != "tree_full" for one in problems(status.symptoms))
 
 
 def faults_of(status: ServerStatus) -> list[str]:

@@ -46,7 +46,9 @@ class GrowthLimit:
     def begin(self, preparer: Preparer) -> None:
         """Begin to decide, as a standalone server or as a new leader."""
         self._preparer, self._learners = preparer, {}
-        self._footprints = Footprints(preparer.state.footprint())
+        tree = preparer.state
+        self._footprints = Footprints(tree.footprint() - tree.unflushed_growth())
+        self._footprints.note(tree.zxid, tree.footprint())
         self.fullness.reset(self.fullness.member)
         self._decide(strict=True)
 
@@ -85,7 +87,7 @@ class GrowthLimit:
             return
         self.footprint = footprint = preparer.state.footprint()
         self.rooms = {
-            sid: room - (footprint - self._footprints.at(zxid))
+            sid: room - max(0, footprint - self._footprints.at(zxid))
             for sid, (zxid, room) in {**self._learners, self.sid: self.own}.items()
         }
         member = limiting_member(self.rooms, self.sid, self._is_quorum, footprint)

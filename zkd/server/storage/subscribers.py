@@ -43,7 +43,7 @@ class Subscribers:
         self._peer_is_behind = False
         """Whether the peer has yet to be sent the latest DURABLE message."""
         self._peer_at = self._room_at = 0.0
-        self._room_bytes = 0
+        self._room = (0, 0)
         self._admin_zxid = -1
         """The last committed zxid that was sent to the admin process."""
         self._admin_at = 0.0
@@ -115,13 +115,13 @@ class Subscribers:
         """Send the peer a postponed DURABLE message and the tree's room, as each is due."""
         if self._peer_is_behind and now >= self._peer_at:
             self._send_peer(now)
-        if now >= self._room_at or self._room_bytes != self._engine.room_bytes:
+        if now >= self._room_at or self._room != self._engine.space.room_after:
             self._send_room(now)
 
     def _send_room(self, now: float) -> None:
-        self._room_at, self._room_bytes = now + ROOM_EVERY_S, self._engine.room_bytes
+        self._room_at, self._room = now + ROOM_EVERY_S, self._engine.space.room_after
         if self.peer is not None:
-            self.peer.send(RoomMessage(self._engine.durable, self._room_bytes))
+            self.peer.send(RoomMessage(self._room[0], self._room[1]))
 
     def _send_peer(self, now: float) -> None:
         self._peer_is_behind = False

@@ -32,6 +32,9 @@ class Steward:
         self._reserve = reserve
         self._archives = archives
         self.room_bytes = 0
+        self.room_after = (0, 0)
+        """The tree file's zxid, and the room before any later change. The peer subtracts those
+        changes itself, because it can tell growth from overwrites and deletes."""
         self.is_short = False
         """Whether a flush is needed soon: to purge the log, or to learn the tree's real size."""
         self.is_behind = False
@@ -56,6 +59,7 @@ class Steward:
         except OSError:  # the engine notices a removed directory
             self.is_behind = False
             return
+        zxid = tree.pages_zxid
         size = max(survey.tree.tree, tree.pages.used + tree.pages.free)
         reusable = size - tree.pages.used - tree.pinned_bytes
         survey.tree.promised += size - survey.tree.tree + max(0, -reusable)
@@ -63,6 +67,7 @@ class Steward:
         of_tree = divide(survey.tree, keeps_log=keeps_log)
         of_log = divide(survey.log, keeps_log=keeps_log)
         self.room_bytes = of_tree.room + max(0, reusable)
+        self.room_after = (zxid, self.room_bytes + tree.pinned_bytes)
 
         is_tight = of_tree.room < of_tree.reserve + survey.tree.history + survey.tree.snapshots
         at_once = self.is_ordered or (is_tight and reusable > of_tree.step // 4)

@@ -141,6 +141,8 @@ class TreeWriter:
         self._halted = False
         """Whether the background thread must abandon its write to the tree file."""
         self.pages = FreePages(self.db)
+        self.pages_zxid = self.zxid
+        """The last zxid that `pages` includes. The thread advances it before `zxid` follows."""
         self._step = self._log_step = self._free = UNLIMITED
         self._waiting: list[Changes] = []
         """Changes older than `_new`, each of which fills a flush."""
@@ -384,6 +386,7 @@ class TreeWriter:
         self.db.execute("COMMIT")
         failpoints.hit("tree.after-commit")
         self.pages.measure()
+        self.pages_zxid = self._flushing.zxid
 
     def _write(self, changes: Changes) -> Iterator[None]:
         """Write `changes` to the tree file without committing; yield where it may be aborted."""

@@ -131,7 +131,7 @@ _OWN: Final = (
     Spec("zkd_watch_events_total", MetricType.COUNTER, "f", "watch events sent"),
     Spec("zkd_leaderless_seconds_total", MetricType.COUNTER, "p", "time without a leader"),
     Spec("zkd_tree_full", MetricType.GAUGE, "p", "1 while writes that grow the tree are refused"),
-    Spec("zkd_tree_room_bytes", MetricType.GAUGE, "p", "how much the tree may grow on this disk"),
+    Spec("zkd_tree_room_bytes", MetricType.GAUGE, "p", "how much the tree file may still grow"),
     Spec("zkd_growth_refused_total", MetricType.COUNTER, "p", "writes refused by a full tree"),
     Spec("zkd_accepting_writes", MetricType.GAUGE, "p",
          "1 if writes are accepted; 0 with no quorum, stale data, a full disk or a silent peer",

@@ -41,10 +41,8 @@ def test_its_file_is_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fu
 
     def answer(kind: type, *fields: Any) -> type | None:
         storage._handle(kind(*fields))
-        return next(
-            (kind for kind in map(type, child.bus.take("peer")) if kind is not bus.DurableMessage),
-            None,
-        )
+        kinds, reports = map(type, child.bus.take("peer")), (bus.DurableMessage, bus.RoomMessage)
+        return next((kind for kind in kinds if kind not in reports), None)
 
     def receive() -> Path:
         writer = new_generation(engine)
