@@ -12,10 +12,13 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionLoss, SystemZookeeperError
 
+from tests.compatibility.contract.record import RELEASES
 from tests.harness import wire
+from tests.harness.apache import JARS
 from tests.harness.disks import mounted
-from tests.harness.ensemble import Ensemble
+from tests.harness.ensemble import Ensemble, seen
 from tests.harness.process_tree import still
+from tests.harness.releases import unpack_sources
 from tests.harness.servers import later_states
 from tests.harness.variants import slow
 from tests.harness.waiting import until
@@ -112,11 +115,11 @@ def test_the_member_with_the_least_room_stops_growth(observers: int, run_zkd: Ru
 
 def test_writes_in_flight_count_against_the_room(tmp_path: Path) -> None:
     with mounted(tmp_path, SMALL_MIB), testing.server(dataDir=tmp_path / "data") as server:
-        create = wire.create("/n", bytes(500_000), wire.OPEN, 2)
+        create = wire.create("/n", bytes(50_000), wire.OPEN, 2)
         with wire.Client(server.port, timeout_ms=30_000) as client:
             room = partial(metric, server.port, "zkd_tree_room_bytes")
-            (tmp_path / "ballast").write_bytes(bytes(int(room()) - (3 << 20)))
-            until(lambda: room() < 4 << 20)
+            (tmp_path / "ballast").write_bytes(bytes(int(room()) - 400_000))
+            until(lambda: room() < 450_000)
             with still(server, "storage"):
                 for _ in range(10):
                     client.begin(wire.CREATE, create)
@@ -135,6 +138,32 @@ def test_a_leader_that_alone_lacks_room_hands_over() -> None:
         leak(ensemble.servers[leader % 3 + 1].port, 100_000)
         until(lambda: ensemble.leader() != leader and grows(client))
         ensemble.all_serve()
+
+
+@pytest.mark.slow("ensembles")
+@pytest.mark.apache
+def test_apache_zookeeper_and_an_earlier_release_pass_the_error_on(tmp_path: Path) -> None:
+    ensemble, old = (
+        Ensemble("ZAZ", started=False),
+        unpack_sources(RELEASES["1.1.0"], tmp_path / "o"),
+    )
+    servers = ensemble.servers
+    servers[2].classpath = JARS.classpath
+    with on_volumes(ensemble, 1000, 1000, SMALL_MIB):
+        servers[1].spawn({"PYTHONPATH": f"{old}:{old}/plugins"})
+        ensemble.start(3)
+        assert ensemble.leader() == 3
+        ensemble.start(2)
+        ensemble.all_serve()
+        fill_tree(servers[3].port, 500_000)
+        for sid in (1, 2):
+            leak(servers[sid].port, 100_000)
+            assert not grows(ensemble.client(sid))
+        client = ensemble.client(2)
+        client.delete("/leak", recursive=True)
+        until(lambda: grows(client), 10)
+        assert seen(servers[1].port) == seen(servers[2].port) == seen(servers[3].port)
+        assert servers[1].log.read_text().count("member.serving") == 1
 
 
 @pytest.mark.slow("large")

@@ -76,6 +76,14 @@ def test_a_batch_of_a_restore_counts_by_its_net_effect():
     assert server.ask(Op.REWRITE, step + rewrite.delete("/a"), identities=(TRUSTED,))[0] == 0
 
 
+def test_a_full_ensemble_can_get_a_new_member():
+    server = Server(TreeSettings(reconfig_enabled=True))
+    server.preparer.operations.ceiling = -UNLIMITED
+    server.preparer.operations.next_configuration = lambda *_: b"a longer list"
+    request = rec.ReconfigRequest("server.4=d:1:2", None, None, -1).encode()
+    assert server.ask(Op.RECONFIG, request, identities=(TRUSTED,))[0] == 0
+
+
 def test_the_tree_grows_exactly_to_the_ceiling():
     server = Server()
     empty = server.state.footprint()
