@@ -417,6 +417,8 @@ class RoomMessage(NamedTuple):
 
     zxid: int
     room_bytes: int
+    log_bytes: int = 1 << 60
+    """The most bytes of the log that storage can keep for learners."""
 
 
 class FailedMessage(NamedTuple):

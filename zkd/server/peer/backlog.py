@@ -18,7 +18,7 @@ class TxnBacklog:
     def __init__(self) -> None:
         self.largest = 0
         """The size of the largest batch."""
-        self._total = self._marked = 0
+        self.total = self._marked = 0
         self._zxids: list[int] = []
         self._totals: list[int] = []
         """For each of `_zxids`, the total size up to the mark before it."""
@@ -26,24 +26,24 @@ class TxnBacklog:
 
     def add(self, zxid: int, size: int) -> None:
         """Count a batch that ends at `zxid`."""
-        self._total += size
-        if self._total - self._marked < STEP_BYTES:
+        self.total += size
+        if self.total - self._marked < STEP_BYTES:
             return
         if len(self._zxids) == MARKS_MAX:
             self._zxids = self._zxids[MARKS_MAX // 2 :]
             self._totals = self._totals[MARKS_MAX // 2 :]
         self._zxids.append(zxid)
         self._totals.append(self._marked)
-        self._marked, self._last = self._total, zxid
+        self._marked, self._last = self.total, zxid
         self.largest = max(self.largest, size)
 
     def after(self, zxid: int) -> int:
         """Return the size of the transactions above `zxid`."""
         if zxid >= self._last:
             return 0
-        return self._total - self._totals[bisect_right(self._zxids, zxid)]
+        return self.total - self._totals[bisect_right(self._zxids, zxid)]
 
     def clear(self) -> None:
         """Forget all transactions, so that zxids may repeat."""
-        self._total = self._marked = self.largest = 0
+        self.total = self._marked = self.largest = 0
         self._zxids, self._totals, self._last = [], [], -1

@@ -121,7 +121,9 @@ class Subscribers:
     def _send_room(self, now: float) -> None:
         self._room_at, self._room = now + ROOM_EVERY_S, self._engine.space.room_after
         if self.peer is not None:
-            self.peer.send(RoomMessage(self._room[0], self._room[1]))
+            self.peer.send(
+                RoomMessage(self._room[0], self._room[1], self._engine.keeper.hold_bytes)
+            )
 
     def _send_peer(self, now: float) -> None:
         self._peer_is_behind = False

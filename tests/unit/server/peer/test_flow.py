@@ -233,6 +233,25 @@ def test_a_slow_learner_gets_the_same_packets_from_the_log(member):
     assert member.needed[-1] == MAX_ZXID
 
 
+def test_writes_slow_down_before_the_purge_overtakes_a_follower(member):
+    member.lead()
+    lag(member)
+    member.flow.log_bytes = 8_000_000
+    member.tick()
+    member.tick(0.05)
+    forwards(member, Op.CREATE_SESSION, wire.int_(10_000))
+    for _ in range(4):
+        forwards(member, Op.SET_DATA, wire.set_data("/", MB, -1))
+    member.tick(0.5)
+    assert len(member.stores()) == 2
+    member.tick(1.2)
+    assert len(member.stores()) == 1
+    member.link.resume_writing()
+    member.loop.run()
+    member.tick(1.25)
+    assert len(member.stores()) == 2
+
+
 def test_a_learner_whose_proposals_were_purged_is_disconnected(member):
     lag(member)
     with closing(LogWriter(member.config.data_log_dir / LOG_NAME, cache_bytes=0)) as log:

@@ -8,7 +8,7 @@ A connection that carries the awaited COMMITs or ACKs cannot be paused, so it en
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from zkd.base import budget
 from zkd.server.peer.member.leader import LeaderRole
@@ -23,6 +23,9 @@ if TYPE_CHECKING:
     from zkd.server.peer.member.service import ClientService
     from zkd.server.peer.storage_link import StorageLink
     from zkd.server.peer.wire.link import Link
+
+RATION_BYTES: Final = 2 << 20
+"""The growth of the backlog per second while a leader waits for a follower: 1 MB of data."""
 
 
 class FlowControl:
@@ -48,6 +51,9 @@ class FlowControl:
         self._forwarded_max = budget.FORWARDED.of(config.memory_budget)
         self._queued_max = budget.LINK_QUEUES.of(config.memory_budget)
         self._paused: Link | None = None
+        self.log_bytes = 1 << 60
+        """The most bytes of the log that storage can keep for learners."""
+        self._rationed_at = 0.0
 
     def regulate(self) -> None:
         """Pause or resume reading from the leader. Call this after the Zab core has run."""
@@ -63,15 +69,37 @@ class FlowControl:
     def tick(self, now: float) -> None:
         """Check the bounds that need no immediate reaction."""
         service = self._service
+        self._ration(now)
         if service.begun:
             self._frontends.check_lag(service.announced, now)
             service.grant_if_changed()
-            service.resume()
+        service.resume()
         self.regulate()
         self._links.lagging.tick(self._disk.logged)
         self._check_uncommitted()
         self._check_forwarded()
         self._check_queues()
+
+    def _ration(self, now: float) -> None:
+        """Slow the writes down while the purge is about to overtake a follower. On a small volume,
+        the follower would otherwise get one snapshot after another."""
+        service, total = self._service, self._backlog.total
+        earned = 1 + int((now - self._rationed_at) * RATION_BYTES)
+        self._rationed_at = now
+        if self._follower_lag() <= self.log_bytes // 2:
+            service.ration = 0
+        else:
+            debt = min(max(total - (service.ration or total), 0), 2 * RATION_BYTES)
+            service.ration = total - debt + min(earned, RATION_BYTES)
+
+    def _follower_lag(self) -> int:
+        """Return the most bytes that a follower is still to be sent from this leader's log."""
+        leader, lag = self._driver.leader(), 0
+        for conn, link in self._links.by_number.items():
+            handler = None if leader is None else leader.handlers.get(conn)
+            if handler is not None and not handler.observer:
+                lag = max(lag, link.writer.deferred_bytes)
+        return lag
 
     def _learner(self) -> Learner | None:
         role = None if self._driver.core is None else self._driver.core.role

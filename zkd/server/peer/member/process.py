@@ -156,7 +156,7 @@ class MemberProcess:
             bus.OpenedMessage: lifecycle.on_opened,
             bus.FailedMessage: lifecycle.on_failed,
             bus.DurableMessage: disk.on_durable,
-            bus.RoomMessage: self.validator.growth.on_room,
+            bus.RoomMessage: self._on_room,
             bus.SavedMessage: disk.on_done,
             bus.TruncatedMessage: disk.on_done,
             bus.InstalledMessage: disk.on_done,
@@ -211,6 +211,10 @@ class MemberProcess:
             service.role.throttle(link, message.items)
         else:
             service.role.handle(link, message.items)
+
+    def _on_room(self, message: bus.RoomMessage) -> None:
+        self.validator.growth.on_room(message)
+        self.flow.log_bytes = message.log_bytes
 
     def _on_join(self, message: bus.JoinMessage) -> None:
         self.service.join(message.name, message.launch, message.connections)

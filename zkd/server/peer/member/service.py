@@ -80,6 +80,8 @@ class ClientService:
         """The last zxid that the Zab core has committed; front-ends may not know it yet."""
         self.held = HeldTxns()
         self._in_progress_max = budget.IN_PROGRESS.of(config.memory_budget)
+        self.ration = 0
+        """While writes are slowed for a follower, the `TxnBacklog.total` at which they wait."""
         self.prepared: list[messages.Txn] = []
         """This leader's transactions, with effects, that are proposed but not sent to storage."""
         self._pacing = Pacing()
@@ -240,7 +242,10 @@ class ClientService:
         """Return the grant's rule for writes, such as ACCEPT or HOLD."""
         if self.role is not None and self.role.read_only:
             return messages.READ_ONLY
-        return messages.HOLD if self._frontends.lagging else self._validator.writes()
+        return messages.HOLD if self._holds_writes() else self._validator.writes()
+
+    def _holds_writes(self) -> bool:
+        return self._frontends.lagging or 0 < self.ration <= self._storage.backlog.total
 
     # -- proposals and commits -----------------------------------------------------------------
 
@@ -251,9 +256,11 @@ class ClientService:
 
     def room_bytes(self) -> int:
         """Return the size of the requests that this leader may still turn into proposals."""
-        if self._frontends.lagging:
+        if self._holds_writes():
             return 0
         room = (self._in_progress_max - self._storage.backlog.after(self.committed)) // 2
+        if self.ration:
+            room = min(room, self.ration - self._storage.backlog.total)
         for txn in self.prepared:
             body: bytes = txn[BODY]
             room -= len(body)
