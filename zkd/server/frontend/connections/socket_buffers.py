@@ -17,7 +17,10 @@ from typing import Any, Final
 
 UNSENT_BYTES: Final = 32 << 10
 """The unsent bytes above which a socket takes no more. Bytes that await their acknowledgment do not
-count, so the limit does not depend on the length of the line."""
+count."""
+DISTANT_UNSENT_BYTES: Final = 512 << 10
+"""The same for a distant client with large replies. If TCP paces its packets, the unsent bytes must
+last until the event loop writes again."""
 RECEIVE_BYTES: Final = 128 << 10
 """The receive buffer that Linux gives to a new connection."""
 SHORT_READ_BYTES: Final = 4 << 10
@@ -39,6 +42,12 @@ _READ_BUFFER: Final = memoryview(bytearray(128 << 10))
 def limit_unsent(listener: socket.socket) -> None:
     """Limit the unsent bytes of all sockets that `listener` accepts."""
     listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
+
+
+def widen_if_distant(transport: Any) -> None:
+    if _is_distant(transport):
+        sock = transport.get_extra_info("socket")
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, DISTANT_UNSENT_BYTES)
 
 
 def received_bytes(transport: Any) -> int:

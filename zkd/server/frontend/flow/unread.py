@@ -78,6 +78,8 @@ class Unread:
 
     def add(self, client: Receiver, size: int) -> None:
         """Count a write of `size` bytes that the client's transport could not finish."""
+        if size > socket_buffers.DISTANT_UNSENT_BYTES and not self.room.was_full:
+            socket_buffers.widen_if_distant(client.transport)
         output = self._outputs.setdefault(client, _Output())
         output.writing += size
         output.written += size
