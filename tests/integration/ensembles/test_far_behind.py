@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import signal
+
 import pytest
 
 from tests.harness import wire
@@ -47,6 +50,23 @@ def test_a_follower_serves_after_a_long_diff(is_needed_for_the_quorum):
             assert_has(client, range(30))
         assert "member.far_behind" in server.log.read_text()
         assert "member.diverged" not in server.log.read_text()
+
+
+def test_a_frontend_without_a_role_does_not_keep_a_diff_in_the_wal():
+    with Ensemble(3, **SMALL) as ensemble:
+        leader = ensemble.servers[ensemble.leader()]
+        late = next(server for server in ensemble.servers.values() if server is not leader)
+        with wire.Client(late.port) as client:
+            create(client, [0])
+        with still(late, "peer"), wire.Client(leader.port) as client:
+            create(client, range(1, 130))
+            os.kill(late.pids()["peer"], signal.SIGKILL)
+        until(lambda: "member.far_behind" in late.log.read_text())
+        ensemble.all_serve()
+        (wal,) = late.data_dir.glob("tree-*.db-wal")
+        assert wal.stat().st_size < 100_000_000
+        with wire.Client(late.port) as client:
+            assert_has(client, range(0, 130, 10))
 
 
 def client_of(server, name):

@@ -81,6 +81,8 @@ class FrontEndProcess:
         """The last TERM message, which describes the role that the next BEGIN starts."""
         self._is_handling = False
         """Whether the handler of a bus message is running."""
+        self._tree_zxid = -1
+        """The zxid of the tree file in storage's last report; -1 once it has been followed."""
         self._has_begun = False
         """Whether the peer's first BEGIN, which lets this front-end serve, has arrived."""
         self._generation = -1
@@ -327,6 +329,24 @@ class FrontEndProcess:
     def _on_durable(self, message: messages.DurableMessage) -> None:
         if self.from_peer.take_durable(message):
             self.commits.read_newest_tree()
+        if not self.from_peer.alone:
+            self._tree_zxid = message.tree_zxid
+            self._follow_tree_file()
+
+    def _follow_tree_file(self) -> None:
+        """Between two roles, keep up with the tree file. Storage may be applying a long DIFF, and
+        an old reader would keep all of it in the WAL."""
+        replica = self.replica
+        if self._tree_zxid < 0 or self.grant.serving or self.resumption.term is not None:
+            return
+        zxid, self._tree_zxid = self._tree_zxid, -1
+        self.commits.read_newest_tree()
+        if zxid > max(replica.applied, self.from_peer.committed) and not replica.is_replaced():
+            self.commits.apply_ready(NO_LIMIT)
+            self.from_peer.txns.clear()
+            self.from_peer.answers.clear()
+            replica.catch_up(zxid)
+            self.resumption.jumped(back=False)
 
     def _on_close_conn(self, message: messages.CloseConnMessage) -> None:
         client = self.clients.connections.get(message.conn)
@@ -461,6 +481,7 @@ class FrontEndProcess:
         self._tick_role(now)
         if self.from_peer.tree_version != self.from_peer.newest_tree_version:
             self.commits.read_newest_tree()
+        self._follow_tree_file()
         self.writes.tick()
         slows_reads = self.replica.started and self.replica.view.needs_flush
         if self._storage is not None and (slows_reads or self.writes.needs_flush()):

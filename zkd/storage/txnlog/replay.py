@@ -77,6 +77,8 @@ class FoldQueue:
         self._reader: TreeReader | None = None
         """The reader of the tree file, while effects of logged transactions are computed."""
         self._apply: Callable[[bytes], list[Effect]] | None = None
+        self._version = 0
+        """The version of the tree file that `_reader` reads."""
         self._rows: Iterator[tuple[int, bytes]] | None = None
         self._waiting_bytes = 0
         """The size of the transactions that wait in memory behind pending rows."""
@@ -164,7 +166,7 @@ class FoldQueue:
     def _fold_pending(self, upto: int, deadline: float) -> bool:
         """Replay the log up to zxid `upto`. Returns True if `deadline` has interrupted that."""
         tree = self._tree
-        if self._reader is not None and self._reader.zxid != tree.zxid:
+        if self._version != tree.version:
             self.close()
         while tree.taken < upto:
             if tree.pinned_bytes >= tree.settings.flush_bytes:
@@ -176,7 +178,7 @@ class FoldQueue:
                 self._reader = TreeReader(
                     tree.path, cache_bytes=tree.settings.tree_cache_bytes, vfs=tree.settings.vfs
                 )
-                self._apply = self._effects_of(self._reader)
+                self._apply, self._version = self._effects_of(self._reader), tree.version
             if not self._fold_rows(self._apply, upto):
                 break
             if tree.taken < upto and time.monotonic() >= deadline:

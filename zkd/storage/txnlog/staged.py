@@ -6,7 +6,9 @@ because a snapshot that is not installed does not survive a restart.
 
 from __future__ import annotations
 
+import errno
 import marshal
+import shutil
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -22,8 +24,12 @@ class StagedRows:
         self._path = log_dir / f"{LOG_NAME}-staged"
 
     def add(self, rows: Rows, *, is_first: bool) -> None:
+        """Append a batch. The volume must have room to copy the whole file into the log."""
         with self._path.open("wb" if is_first else "ab") as file:
             marshal.dump(marshal.dumps(list(rows)), file)  # one object is read in one piece
+            if file.tell() > shutil.disk_usage(self._path).free:
+                what = f"{file.tell()} bytes of writes have arrived during the transfer"
+                raise OSError(errno.ENOSPC, f"{what}; write less, or enlarge {self._path.parent}")
 
     def take(self, batches: int) -> Iterator[Rows]:
         """Yield this number of batches. The file loses its name before the first."""

@@ -206,7 +206,7 @@ def test_requests_of_learners_wait_for_commits_up_to_a_limit(member):
         forwards(member, Op.SET_DATA, wire.set_data("/", MB, -1))
     member.tick()
     assert "memory.budget" in member.link.reason
-    assert leader.asked_bytes == 0
+    assert leader.waiting_bytes() == 0
 
 
 def lag(member):

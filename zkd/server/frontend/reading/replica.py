@@ -166,7 +166,7 @@ class Replica:
         If the tree file is beyond the applied zxid, the events in between are lost. Connections
         with watches are then closed, so that their clients get those events by setWatches.
         """
-        if self.started and self.applied >= zxid and not self._replaced():
+        if self.started and self.applied >= zxid and not self.is_replaced():
             return
         while True:
             with suppress(RowsPurged):  # storage has flushed meanwhile
@@ -218,7 +218,7 @@ class Replica:
         if self.started:
             self.view.configure(*self.configuration)
 
-    def _replaced(self) -> bool:
+    def is_replaced(self) -> bool:
         """Return whether a snapshot or a restore has replaced the tree file that is open here."""
         log = LogReader(self.config.data_log_dir / LOG_NAME)
         try:

@@ -237,14 +237,15 @@ class Disk:
             service.role is None
             and self._storage.backlog.after(service.announced) > self._catch_up_max
         ):
-            self._fall_behind()
+            self._fall_behind(self.sent)
 
     # -- being behind --------------------------------------------------------------------------
 
-    def _fall_behind(self) -> None:
+    def _fall_behind(self, until: int) -> None:
+        """Drop the tree until the tree file has reached the zxid `until`."""
         differs = self._differs
         self._drop()
-        self.is_behind, self._behind_at, self._differs = True, self.sent, differs
+        self.is_behind, self._behind_at, self._differs = True, until, differs
         logs.get("peer").info("member.far_behind", zxid=hex(self.sent))
 
     def _append_without_effects(self, write: Append) -> None:
@@ -386,7 +387,9 @@ class Disk:
             if not isinstance(e, RowsPurged):
                 raise
         if loading.is_too_large():
-            self._fall_behind()
+            # Without a leader, storage can apply only what is already committed.
+            committed = self._service.announced
+            self._fall_behind(committed if loading.base.zxid < committed else self.sent)
             self._pump()
             return
         if not loading.is_done:

@@ -114,7 +114,7 @@ class FlowControl:
 
     def _check_forwarded(self) -> None:
         role = self._service.role
-        if isinstance(role, LeaderRole) and role.asked_bytes > self._forwarded_max:
+        if isinstance(role, LeaderRole) and role.waiting_bytes() > self._forwarded_max:
             self._reset(role.drop_most_asked(), "the learner's waiting requests")
 
     def _check_queues(self) -> None:

@@ -90,7 +90,7 @@ class LeaderRole(Primary):
         self._multi_address = multi_address
         self._asked: deque[LearnerRequest | RevalidateAsked] = deque()
         """The learners' requests that are not handled yet, in the order of arrival."""
-        self.asked_bytes = 0
+        self._asked_bytes = 0
         """The memory that those requests take."""
         self._syncs: dict[int, tuple[FrontEndLink, Conn, int]] = {}
         """The front-end, connection and xid of each sync in progress, by the sync's number."""
@@ -225,7 +225,11 @@ class LeaderRole(Primary):
     def learner_asks(self, request: LearnerRequest | RevalidateAsked) -> None:
         """Queue a learner's request until the Zab core's current outputs have been executed."""
         self._asked.append(request)
-        self.asked_bytes += _size_of(request)
+        self._asked_bytes += _size_of(request)
+
+    def waiting_bytes(self) -> int:
+        """Return the memory of the learners' waiting requests, without the first."""
+        return self._asked_bytes - _size_of(self._asked[0]) if self._asked else 0
 
     def drop_most_asked(self) -> int:
         """Drop the waiting requests of the learner that has the most, and return its connection.
@@ -237,7 +241,7 @@ class LeaderRole(Primary):
         kept = [request for request in self._asked if request.conn != conn]
         self._asked.clear()
         self._asked.extend(kept)
-        self.asked_bytes -= sizes[conn]
+        self._asked_bytes -= sizes[conn]
         return conn
 
     def touched(self, output: Touched) -> None:
@@ -253,7 +257,7 @@ class LeaderRole(Primary):
             request = asked.popleft()
             size = _size_of(request)
             room -= size
-            self.asked_bytes -= size
+            self._asked_bytes -= size
             if isinstance(request, RevalidateAsked):
                 self._revalidate(request)
             elif request.op == Op.SYNC:
