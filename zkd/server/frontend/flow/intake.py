@@ -18,7 +18,7 @@ from typing import Final
 from zkd.server.frontend.connections import socket_buffers, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.connections.states import OWN_BYTES
-from zkd.server.frontend.flow.turns import STALLED_S, TransferProgress, WaitingLine
+from zkd.server.frontend.flow.turns import STALLED_S, StallClock, WaitingLine
 
 CALM_S: Final = 1.0
 """The time for which little must be held before the room is no longer scarce."""
@@ -31,7 +31,7 @@ class Turn:
         self.size = held + missing
         self.held = held
         """The most that the connection has held in this turn."""
-        self.progress = TransferProgress()
+        self.progress = StallClock()
 
     def is_over(self, held: int, missing: int) -> bool:
         """Return whether the request has been answered, given what its connection holds now."""

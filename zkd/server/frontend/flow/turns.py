@@ -17,7 +17,7 @@ PROGRESS_PARTS: Final = 16
 """A transfer makes progress whenever it has moved another 1/PROGRESS_PARTS of its size."""
 
 
-class TransferProgress:
+class StallClock:
     """Measures for how long the transfer of a request or of replies has made no progress."""
 
     def __init__(self) -> None:

@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol
 from zkd.base.jute.codec import last_frame
 from zkd.server.frontend.connections import socket_buffers, states
 from zkd.server.frontend.connections.states import OWN_BYTES
-from zkd.server.frontend.flow.turns import STALLED_S, TransferProgress, WaitingLine
+from zkd.server.frontend.flow.turns import STALLED_S, StallClock, WaitingLine
 
 LINGER_S: Final = 30.0
 """The maximum time that a closed connection keeps its replies without progress."""
@@ -51,7 +51,7 @@ class _Output:
         self.excess = 0
         """The bytes beyond OWN_BYTES, which count toward the bound."""
         self.peak = 0
-        self.progress = TransferProgress()
+        self.progress = StallClock()
 
 
 class Unread:
