@@ -182,9 +182,12 @@ class Admin:
     def _drain(self) -> None:
         while True:
             try:
-                message = messages.decode(self.bus.inbox.socket.recv(zmq.DONTWAIT))
+                frame = self.bus.inbox.socket.recv(zmq.DONTWAIT)
             except zmq.Again:
                 return
+            if not frame:  # a further slot of a long notice
+                continue
+            message = messages.decode(frame)
             if isinstance(message, messages.DurableMessage):
                 self._heard(message.durable)
             elif isinstance(message, messages.CallersMessage):
