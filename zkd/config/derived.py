@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from shutil import disk_usage
 from typing import TYPE_CHECKING
 
 from zkd.base import budget
@@ -121,6 +123,16 @@ def storage_settings(config: Config) -> StorageSettings:
         unflushed_bytes=max(unflushed, 3 * flush_bytes),
         flush_slack_bytes=0 if config.flush_bytes else flush_bytes // 2,
     )
+
+
+def in_progress_bytes(config: Config) -> int:
+    """The limit of the transactions on their way into the log, by the memory and by the volume."""
+    from zkd.storage.space.rule import IN_PROGRESS_SHARE
+
+    limit = budget.IN_PROGRESS.of(config.memory_budget)
+    with suppress(OSError):  # storage reports an unusable directory
+        limit = min(limit, disk_usage(config.data_log_dir).total // IN_PROGRESS_SHARE or limit)
+    return limit
 
 
 def election_wait_s(config: Config) -> float:

@@ -525,6 +525,8 @@ class Engine:
             if deadline >= self._replay_at:
                 self._begin_replay()
             more = not self._replay_at and self._fold(deadline)
+            if self.tree.is_cutting:
+                self._queue.close()
             synced, refusals = self.tree.synced, self.tree.refusals
             more |= self.tree.work(deadline)
             if self.tree.synced != synced:

@@ -11,7 +11,9 @@ import os
 import random
 import shutil
 import threading
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
@@ -21,6 +23,7 @@ from tests.compatibility.contract.record import RELEASES
 from tests.harness import wire
 from tests.harness.disks import mounted
 from tests.harness.ensemble import Ensemble
+from tests.harness.process_tree import still
 from tests.harness.releases import lacks_history, unpack_sources
 from tests.harness.servers import Server
 from tests.harness.trees import read_tree
@@ -69,7 +72,7 @@ def delete(port: int, count: int) -> None:
 
 def overwrite(port: int, count: int, total: int, size: int = 0) -> None:
     """Write `total` incompressible bytes to `count` znodes, by default 1 kB to 1 MB at a time."""
-    rng, waiting = random.Random(1), 0
+    rng, waiting = random.Random(total), 0
     with wire.Client(port, 30.0, timeout_ms=30_000) as client:
         while total > 0 or waiting:
             while total > 0 and waiting < IN_FLIGHT:
@@ -93,8 +96,33 @@ def test_three_members_take_overwrites_without_end(ensemble: Ensemble) -> None:
     for server in ensemble.servers.values():
         log = server.log.read_text()
         for event in ("log.full", "disk.low", "disk.gave_up", "history.failed"):
-            assert event not in log
+            assert f" {event} " not in log
         assert 1 <= log.count("disk.reclaimed") <= 4
+
+
+@slow
+def test_a_burst_of_overwrites_fits_beside_a_large_tree(ensemble: Ensemble) -> None:
+    """The followers' disks stall, so that the leader can commit and purge nothing."""
+    leader = ensemble.servers[ensemble.leader()]
+    create(leader.port, 115, 1_000_000)
+    ports = [server.port for server in ensemble.servers.values()] * 30
+    with ExitStack() as stack, ThreadPoolExecutor(len(ports)) as pool:
+        clients = [stack.enter_context(wire.Client(port, 60, timeout_ms=30_000)) for port in ports]
+        with ExitStack() as stalls:
+            for server in ensemble.servers.values():
+                if server is not leader:
+                    stalls.enter_context(still(server, "storage"))
+            writes = [
+                pool.submit(
+                    client.ask, wire.SET_DATA, wire.set_data(f"/n{n}", b"x" * 1_000_000, -1)
+                )
+                for n, client in enumerate(clients)
+            ]
+            time.sleep(3)
+        for write in writes:
+            write.result()
+    for server in ensemble.servers.values():
+        assert "log.full" not in server.log.read_text()
 
 
 @slow

@@ -17,6 +17,7 @@ from storage_model import Model, dump, expected, open_engine, work_until
 
 from tests.harness.disks import fill, mounted
 from zkd import config as configuration
+from zkd.base.bus.txns import rows_of
 from zkd.config.derived import storage_settings
 from zkd.ops.archive.names import SegmentFile
 from zkd.ops.archive.space import archives_of
@@ -26,6 +27,7 @@ from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots.retention import by_hand_mark
 from zkd.storage.space import shrinking
 from zkd.storage.space.rule import VolumeUsage, divide
+from zkd.storage.treefile import writer
 from zkd.storage.treefile.generation import GenerationWriter
 
 MB = 1 << 20
@@ -120,6 +122,21 @@ def test_scattered_deletes_fit_on_a_full_volume_and_return_the_space(disk, monke
 
 
 @heavy
+def test_a_replay_does_not_pin_the_wal_on_a_small_volume(disk, monkeypatch):
+    monkeypatch.setattr(writer, "CUT_WAIT_S", 60.0)
+    model = Model()
+    with closing(started(disk, SETTINGS)) as engine:
+        engine.append([model.create(f"/n{number}", bytes(100_000)) for number in range(40)])
+        engine.fold_recent()
+        engine.tree.flush()
+        rows = rows_of([model.set(f"/n{number}", b"x" * 100_000) for number in range(40)])
+        engine.append_rows(rows)
+        engine.add_pending(rows)
+        work_until(engine, lambda: engine.tree.zxid >= model.zxid - 20)
+    assert_whole(disk, model)
+
+
+@heavy
 def test_a_log_on_a_volume_of_its_own_keeps_within_that(tmp_path):
     (tmp_path / "log").mkdir()
     model = Model()
@@ -167,9 +184,9 @@ def test_the_log_shrinks_after_a_purge(tmp_path, monkeypatch):
 
 
 def test_a_received_or_restored_tree_can_shrink(tmp_path):
-    writer = GenerationWriter(tmp_path, 2, bytes(16), SETTINGS.tree)
-    writer.finish(0)
-    with closing(apsw.Connection(str(writer.path))) as db:
+    tree = GenerationWriter(tmp_path, 2, bytes(16), SETTINGS.tree)
+    tree.finish(0)
+    with closing(apsw.Connection(str(tree.path))) as db:
         assert shrinking.FreePages(db).is_incremental
 
 

@@ -27,7 +27,7 @@ from zkd.base.bus.txns import of_message, rows_of
 from zkd.base.errors import OperatorError
 from zkd.base.system.cgroup import has_spare_core
 from zkd.base.units import WAIT_MAX_S
-from zkd.config.derived import storage_settings
+from zkd.config.derived import in_progress_bytes, storage_settings
 from zkd.ops.archive.space import archives_of
 from zkd.server.storage import maintenance
 from zkd.server.storage.metrics import StorageMetrics, free_bytes, size_of
@@ -128,6 +128,7 @@ class StorageProcess:
         """flushDelay and maxWriteQueuePollTime: the waits to fill a batch and for each message."""
         self.slow_commit_s = 0.0
         self.batch_max = 1
+        self._batch_bytes = in_progress_bytes(config)
         self._configure()
         self.exposed = ExposedFiles(self.log, config)
         self.metrics = StorageMetrics(config, self.log, self.engine, self.exposed)
@@ -238,7 +239,7 @@ class StorageProcess:
                 upkeep_at = now + min(UPKEEP_EVERY_S, self.engine.settings.flush_interval_s / 4)
                 self._upkeep(now)
         while self._receive(b""):
-            pass
+            self._unpack()
         self._unpack()
 
     def _unpack(self) -> None:
@@ -304,7 +305,7 @@ class StorageProcess:
 
     def _receive(self, frame: bytes | memoryview) -> bool:
         """Handle the encoded message `frame`, if any, and all waiting messages. Their transactions
-        are appended as one batch. Returns True if it stopped early at maxBatchSize."""
+        are appended as one batch. Returns True if it stopped early at a full batch."""
         batch: list[messages.Txn] = []
         incarnation = self.engine.incarnation
         deadline = 0.0
@@ -319,6 +320,7 @@ class StorageProcess:
                             full = True
                             self._append(batch[: self.batch_max])
                             batch = batch[self.batch_max :]
+                        full = full or self._packed_bytes >= self._batch_bytes
                 elif isinstance(message, messages.CommittedMessage):  # takes effect after the batch
                     if message.incarnation == incarnation:
                         self.committed = message.zxid

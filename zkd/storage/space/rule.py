@@ -22,6 +22,9 @@ STEPS: Final = 12
 """The number of steps in the working space. The two WALs and the unflushed log take up to six. The
 others are for writes in flight, and for the least shares of the log and the history."""
 STEP_MIN: Final = MIB // 2
+IN_PROGRESS_SHARE: Final = 24
+"""The transactions on their way into the log are limited to this part of its volume, because none
+of them can be purged before its commit."""
 UNLIMITED: Final = 1 << 60
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Protocol
 
 from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME
-from zkd.storage.space.rule import VolumeUsage, divide
+from zkd.storage.space.rule import UNLIMITED, VolumeUsage, divide
 
 
 class Archive(Protocol):
@@ -52,9 +52,10 @@ class VolumeSurvey:
         device = os.stat(folder).st_dev  # noqa: PTH116
         if device not in self._volumes:
             disk = os.statvfs(folder)
-            self._volumes[device] = VolumeUsage(
-                disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
-            )
+            total, free = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize
+            if not total:  # ramfs, and a tmpfs without a limit
+                total = free = UNLIMITED
+            self._volumes[device] = VolumeUsage(total, free)
         return self._volumes[device]
 
     def _archive_volume(self, folder: str) -> VolumeUsage:

@@ -516,6 +516,11 @@ class TreeWriter:
             self._begin_cut()
 
     @property
+    def is_cutting(self) -> bool:
+        """Whether the WAL is to be cut, which any open read transaction can prevent."""
+        return self._cutting_since > 0
+
+    @property
     def is_shrinking(self) -> bool:
         """Whether free pages or the WAL have yet to be returned to the file system."""
         return self.pages.due > 0 or self._cutting_since > 0 or self._is_releasing

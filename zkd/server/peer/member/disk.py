@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 from zkd.base import budget
 from zkd.base.bus import messages
 from zkd.base.bus.txns import ZXID
+from zkd.config.derived import in_progress_bytes
 from zkd.server.peer.member.loading import TreeLoading
 from zkd.server.peer.validator import DIGEST_EVERY
 from zkd.storage.errors import LogCorrupt, RowsPurged
@@ -71,7 +72,7 @@ class Disk:
         `installed` is called with the zxid of each installed snapshot."""
         self._loop = loop
         self._config = config
-        self._in_progress_max = budget.IN_PROGRESS.of(config.memory_budget)
+        self._in_progress_max = in_progress_bytes(config)
         self._catch_up_max = budget.CATCH_UP.of(config.memory_budget)
         self._driver = driver
         self._storage = storage

@@ -13,10 +13,10 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from zkd.base import budget, failpoints
+from zkd.base import failpoints
 from zkd.base.bus import messages
 from zkd.base.bus.txns import BODY, ZXID, frames_of, without_bodies
-from zkd.config.derived import election_wait_s, staleness_s
+from zkd.config.derived import election_wait_s, in_progress_bytes, staleness_s
 from zkd.config.servers import OBSERVER
 from zkd.server.peer.member.pacing import Pacing
 from zkd.server.peer.role import NOBODY, PeerRole
@@ -79,7 +79,7 @@ class ClientService:
         self.committed = 0
         """The last zxid that the Zab core has committed; front-ends may not know it yet."""
         self.held = HeldTxns()
-        self._in_progress_max = budget.IN_PROGRESS.of(config.memory_budget)
+        self._in_progress_max = in_progress_bytes(config)
         self.ration = 0
         """While writes are slowed for a follower, the `TxnBacklog.total` at which they wait."""
         self.prepared: list[messages.Txn] = []
