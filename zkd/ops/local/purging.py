@@ -81,7 +81,7 @@ def _order(config: Config) -> Counter[str]:
         while answer.get("purging") and time.monotonic() < deadline:
             time.sleep(POLL_S)
             answer = ask(config, ("storage",), Statistics())["storage"]
-            sizes = Counter(answer["given_up"]) - before
+            sizes = Counter[str](answer["given_up"]) - before
     return sizes
 
 

@@ -62,7 +62,9 @@ class Steward:
         zxid = tree.pages_zxid
         size = max(survey.tree.tree, tree.pages.used + tree.pages.free)
         reusable = size - tree.pages.used - tree.pinned_bytes
-        survey.tree.promised += size - survey.tree.tree + max(0, -reusable)
+        survey.tree.promised += size - survey.tree.tree
+        self.given_up.update(survey.trim_archives())  # not for changes that may be overwrites
+        survey.tree.promised += max(0, -reusable)
         keeps_log = not keeper.settings.purge
         of_tree = divide(survey.tree, keeps_log=keeps_log)
         of_log = divide(survey.log, keeps_log=keeps_log)
@@ -73,7 +75,6 @@ class Steward:
         at_once = self.is_ordered or (is_tight and reusable > of_tree.step // 4)
         tree.limit(of_tree.step, of_log.step, survey.tree.free, survey.tree_wal, at_once=at_once)
         keeper.limit(of_log.log, of_log.step, survey.log_wal, at_once=self.is_ordered)
-        self.given_up.update(survey.trim_archives())
         self._count(keeper, tree)
 
         is_working = tree.has_work or keeper.can_shrink(tree.synced)
