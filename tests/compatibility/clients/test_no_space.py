@@ -43,7 +43,8 @@ def full(tmp_path_factory: pytest.TempPathFactory) -> Iterator[testing.Server]:
 @pytest.mark.parametrize("version", builds.JAVA_CLIENTS)
 def test_java(full: testing.Server, version: str) -> None:
     classes = builds.JAVA_CLIENTS[version].compiled(SOURCES / "Plain.java")
-    assert output(SOURCES, *builds.JVM, "-cp", classes, "Plain", full.hosts) == EXPECTED
+    hosts = f"localhost:{full.port}"  # 3.4 cannot resolve an IP address on a current JVM
+    assert output(SOURCES, *builds.JVM, "-cp", classes, "Plain", hosts) == EXPECTED
 
 
 def test_curator(full: testing.Server) -> None:

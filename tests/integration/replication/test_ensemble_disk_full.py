@@ -6,33 +6,28 @@ A small tmpfs in the place of its data; needs the right to mount.
 from __future__ import annotations
 
 import shutil
+import time
 from collections.abc import Iterator
-from contextlib import ExitStack
 
 import pytest
 
-from tests.harness.disks import fill, mounted
+from tests.harness.disks import fill
 from tests.harness.ensemble import Ensemble, Writer
 from tests.harness.variants import slow
 from tests.harness.waiting import until
+from tests.integration.storage.leaks import on_volumes
 from zkd.ops.client.server_status import inquire
+from zkd.server.peer.storage_link import RETRY_S
 from zkd.telemetry.status.four_letter_words import NOT_SERVING
 
-SIZE_MIB = 24
+SIZE_MIB = 100
 
 
 @pytest.fixture(name="ensemble")
 def _ensemble() -> Iterator[Ensemble]:
     """The data of every server is on a tmpfs."""
-    ensemble = Ensemble(3)
-    with ExitStack() as disks:
-        for server in ensemble.servers.values():
-            disks.callback(shutil.rmtree, server.folder, ignore_errors=True)
-        for sid, server in ensemble.servers.items():
-            disks.enter_context(mounted(server.data_dir, SIZE_MIB))
-            (server.data_dir / "myid").write_text(f"{sid}\n")
-        with ensemble:
-            yield ensemble
+    with on_volumes(Ensemble(3), *[SIZE_MIB] * 3) as ensemble:
+        yield ensemble
 
 
 @pytest.mark.slow("repetitions")
@@ -43,12 +38,22 @@ def test_a_full_disk_takes_one_member_out_until_there_is_room(
     leader = ensemble.leader()
     victim = leader if leads else leader % 3 + 1
     client = ensemble.client()
-    client.create("/mine", b"", ephemeral=True)
+    client.create("/mine", bytes(400_000), ephemeral=True)
     writer = Writer(client, pause_s=0)
     writer.more()
     ballast = fill(ensemble.servers[victim].data_dir)
     hosts, full = ensemble.servers[victim].hosts, f"{NOT_SERVING}: the disk is full"
-    until(lambda: inquire(hosts, 5.0).error == full, why=lambda: inquire(hosts, 5.0))
+
+    def is_out() -> bool:
+        """Take the space that the member gives up, too."""
+        fill(ballast.parent)
+        client.retry(client.set, "/mine", bytes(400_000))
+        if inquire(hosts, 5.0).error != full:
+            return False
+        time.sleep(2 * RETRY_S)
+        return inquire(hosts, 5.0).error == full and shutil.disk_usage(ballast).free < 1 << 20
+
+    until(is_out, why=lambda: inquire(hosts, 5.0))
     assert ensemble.modes().get(victim, "") == ""
     assert ensemble.leader() != victim
     out_since = lives(ensemble, victim)
