@@ -14,6 +14,7 @@ from tests.compatibility.applications.clickhouse.programs import Embedded
 from tests.compatibility.applications.stage import Stage
 from tests.compatibility.clients import builds
 from tests.compatibility.clients.test_c_client import output
+from tests.compatibility.clients.transcripts import HOSTS
 from tests.harness.disks import mounted
 from tests.harness.servers import later_states
 from tests.harness.waiting import until
@@ -41,10 +42,11 @@ def full(tmp_path_factory: pytest.TempPathFactory) -> Iterator[testing.Server]:
 
 
 @pytest.mark.parametrize("version", builds.JAVA_CLIENTS)
-def test_java(full: testing.Server, version: str) -> None:
+def test_java(full: testing.Server, version: str, tmp_path: Path) -> None:
     classes = builds.JAVA_CLIENTS[version].compiled(SOURCES / "Plain.java")
-    hosts = f"localhost:{full.port}"  # 3.4 cannot resolve an IP address on a current JVM
-    assert output(SOURCES, *builds.JVM, "-cp", classes, "Plain", hosts) == EXPECTED
+    (tmp_path / "hosts").write_text(HOSTS)
+    java = (*builds.JVM, f"-Djdk.net.hosts.file={tmp_path}/hosts")
+    assert output(SOURCES, *java, "-cp", classes, "Plain", full.hosts) == EXPECTED
 
 
 def test_curator(full: testing.Server) -> None:

@@ -533,7 +533,7 @@ def disk_full(lab: Lab) -> None:
     lab.monitor()
     folder = followers(ensemble)[0].data_dir
     subprocess.run(["mount", "-o", "remount,size=14m", folder], check=True)
-    fill(folder)
+    lab.repeat(lambda: fill(folder), 0.1)  # also the space that the member gives up
     for _ in range(6):
         client.ask(wire.SET_DATA, wire.set_data("/a", bytes(900_000), -1))
 

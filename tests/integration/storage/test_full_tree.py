@@ -127,6 +127,27 @@ def test_writes_in_flight_count_against_the_room(tmp_path: Path) -> None:
             assert 1 <= [client.next().err for _ in range(10)].count(0) < 10
 
 
+def test_growth_since_the_last_flush_counts_against_the_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("ZKD_FAILPOINTS", "tree.before-commit=sleep:3600")
+    with mounted(tmp_path, SMALL_MIB), testing.server(dataDir=tmp_path / "data") as server:
+        client, room = (
+            server.client(timeout=30),
+            partial(metric, server.port, "zkd_tree_room_bytes"),
+        )
+        (tmp_path / "ballast").write_bytes(bytes(int(room()) - 700_000))
+        until(lambda: room() < 750_000)
+        try:
+            client.create("/first", bytes(400_000))
+            (tmp_path / "more").write_bytes(bytes(100_000))
+            until(lambda: room() < 650_000)
+            with pytest.raises(SystemZookeeperError):
+                client.create("/second", bytes(400_000))
+        finally:
+            server.kill("supervisor")
+
+
 @pytest.mark.slow("ensembles")
 def test_a_leader_that_alone_lacks_room_hands_over() -> None:
     with on_volumes(Ensemble(3), 400, 400, 400) as ensemble:
