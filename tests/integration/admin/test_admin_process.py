@@ -89,6 +89,17 @@ def test_a_scrape_has_the_names_of_mntr(scraped: Scraped) -> None:
     assert plain - shown - {"version", "server_state"} == set()
 
 
+def test_a_notice_may_take_several_slots(scraped: Scraped) -> None:
+    """A new admin process gets the callers of all connections in one notice."""
+    for number in range(10):
+        client = scraped.server.client(auth_data=[("digest", f"{number:01000}:secret")])
+        client.set("/", b"")
+        client.stop()
+    scraped.server.kill("admin")
+    until(lambda: scraped.up() and scraped.samples()["zkd_missing_processes"] == 0)
+    assert "process.failed" not in scraped.server.log.read_text()
+
+
 def test_many_may_ask_at_once(scraped: Scraped) -> None:
     with ThreadPoolExecutor(8) as threads:
         texts = list(threads.map(lambda _: scraped.samples(), range(24)))

@@ -88,14 +88,3 @@ def test_a_frozen_frontend_of_a_standalone_server_does_not_stop_the_writes():
         with client_of(server, "frontend 2") as reader:
             assert_has(reader, range(20))
         assert "process.died" not in server.log.read_text()
-
-
-def test_the_admin_process_takes_a_notice_of_several_slots():
-    with Server({}) as server, wire.Client(server.port) as client:
-        for number in range(50):
-            login = wire.auth("digest", b"%0200d:secret" % number)
-            client.send(wire.request(-4, wire.AUTH, login))
-            client.receive()
-        create(client, [0])
-        server.stop()
-        assert server.complaints() == []

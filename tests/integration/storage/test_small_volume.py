@@ -101,6 +101,27 @@ def test_three_members_take_overwrites_without_end(ensemble: Ensemble) -> None:
 
 
 @slow
+def test_a_member_joins_although_the_log_holds_only_seconds_of_writes(ensemble: Ensemble) -> None:
+    leader = ensemble.leader()
+    late, port = leader % 3 + 1, ensemble.servers[leader].port
+    ensemble.kill(late)
+    create(port, 900, 100_000)
+    has_joined = threading.Event()
+
+    def write() -> None:
+        while not has_joined.is_set():
+            overwrite(port, 900, 20 * MB, 100_000)
+
+    with ThreadPoolExecutor() as pool, ExitStack() as stack:
+        stack.callback(has_joined.set)
+        writing = pool.submit(write)
+        ensemble.start(late)
+        ensemble.serving(late)
+    writing.result()
+    assert ensemble.servers[late].log.read_text().count("by=SNAP") <= 2
+
+
+@slow
 def test_a_burst_of_overwrites_fits_beside_a_large_tree(ensemble: Ensemble) -> None:
     """The followers' disks stall, so that the leader can commit and purge nothing."""
     leader = ensemble.servers[ensemble.leader()]

@@ -39,6 +39,8 @@ class Steward:
         """Whether a flush is needed soon: to purge the log, or to learn the tree's real size."""
         self.is_behind = False
         """Whether writes should wait for the work in progress."""
+        self.is_log_needed = False
+        """Whether a learner is still to be sent transactions from the log."""
         self.is_ordered = False
         """Whether `zkd purge` is waiting for all free pages to be returned."""
         self.given_up: Counter[str] = Counter()
@@ -66,8 +68,8 @@ class Steward:
         self.given_up.update(survey.trim_archives())  # not for changes that may be overwrites
         survey.tree.promised += max(0, -reusable)
         keeps_log = not keeper.settings.purge
-        of_tree = divide(survey.tree, keeps_log=keeps_log)
-        of_log = divide(survey.log, keeps_log=keeps_log)
+        of_tree = divide(survey.tree, keeps_log=keeps_log, is_needed=self.is_log_needed)
+        of_log = divide(survey.log, keeps_log=keeps_log, is_needed=self.is_log_needed)
         self.room_bytes = of_tree.room + max(0, reusable)
         self.room_after = (zxid, self.room_bytes + tree.pinned_bytes)
 

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
 RATION_BYTES: Final = 2 << 20
 """The growth of the backlog per second while a leader waits for a follower: 1 MB of data."""
+MARGIN_BYTES: Final = 512 << 20
+"""Writes slow down when a follower is this close to the purge, or needs a fourth of a small log."""
 
 
 class FlowControl:
@@ -86,19 +88,20 @@ class FlowControl:
         service, total = self._service, self._backlog.total
         earned = 1 + int((now - self._rationed_at) * RATION_BYTES)
         self._rationed_at = now
-        if self._follower_lag() <= self.log_bytes // 2:
+        if self._follower_lag() <= max(self.log_bytes // 4, self.log_bytes - MARGIN_BYTES):
             service.ration = 0
         else:
             debt = min(max(total - (service.ration or total), 0), 2 * RATION_BYTES)
             service.ration = total - debt + min(earned, RATION_BYTES)
 
     def _follower_lag(self) -> int:
-        """Return the most bytes that a follower is still to be sent from this leader's log."""
+        """Return the most bytes that are queued for a follower that needs this leader's log."""
         leader, lag = self._driver.leader(), 0
         for conn, link in self._links.by_number.items():
             handler = None if leader is None else leader.handlers.get(conn)
-            if handler is not None and not handler.observer:
-                lag = max(lag, link.writer.deferred_bytes)
+            needs_log = link.writer.deferred_bytes or link.writer.producing is not None
+            if needs_log and handler is not None and not handler.observer:
+                lag = max(lag, link.writer.backlog_bytes)
         return lag
 
     def _learner(self) -> Learner | None:
