@@ -35,8 +35,11 @@ def test_the_socket_of_a_client_that_never_reads_is_released(zookeeper: Server) 
         client.ask(wire.CREATE, LARGE)
         port = client.socket.getsockname()[1]
         until(lambda: holder(port, zookeeper.port, [frontend]))
-        sync = wire.request(1, wire.SYNC, wire.text("/"))
-        client.send(sync, *[wire.request(2, wire.GET_DATA, wire.watched("/large"))] * 200, sync)
+        client.ask(wire.ADD_WATCH, wire.text("/") + (1).to_bytes(4, "big"))  # recursive
+        with wire.Client(zookeeper.port) as writer:
+            for number in range(25):
+                path = "/" + "".join(f"{number}-{part:0996}" for part in range(900))
+                writer.ask(wire.CREATE, wire.create(path, b"", wire.OPEN, 0))
         until(lambda: "client.slow" in zookeeper.log.read_text())
         until(lambda: not holder(port, zookeeper.port, [frontend]), 10)
 

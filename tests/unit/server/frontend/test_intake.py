@@ -12,7 +12,7 @@ import pytest
 from one_process import Client, InOneProcess
 
 from tests.harness import wire
-from zkd.server.frontend.connections import states
+from zkd.server.frontend.connections import socket_buffers, states
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.connections.socket_buffers import SO_BUF_LOCK, SOCK_RCVBUF_LOCK, ShortReads
 from zkd.server.frontend.flow.intake import CALM_S
@@ -108,6 +108,7 @@ def test_the_bound_holds_for_connect_requests_and_during_an_election(begin: Begi
     hello = wire.frame(wire.connect_request() + bytes(SIZE))
     strangers = [front.connect() for _ in range(30)]
     assert is_bounded(Sockets(strangers, hello[:-1]))
+    assert not any(stranger.transport.reading for stranger in strangers)
     for stranger in strangers:
         stranger.protocol.connection_lost(None)
     clients = crowd(front)
@@ -178,3 +179,28 @@ def test_turns_alternate_between_the_oldest_and_the_most_modest() -> None:
     for name, size in zip("abcDEFg", (9, 9, 9, 1, 9, 9, 1), strict=True):
         line.add(name, size, pipelines=name.islower())
     assert "".join(line.take() for _ in range(7)) == "aDbFcEg"
+
+
+@pytest.mark.parametrize(
+    ("is_window_full", "timeout_ms", "is_touched"),
+    [(False, 1000, False), (True, 1000, True), (True, 10, False)],
+)
+def test_a_client_that_freezes_within_a_request_is_not_kept_alive(
+    begin: Begin, is_window_full: bool, timeout_ms: int, is_touched: bool
+) -> None:
+    front = begin(**SMALL)
+    clients = crowd(front)
+    Sockets(clients, wire.frame(bytes(10**6))[:SIZE])
+    client = next(one for one in clients if not one.transport.reading)
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        socket.create_connection(listener.getsockname()) as sender,
+        listener.accept()[0] as sock,
+    ):
+        client.transport.get_extra_info = {"socket": sock}.get
+        if is_window_full:
+            sender.send(bytes(900_000), socket.MSG_DONTWAIT)
+        front.until(lambda: socket_buffers.silence_s(client.transport) > 0.4)
+        client.connection.timeout_ms, client.connection.heard_at = timeout_ms, 0.0
+        front.frontend.tick()
+        assert bool(client.connection.heard_at) == is_touched

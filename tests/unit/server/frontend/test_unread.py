@@ -8,8 +8,9 @@ import pytest
 from one_process import Client, InOneProcess
 
 from tests.harness import wire
-from zkd.server.frontend.flow.turns import STALLED_S
-from zkd.server.frontend.flow.unread import LINGER_S
+from zkd.server.frontend.connections import replies
+from zkd.server.frontend.flow.turns import STALLED_S, StallClock
+from zkd.server.frontend.flow.unread import LINGER_S, MODEST_BYTES
 
 MB = 1 << 20
 BOUND = 16 * MB
@@ -29,6 +30,17 @@ def behind(front: InOneProcess, size: int) -> Client:
     client.transport.is_full = True
     send(client, 0, size)
     return client
+
+
+def use_up_modest_room(front: InOneProcess) -> None:
+    for _ in range(19):
+        behind(front, MODEST_BYTES)
+
+
+def fill(front: InOneProcess) -> Client:
+    """Make all large reads wait until the returned client is drained."""
+    use_up_modest_room(front)
+    return [behind(front, 3 * MB) for _ in range(3)][-1]
 
 
 def drain(client: Client) -> None:
@@ -74,7 +86,7 @@ def test_a_large_read_waits_for_room_and_keeps_its_place(
     other, reader = front.client(), front.client()
     for _ in range(3):  # the reply is cached
         other.ask(op, body)
-    slow = behind(front, 9 * MB)
+    slow = fill(front)
     reader.request(wire.SYNC, wire.text("/"))
     reader.request(op, body)
     reader.request(wire.DELETE, wire.versioned("/large", -1))
@@ -91,7 +103,7 @@ def test_a_large_read_waits_for_room_and_keeps_its_place(
 
 
 def test_a_client_whose_read_waits_is_pinged(front: InOneProcess) -> None:
-    behind(front, 9 * MB)
+    fill(front)
     reader = front.client()
     reader.request(wire.GET_DATA, READ)
     reader.connection.answered_at -= 10
@@ -107,6 +119,7 @@ def test_only_clients_without_progress_are_closed_and_only_if_others_wait(
     ]
     front.frontend.unread.tick(STALLED_S)
     assert not any(one.transport.closing for one in clients)
+    use_up_modest_room(front)
     waiting = front.client()
     waiting.request(wire.GET_DATA, READ)
     reading.transport.unread -= MB
@@ -140,3 +153,60 @@ def test_a_closed_connection_does_not_wait_for_its_client_forever(front: InOnePr
     front.frontend.unread.tick(1)
     assert closed.transport.aborted
     assert not still_open.transport.closing
+
+
+def test_the_same_events_for_many_clients_are_stored_once(front: InOneProcess) -> None:
+    events = [replies.event(1, f"/{number:01000}", 1) for number in range(1000)]
+    gone, *clients = [behind(front, 100) for _ in range(30)]
+    for client in (gone, *clients):
+        client.replies()
+        client.connection.out += events
+        client.connection.flush()
+        send(client, 7)
+    assert MB // 2 < front.frontend.unread.total < 2 * MB
+    gone.protocol.connection_lost(None)
+    for client in clients:
+        drain(client)
+        assert client.transport.written[:-20] == b"".join(events)
+    assert front.frontend.unread.total == 0
+
+
+def test_a_write_waits_behind_more_reads_than_there_is_room_for(front: InOneProcess) -> None:
+    client = front.client()
+    client.ask(wire.SET_DATA, wire.set_data("/large", bytes(10**6), -1))
+    write = wire.frame(wire.request(1, wire.SET_DATA, wire.set_data("/", b"", -1)))
+    client.transport.is_full = True
+    client.send(write + wire.frame(wire.request(2, wire.GET_DATA, READ)) * 30 + write)
+    front.peer.work()
+    assert not client.transport.aborted
+    client.protocol.connection_lost(None)
+    assert front.frontend.unread.room.promised == 0
+
+
+@pytest.mark.parametrize("cached", [False, True])
+def test_a_listing_of_long_names_waits_for_room(front: InOneProcess, cached: bool) -> None:
+    client = front.client()
+    for number in range(20):
+        client.ask(wire.CREATE, wire.create(f"/large/{number:01000}", b"", wire.OPEN, 0))
+    if cached:
+        client.ask(wire.GET_CHILDREN, READ)
+    slow = fill(front)
+    xid = client.request(wire.GET_CHILDREN, READ)
+    assert not xids(client)
+    drain(slow)
+    assert xids(client) == [xid]
+
+
+@pytest.mark.parametrize(("unread", "size"), [([MB] * 9, 50_000), ([BOUND], 10**6)])
+def test_a_reply_passes_much_larger_ones(front: InOneProcess, unread: list[int], size: int) -> None:
+    client = front.client()
+    client.ask(wire.SET_DATA, wire.set_data("/large", bytes(size), -1))
+    for held in unread:
+        behind(front, held)
+    assert client.ask(wire.GET_DATA, READ)[0] == 0
+
+
+def test_a_huge_reply_needs_no_higher_rate() -> None:
+    clock = StallClock()
+    clock.tick(1.0, 80_000, 20 * MB)
+    assert not clock.idle_s

@@ -197,15 +197,17 @@ class ClientConnection:
         self.pending_bytes -= request.size
         return request
 
-    def add_deferred(self, xid: int, op: int, frame: bytes) -> None:
+    def add_deferred(self, xid: int, op: int, frame: bytes, reply_bytes: int = 0) -> None:
         """Reserve the next place in the order of replies for a read that has to wait."""
         self.pending_bytes += REQUEST_BYTES + len(frame)
-        self.pending.append(Deferred(xid, op, frame))
+        self.pending.append(Deferred(xid, op, frame, reply_bytes))
+        self._context.reply_room.promised += reply_bytes
 
     def remove_deferred(self, oldest: Deferred) -> None:
         """Remove the oldest pending request, which is a read that is about to be answered."""
         self.pending.pop(0)
         self.pending_bytes -= REQUEST_BYTES + len(oldest.frame)
+        self._context.reply_room.promised -= oldest.reply_bytes
 
     def unhandled_bytes(self) -> int:
         """Return the size of the input that is not handled yet. Many small pieces are joined,
@@ -353,6 +355,9 @@ class ClientConnection:
         self.buffer.clear()
         self.backlog = None
         self._context.closed(self, reason)
+        for request in self.pending:
+            if isinstance(request, Deferred):
+                self._context.reply_room.promised -= request.reply_bytes
         self.pending.clear()
 
     # -- statistics, for `cons` and `stat` -----------------------------------------------------

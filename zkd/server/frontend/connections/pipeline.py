@@ -32,7 +32,7 @@ from zkd.server.frontend.connections.frames import (
     frame_end,
     pieces_of,
 )
-from zkd.server.frontend.connections.states import OWN_BYTES, Deferred, Forwarded, Running
+from zkd.server.frontend.connections.states import Deferred, Forwarded, Running
 from zkd.server.frontend.flow.intake import Intake
 from zkd.server.frontend.flow.tenants import Tenants
 from zkd.server.frontend.flow.unread import Unread
@@ -226,7 +226,7 @@ class Pipeline:
                 if body is None:
                     body = cache.older(frame)
                     prepared = cache.young
-            if body is not None and not (is_full and len(body) > OWN_BYTES):
+            if body is not None and not (is_full and len(body) > self._reply_room.reply_max):
                 if ready is None:
                     ready = BytesWriter()
                 replies.write_header(ready, len(body), xid, applied, 0)
@@ -397,7 +397,10 @@ class Pipeline:
             client.refuse("opcode.unknown", opcode=op)
         elif client.pending and not (op == Op.PING and self._may_wait_for_leader(client)):
             self._defer(client, xid, op, frame)
-        elif self._reply_room.is_full and self._reads.reply_bytes(op, frame) > OWN_BYTES:
+        elif (
+            self._reply_room.is_full
+            and self._reads.reply_bytes(op, frame) > self._reply_room.reply_max
+        ):
             self._defer(client, xid, op, frame)
             self._end_turn(client)
         else:
@@ -407,7 +410,10 @@ class Pipeline:
         """Queue a read or a login behind the client's pending requests. After a login or a
         multi-step read, handle no further requests of the client until that one is answered.
         The same holds for a read that may have to wait for room, which a later write would end."""
-        may_lack_room = self._reply_room.was_full and self._reads.reply_bytes(op, frame) > OWN_BYTES
+        room = self._reply_room
+        cached = self._replica.cache.young.get(frame) if may_be_prepared(op) else None
+        size = self._reads.reply_bytes(op, frame) if cached is None else len(cached)
+        may_lack_room = size > SCARCE_BYTES and room.promised + size > room.write_max // 2
         if (
             may_lack_room
             or op in (Op.AUTH, Op.SASL)
@@ -417,7 +423,7 @@ class Pipeline:
             )
         ):
             client.hold_until_drained()
-        client.add_deferred(xid, op, frame)
+        client.add_deferred(xid, op, frame, size)
         self._writes.pause_if_overloaded(client)
 
     def _may_wait_for_leader(self, client: ClientConnection) -> bool:
@@ -465,7 +471,7 @@ class Pipeline:
     def _waits_for_room(self, client: ClientConnection, read: Deferred) -> bool:
         """Suspend a client's requests if its next reply is large. Return whether it is."""
         size = self._reads.reply_bytes(read.op, read.frame)
-        if size <= OWN_BYTES:
+        if size <= self._reply_room.reply_max:
             return False
         if client.state == states.OPEN:
             client.hold_until_drained()

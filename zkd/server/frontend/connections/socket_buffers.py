@@ -32,7 +32,10 @@ DISTANT_US: Final = 5000
 TCP_STATE: Final = 0
 TCP_RETRANSMITS: Final = 2
 """The offset of the retransmission count in Linux's `struct tcp_info`."""
+TCP_LAST_DATA_RECV: Final = 52
 TCP_MIN_RTT: Final = 148
+TCP_RCV_WND: Final = 232
+"""The offset of the receive window, since Linux 6.2."""
 ESTABLISHED: Final = 1
 _CLOSED: Final = (OSError, ValueError, AttributeError)
 """The errors of a socket that is closed, or that its transport no longer has."""
@@ -100,7 +103,21 @@ class ReceiveBuffers:
 
 
 def _is_distant(transport: Any) -> bool:
-    return int.from_bytes(tcp_info(transport)[TCP_MIN_RTT:], sys.byteorder) >= DISTANT_US
+    return _tcp_field(transport, TCP_MIN_RTT) >= DISTANT_US
+
+
+def silence_s(transport: Any) -> float:
+    """Return the time since the kernel last received data from the client."""
+    return _tcp_field(transport, TCP_LAST_DATA_RECV) / 1000
+
+
+def could_send(transport: Any) -> bool:
+    """Return whether the socket's receive window is known to be open."""
+    return not received_bytes(transport) or _tcp_field(transport, TCP_RCV_WND) >= SHORT_READ_BYTES
+
+
+def _tcp_field(transport: Any, offset: int) -> int:
+    return int.from_bytes(tcp_info(transport)[offset : offset + 4], sys.byteorder)
 
 
 def reset(transport: Any) -> None:
@@ -115,7 +132,7 @@ def tcp_info(transport: Any) -> bytes:
     """Return the beginning of the kernel's `struct tcp_info`, or b"" without an open TCP socket."""
     with suppress(*_CLOSED):
         sock = transport.get_extra_info("socket")
-        return bytes(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_MIN_RTT + 4))
+        return bytes(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_RCV_WND + 4))
     return b""
 
 

@@ -55,6 +55,10 @@ class ReplyRoom:
         """The most bytes that a transport may be given at once."""
         self.is_full = False
         """Whether a read with a large reply must wait for its turn."""
+        self.reply_max = OWN_BYTES
+        """The largest reply that needs no turn although the room is full."""
+        self.promised = 0
+        """The sum of `Deferred.reply_bytes`."""
         self.was_full = False
         """Whether the room has been full in the last seconds."""
 
@@ -82,13 +86,15 @@ class Forwarded:
 class Deferred:
     """A read that waits for the replies to the earlier requests of its connection."""
 
-    __slots__ = ("frame", "op", "xid")
+    __slots__ = ("frame", "op", "reply_bytes", "xid")
 
-    def __init__(self, xid: int, op: int, frame: bytes) -> None:
+    def __init__(self, xid: int, op: int, frame: bytes, reply_bytes: int = 0) -> None:
         self.xid = xid
         self.op = op
         self.frame = frame
         """The bytes of the request, beginning with its opcode."""
+        self.reply_bytes = reply_bytes
+        """The estimated size of the reply."""
 
 
 class Running:

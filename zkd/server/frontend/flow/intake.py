@@ -22,6 +22,8 @@ from zkd.server.frontend.flow.turns import STALLED_S, StallClock, WaitingLine
 
 CALM_S: Final = 1.0
 """The time for which little must be held before the room is no longer scarce."""
+RESUME_S: Final = 0.5
+"""The time in which a client that has long been silent must send again, once it has its turn."""
 
 
 class Turn:
@@ -32,12 +34,21 @@ class Turn:
         self.held = held
         """The most that the connection has held in this turn."""
         self.progress = StallClock()
+        self.age_s = 0.0
 
     def is_over(self, held: int, missing: int) -> bool:
         """Return whether the request has been answered, given what its connection holds now."""
         if missing:
             return held < self.held or held + missing != self.size
         return held <= max(OWN_BYTES, self.held // 2)
+
+    def is_stalled(self, client: ClientConnection) -> bool:
+        return self.progress.idle_s >= STALLED_S or (
+            self.age_s > RESUME_S
+            and not client.write_paused
+            and not socket_buffers.received_bytes(client.transport)
+            and socket_buffers.silence_s(client.transport) >= STALLED_S
+        )
 
 
 class Intake:
@@ -153,7 +164,7 @@ class Intake:
             self._end_turn(client)
         if held <= OWN_BYTES:
             return True
-        if missing:
+        if missing and client.state != states.NEW:  # no real ConnectRequest is this long
             self._line.add(client, held + missing, pipelines=client in self._pipelining)
         return False
 
@@ -196,7 +207,8 @@ class Intake:
         for client, turn in list(self._turns.items()):
             if client.write_paused or (client.awaited_bytes() and client.transport.is_reading()):
                 turn.progress.tick(tick_s, turn.held, turn.size)
-                if turn.progress.idle_s >= STALLED_S and self._line.waiting:
+                turn.age_s += tick_s
+                if self._line.waiting and turn.is_stalled(client):
                     limit = 2 * self._half
                     client.refuse("client.slow", limit=limit, bytes=turn.size, total=self.total)
 

@@ -15,6 +15,8 @@ STALLED_S: Final = 2.0
 """The time without progress after which a connection loses room that others wait for."""
 PROGRESS_PARTS: Final = 16
 """A transfer makes progress whenever it has moved another 1/PROGRESS_PARTS of its size."""
+PROGRESS_BYTES: Final = 64 << 10
+"""The bytes that are progress in a transfer of any size."""
 
 
 class StallClock:
@@ -27,7 +29,7 @@ class StallClock:
     def tick(self, tick_s: float, moved: int, size: int) -> None:
         """Note that `moved` bytes have been transferred so far. Each call counts as `tick_s`, so
         that a stall of the server is not blamed on the client."""
-        if (moved - self._moved) * PROGRESS_PARTS >= size:
+        if moved - self._moved >= min(size / PROGRESS_PARTS, PROGRESS_BYTES):
             self._moved, self.idle_s = moved, 0.0
         else:
             self.idle_s += tick_s

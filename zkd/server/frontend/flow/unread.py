@@ -2,13 +2,14 @@
 
 The requests of a client that does not read are not handled. Each connection may hold OWN_BYTES.
 When the rest takes half of the bound, a read with a longer reply waits for a turn (turns.py). The
-other half is for output that cannot wait, such as watch events. When that is full too, connections
-are closed.
+other half is for modest replies, and for output that cannot wait, such as watch events. When that
+is full too, connections are closed. Events that many clients get alike are stored once.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 
@@ -23,6 +24,12 @@ RECENT_S: Final = 10.0
 """The time for which `ReplyRoom.was_full` stays set."""
 TURNS_AT_ONCE: Final = 8
 """The number of waiting reads that are answered before other clients are served."""
+MODEST_BYTES: Final = 128 << 10
+"""The size up to which replies have an eighth of the bound to themselves."""
+PIECE_COST: Final = 256
+"""The memory that a shared piece takes beside its own bytes. Shorter output is not shared."""
+REFERENCE_COST: Final = 16
+EVENT_XID: Final = b"\xff\xff\xff\xff"
 
 
 class Receiver(Protocol):
@@ -43,13 +50,20 @@ class _Output:
     def __init__(self) -> None:
         self.writing = 0
         """The size of the transport's unfinished write. The transport keeps all of its bytes."""
-        self.stored = bytearray()
-        """The output that waits for the transport."""
+        self.stored: deque[bytes | bytearray] = deque()
+        """The output that waits for the transport. The immutable pieces are shared."""
+        self.stored_bytes = 0
+        self.shared_bytes = 0
+        """The part of `stored_bytes` that takes no memory of this output's own."""
         self.last_frame_bytes = 0
         self.written = 0
         """The bytes that the transport has been given."""
         self.excess = 0
-        """The bytes beyond OWN_BYTES, which count toward the bound."""
+        """The bytes beyond OWN_BYTES."""
+        self.charged = 0
+        """The part of `excess` that is not shared."""
+        self.modest = 0
+        """The same as `charged` if the output has always been modest, and otherwise 0."""
         self.peak = 0
         self.progress = StallClock()
 
@@ -68,6 +82,9 @@ class Unread:
         self._loop = loop
         self._take_turn = take_turn
         self._outputs: dict[Receiver, _Output] = {}
+        self._shared: dict[bytes, tuple[bytes, int]] = {}
+        """The one copy of each piece of events, and the number of its uses."""
+        self._modest = 0
         self._reserved = 0
         self._huge: tuple[_Output, int] | None = None
         """The output that has the one reply which may exceed the bound, and that reply's size."""
@@ -90,13 +107,34 @@ class Unread:
         if client.transport.is_closing():
             return
         output = self._outputs.get(client) or self._outputs.setdefault(client, _Output())
-        output.stored += data
+        self._store(output, data)
         output.last_frame_bytes = len(data) - last_frame(data)
         if self._huge is None and len(data) > self._bound // 4:
             self._huge = (output, len(data))
         self.write_stored(client)
         if self._bounded_bytes() > self._bound:
             self._make_room()
+
+    def _store(self, output: _Output, data: bytes) -> None:
+        stored = output.stored
+        output.stored_bytes += len(data)
+        if output.stored_bytes > OWN_BYTES and len(data) > PIECE_COST and data[4:8] == EVENT_XID:
+            for start in range(0, len(data), OWN_BYTES):
+                stored.append(self._share(output, data[start : start + OWN_BYTES], 1))
+        elif stored and isinstance(last := stored[-1], bytearray):
+            last.extend(data)
+        else:
+            stored.append(bytearray(data))
+
+    def _share(self, output: _Output, piece: bytes, change: int) -> bytes:
+        """Count one use of a piece more or less. Return the piece's one copy."""
+        piece, uses = self._shared.pop(piece, (piece, 0))
+        if uses + change:
+            self._shared[piece] = (piece, uses + change)
+        if not uses or not uses + change:
+            self.total += change * (len(piece) + PIECE_COST)
+        output.shared_bytes += change * (len(piece) - REFERENCE_COST)
+        return piece
 
     def write_stored(self, client: Receiver) -> None:
         """Send stored output while the socket takes it. The transport gets small pieces, because an
@@ -106,10 +144,16 @@ class Unread:
             return
         stored = output.stored
         while stored and not client.is_blocked() and not transport.is_closing():
-            before_last = len(stored) - output.last_frame_bytes  # see `TlsTransport.write`
-            size = min(before_last if before_last > 0 else len(stored), OWN_BYTES)
-            transport.writelines([bytes(stored[:size])])
-            del stored[:size]
+            first = stored[0]
+            if isinstance(first, bytes):
+                first = stored[0] = bytearray(self._share(output, first, -1))
+            before_last = output.stored_bytes - output.last_frame_bytes  # see `TlsTransport.write`
+            size = min(before_last if before_last > 0 else OWN_BYTES, len(first), OWN_BYTES)
+            transport.writelines([bytes(first[:size])])
+            del first[:size]
+            if not first:
+                stored.popleft()
+            output.stored_bytes -= size
             output.writing = size
             output.written += size
         if not client.write_paused:
@@ -141,14 +185,21 @@ class Unread:
         if (output := self._outputs.pop(client, None)) is not None:
             if self._huge is not None and self._huge[0] is output:
                 self._huge = None
-            self.total -= output.excess
+            for piece in output.stored:
+                if isinstance(piece, bytes):
+                    self._share(output, piece, -1)
+            self.total -= output.charged
+            self._modest -= output.modest
             self._update_room()
 
     def _count(self, output: _Output) -> None:
-        size = output.writing + len(output.stored)
-        excess = max(size - OWN_BYTES, 0)
-        self.total += excess - output.excess
-        output.excess, output.peak = excess, max(output.peak, size)
+        size = output.writing + output.stored_bytes
+        output.excess, output.peak = max(size - OWN_BYTES, 0), max(output.peak, size)
+        charged = max(size - output.shared_bytes - OWN_BYTES, 0)
+        modest = charged if output.peak <= MODEST_BYTES + OWN_BYTES else 0
+        self.total += charged - output.charged
+        self._modest += modest - output.modest
+        output.charged, output.modest = charged, modest
         self._update_room()
 
     # -- reads that wait -----------------------------------------------------------------------
@@ -164,13 +215,22 @@ class Unread:
         self._update_room()
 
     def _free_bytes(self) -> int:
-        return self._bound // 2 - self.total - self._reserved
+        return self._bound // 2 - self.total - self._reserved + min(self._modest, self._bound // 8)
+
+    def _reply_max(self) -> int:
+        """Return the largest reply that passes the line. A huge reply delays only its like."""
+        used = self._bounded_bytes() + self._reserved
+        if self._huge is not None and used < self._bound // 2:
+            return max(self._bound // 4, OWN_BYTES)
+        has_room = self._modest < self._bound // 8 and used < self._bound * 3 // 4
+        return MODEST_BYTES if has_room else OWN_BYTES
 
     def _update_room(self) -> None:
         room, free = self.room, self._free_bytes()
         room.write_max = max(free, OWN_BYTES)
         room.is_full = free <= 0 or bool(self.line.waiting)
         if room.is_full:
+            room.reply_max = self._reply_max()
             room.was_full, self._calm_s = True, 0.0
             if free > 0 and not self._turns_are_scheduled:
                 self._turns_are_scheduled = True
@@ -214,7 +274,7 @@ class Unread:
         outputs = self._outputs
         holders = [client for client, output in outputs.items() if output.excess]
         holders.sort(key=lambda client: (outputs[client].progress.idle_s, outputs[client].excess))
-        while self._bounded_bytes() > self._bound * 7 // 8:
+        while holders and self._bounded_bytes() > self._bound * 7 // 8:
             self._abort(holders.pop())
 
     def _abort(self, client: Receiver) -> None:

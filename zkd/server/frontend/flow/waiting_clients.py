@@ -11,6 +11,8 @@ from zkd.server.frontend.flow.unread import Unread
 
 SILENCE_SHARE: Final = 1 / 6
 """The fraction of the session timeout after which the server stands in for a ping or its reply."""
+STAND_IN_TIMEOUTS: Final = 4
+"""The session timeouts for which the server stands in for a client that waits for a turn."""
 
 
 def keep_alive(clients: Clients, intake: Intake, unread: Unread, now: float) -> None:
@@ -21,12 +23,27 @@ def keep_alive(clients: Clients, intake: Intake, unread: Unread, now: float) -> 
         due = now - client.timeout_ms / 1000 * SILENCE_SHARE
         is_unheard = client.heard_at < due and client in intake.paused
         if is_unheard and not (
-            unread.is_stalled(client) or socket_buffers.has_left(client.transport)
+            unread.is_stalled(client)
+            or socket_buffers.has_left(client.transport)
+            or _is_silent(client)
         ):
             clients.touch(client, now)
         if client.answered_at < due and _may_ping(client):
             client.reply(-2, 0)
             client.flush()
+
+
+def _is_silent(client: ClientConnection) -> bool:
+    """Return whether a client seems to have stopped within a request. The kernel of a frozen client
+    still acknowledges, and behind a closed window such a client looks like one that waits."""
+    transport, missing = client.transport, client.awaited_bytes()
+    if not missing:
+        return False
+    is_its_move = socket_buffers.received_bytes(transport) < missing and socket_buffers.could_send(
+        transport
+    )
+    timeouts = SILENCE_SHARE if is_its_move else STAND_IN_TIMEOUTS
+    return socket_buffers.silence_s(transport) > timeouts * client.timeout_ms / 1000
 
 
 def _may_ping(client: ClientConnection) -> bool:

@@ -43,8 +43,6 @@ from zkd.tree.stat import num_children
 _MULTI: Final = Struct(">i?i")
 SLICE_NAMES: Final = 2000
 """The number of names of a long listing that are read before other clients are served."""
-NAME_BYTES: Final = 64
-"""The assumed size of a name, in the estimate of a listing's size."""
 STAT_BYTES: Final = 68
 ESTIMATE_MAX: Final = 1 << 20
 """The size at which the estimate of a multiRead stops looking up znodes."""
@@ -351,7 +349,8 @@ class Reads:
         if node is None or op == Op.EXISTS:
             return 0
         if op in LISTINGS:
-            return num_children(node.stat) * NAME_BYTES
+            count = num_children(node.stat)
+            return self._replica.view.listing_bytes(path or "/", count) if count else 0
         return len((node.acl if op == Op.GET_ACL else node.data) or b"")
 
     def takes_long(self, op: int, frame: bytes) -> bool:

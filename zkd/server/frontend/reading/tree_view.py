@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import Final, Protocol
 
 from zkd.base.jute.codec import int_at
@@ -60,6 +61,9 @@ PREPARED_DATA: Final = 1 << 4
 """The bit in `Node.prepared` that says that the znode's getData reply may be cached."""
 NOT_LISTED: Final = 1 << 3 | PREPARED_DATA
 """The bits in `Node.prepared` for replies that list no children: exists and getData."""
+SAMPLED_NAMES: Final = 4
+NAME_BYTES: Final = 64
+"""The least size of a name in the estimate of a listing."""
 MANY_CHANGES: Final = 5000
 """A read that examines more unflushed changes than this makes the front-end ask for a flush."""
 READ_SLOTS: Final = 1 << 19
@@ -246,6 +250,16 @@ class TreeView:
     def children(self, path: str) -> bytes | None:
         """Return the cached, encoded names of a node's children, or None: then use `listing`."""
         return self._lists.get(path)
+
+    def listing_bytes(self, path: str, count: int) -> int:
+        """Return the size of a cached listing, or estimate it from a few of its `count` names."""
+        cached = self._lists.get(path)
+        if cached is not None:
+            return len(cached)
+        names = list(islice(self._changed_names(path), SAMPLED_NAMES))
+        if len(names) < min(count, SAMPLED_NAMES):
+            names += self.reader.children(path, "", SAMPLED_NAMES)[0]
+        return count * max([NAME_BYTES] + [4 + len(name.encode()) for name in names])
 
     def remember_children(self, path: str, body: bytes) -> None:
         """Cache a node's encoded listing until a child is created or deleted."""
