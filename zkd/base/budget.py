@@ -99,6 +99,9 @@ ADMIN_QUEUE: Final = Bound(32, 256 * MIB)
 forgotten. Traces: new ones are dropped and counted. Sign-ins: the largest ends. Large HTTP bodies:
 stalled ones lose their connections, or else new ones get 503."""
 CONSOLE_REQUEST: Final = Bound(64, 64 * MIB)
-"""The data of one request of the console. A page of the history ends early, a past tree is flushed
-to its file, and a plan or an export is refused with the command to use. For each SMALL_BUDGET, one
-long read and one plan run at a time."""
+"""The data of one request of the console. A page of the history ends early, and a past tree is
+flushed to its file. For each SMALL_BUDGET, one long read and one plan run at a time."""
+CONSOLE_SUBTREE: Final = Bound(32, 16_000_000)
+"""A subtree that the console exports, copies or changes. It is refused with the command to use."""
+CONSOLE_RESTORE: Final = Bound(8, 64 * MIB)
+"""The writes of a restore in the console. It is refused with the command to use."""

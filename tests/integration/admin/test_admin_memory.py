@@ -113,7 +113,7 @@ def test_a_plan_does_not_hold_the_data_that_it_deletes(large: Server) -> None:
 def test_the_budget_limits_pages_exports_and_plans(large: Server) -> None:
     api, client = Api(port_of(large)).signed_in("a", "b"), large.client()
     client.create("/some")
-    for number in range(5):
+    for number in range(35):
         client.create(f"/some/{number}", bytes(1_000_000))
     assert api.code("GET", "/subtree/export", path="/some") == "too_large"
     for _ in range(12):

@@ -15,10 +15,10 @@ from tests.harness.monitoring import audited
 from tests.harness.passes import Passes
 from tests.harness.waiting import until
 from zkd.ops.client.subtree.writing import BATCH
-from zkd.server.admin.console.subtree_routes import BYTES_MAX
 from zkd.testing import server
 from zkd.testing.throwaway import Server
 
+BYTES_MAX = 16_000_000
 SETTINGS = ON | {
     "console.write": "true",
     "flush.interval": "100ms",

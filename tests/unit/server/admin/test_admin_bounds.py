@@ -13,6 +13,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from zkd.base import budget
 from zkd.config import load
 from zkd.ops.archive.callers import OPEN, Caller
 from zkd.ops.archive.store import FolderStore
@@ -21,6 +22,7 @@ from zkd.plugins.changed_nodes import ChangedNodes
 from zkd.server.admin.callers import CallerJournal
 from zkd.server.admin.web.buffers import STALLED_S, Buffers
 from zkd.server.admin.web.logins import AdminLogin, AdminLogins
+from zkd.server.admin.web.pages import PageHandler
 from zkd.server.admin.web.schemes import Credentials
 
 MIB = 1 << 20
@@ -77,3 +79,19 @@ def test_changed_znodes_keep_their_data_with_and_without_a_file(
             node = rng.choice([None, (None, b"stat", None), *[(data, b"stat", b"acl")] * 4])
             nodes[path] = expected[path] = node
             assert nodes == expected
+
+
+def test_the_small_budget_has_the_console_limits_of_release_1_1() -> None:
+    assert budget.CONSOLE_SUBTREE.of(budget.SMALL_BUDGET) == 16_000_000
+    assert budget.CONSOLE_RESTORE.of(budget.SMALL_BUDGET) == 64 * MIB
+
+
+def test_a_piece_of_a_page_waits_for_room() -> None:
+    handler = Mock(gone=False, login=None, flush=AsyncMock(), _is_still=AsyncMock())
+    handler._in_thread = AsyncMock(side_effect=[b"piece", None, None])
+    handler._wait_for_room = partial(PageHandler._wait_for_room, handler)
+    handler.hold.side_effect = [False, False, True]
+    asyncio.run(PageHandler._send(handler, Mock(), Mock()))
+    assert handler.hold.call_count == 3
+    handler.write.assert_called_once_with(b"piece")
+    handler.detach.assert_not_called()

@@ -10,6 +10,7 @@ from dataclasses import asdict
 from functools import partial
 from typing import Final
 
+from zkd.base import budget
 from zkd.base.jute.codec import int_at, long_at, string
 from zkd.base.jute.protocol import PERM_LETTERS, Err, Op, Perm
 from zkd.base.jute.records import Stat
@@ -32,7 +33,7 @@ from zkd.server.admin.console import acl_edits, acl_plans, subtree_routes, value
 from zkd.server.admin.console.acl_plans import MODES, REMOVE, AclPlan, AclStep, Edit, Planner
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
-from zkd.server.admin.console.subtree_routes import BYTES_MAX, NAMED_MAX, first_paths
+from zkd.server.admin.console.subtree_routes import NAMED_MAX, first_paths
 from zkd.server.admin.console.values import Json
 from zkd.tree import acl as acls
 from zkd.tree.default_acls import DefaultAcls
@@ -211,7 +212,7 @@ def _planned(call: Call) -> AclPlan:
     subtree = subtree_routes.read(call, call.path(), COMMAND)
     defaults = DefaultAcls(call.config.default_acls)
     planner = Planner(edit, defaults, call.caller.may, partial(stored, call))
-    bytes_max = min(BYTES_MAX, call.bytes_max)
+    bytes_max = budget.CONSOLE_SUBTREE.of(call.config.memory_budget)
     for node in subtree.nodes:
         planner.add(node.path, node.acl)
         if planner.plan.size > bytes_max or time.monotonic() > deadline:

@@ -14,6 +14,7 @@ from contextlib import ExitStack, closing
 from dataclasses import asdict, dataclass
 from typing import Final
 
+from zkd.base import budget
 from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Perm
 from zkd.base.omitted import is_omitted
@@ -222,8 +223,9 @@ def _compare(
         except OperatorError as error:
             raise ApiError("refused", f"This cannot be restored: {error.what}.") from error
         limits.check_time()
-        if plan.file.stat().st_size > call.bytes_max:
-            raise limits.wish.beyond(f"the console's limit of {size(call.bytes_max)} of data")
+        bytes_max = budget.CONSOLE_RESTORE.of(call.config.memory_budget)
+        if plan.file.stat().st_size > bytes_max:
+            raise limits.wish.beyond(f"the console's limit of {size(bytes_max)} of data")
         own = reducer.reduce(plan, (kind for kind in kinds if kinds[kind] == ephemeral.NORMAL))
         return own, _warnings(call, own, tree, then)
 

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from zkd.base import budget
 from zkd.base.jute.codec import int_at, long_at, wrap_int
 from zkd.base.jute.protocol import Perm
 from zkd.base.units import hexadecimal, size
@@ -48,8 +49,6 @@ from zkd.zab.zxid import counter_of
 
 ZNODES_MAX: Final = 50_000
 COPIED_MAX: Final = 20_000
-BYTES_MAX: Final = 16_000_000
-"""The most bytes of paths, ACLs and data that one request holds, whatever the budget."""
 NAMED_MAX: Final = 20
 FLUSHED_WITHIN_S: Final = 6.0
 FLUSHED_POLL_S: Final = 0.05
@@ -186,7 +185,7 @@ def read(
         return ApiError("too_large", f"The console's limit for this is {limit}. Use `{command}`.")
 
     call.znode(top)
-    bytes_max = min(BYTES_MAX, call.bytes_max)
+    bytes_max = budget.CONSOLE_SUBTREE.of(call.config.memory_budget)
     with scans.tree_file(call.config) as reader:
         _catch_up(call, reader)
         subtree, size = Subtree(reader.zxid), 0
@@ -323,8 +322,9 @@ def _of_znodes(call: Call, nodes: Sequence[SnapshotNode]) -> Iterator[str]:
     omitted = (node.path for node in nodes if data_length(node.stat) and omission.covers(node.path))
     if first := next(omitted, None):
         yield f"The history does not have the value of {first} (history.omit)."
-    if sum(data_length(node.stat) for node in nodes) > call.bytes_max:
-        yield f"The console restores at most {size(call.bytes_max)} of data."
+    bytes_max = budget.CONSOLE_RESTORE.of(call.config.memory_budget)
+    if sum(data_length(node.stat) for node in nodes) > bytes_max:
+        yield f"The console restores at most {size(bytes_max)} of data."
     if any(int_at(node.stat, CVERSION) != num_children(node.stat) for node in nodes):
         yield from batches.counter_refusals(call)
 

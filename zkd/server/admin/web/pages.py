@@ -108,6 +108,13 @@ class PageHandler(Handler):
     async def _in_thread(self, call: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self.threads, call)
 
+    async def _wait_for_room(self, size: int) -> None:
+        """Wait until a piece fits. Other bodies are sent meanwhile, or lose their connections."""
+        while not self.gone:
+            if self.hold(size):
+                return
+            await asyncio.sleep(TURN_S)
+
     async def _send(self, answer: PageAnswer, caller: Requester) -> None:
         self.set_status(answer.status)
         self.set_header("Content-Type", answer.content_type)
@@ -117,8 +124,7 @@ class PageHandler(Handler):
                 piece = await self._in_thread(partial(next, body, None))
                 if piece is None:
                     break
-                if not self.hold(len(piece)):
-                    raise TimeoutError  # the readers together are too slow
+                await self._wait_for_room(len(piece))
                 login = self.login
                 is_due = login is not None and (login.is_over() or login.needs_recheck())
                 if (piece or is_due) and not await self._is_still(caller):
