@@ -22,6 +22,7 @@ STEPS: Final = 12
 """The number of steps in the working space. The two WALs and the unflushed log take up to six. The
 others are for writes in flight, and for the least shares of the log and the history."""
 NEEDED_STEPS: Final = 3
+NEEDED_MAX: Final = 2048 * MIB
 STEP_MIN: Final = MIB // 2
 IN_PROGRESS_SHARE: Final = 24
 """The transactions on their way into the log are limited to this part of its volume, because none
@@ -65,7 +66,7 @@ class VolumeShares:
 def divide(usage: VolumeUsage, *, keeps_log: bool = False, is_needed: bool = False) -> VolumeShares:
     """Divide a volume. The log leaves half of the rest free for copies of the tree, unless
     `keeps_log` says that the operator has turned purging off. While the log `is_needed` by a
-    learner, it gets all of the rest, and at least NEEDED_STEPS."""
+    learner, it gets the rest up to NEEDED_MAX, and at least NEEDED_STEPS."""
     beside_tree = usage.free + usage.log + usage.wals + usage.history + usage.snapshots
     reserve = 0
     if usage.tree or usage.log:
@@ -79,7 +80,9 @@ def divide(usage: VolumeUsage, *, keeps_log: bool = False, is_needed: bool = Fal
     left -= min(left, usage.snapshots)
     history = min(max(left, least // 2), max(0, available) // HISTORY_SHARE)
     left -= min(left, history, usage.history)
-    log = left if keeps_log or is_needed else max(0, left - usage.wals) // 2
+    log = left if keeps_log else max(0, left - usage.wals) // 2
+    if is_needed:
+        log = max(log, min(left, NEEDED_MAX))
     left -= log if usage.log else 0
 
     log, step = max(log, least * (NEEDED_STEPS if is_needed else 1)), least + left // STEPS

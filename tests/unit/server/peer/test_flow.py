@@ -288,3 +288,21 @@ def test_a_snapshot_waits_until_there_is_memory_for_its_process(member, monkeypa
 
     monkeypatch.setattr(transfers.SyncTransfers, "_start_snapshot", start)
     asyncio.run(work())
+
+
+@pytest.mark.parametrize("cause", ["", "purge", "wal"])
+def test_a_snapshot_that_the_writes_have_outrun_is_given_up(member, monkeypatch, cause):
+    member.logs([1, 2])
+    member.link.snapshot_process = Mock(returncode=None)
+    with closing(LogWriter(member.config.data_log_dir / LOG_NAME, cache_bytes=0)) as log:
+        log.purge(EPOCH + (2 if cause == "purge" else 1), 100, 1 << 30)
+    (member.config.data_dir / "tree-1.db-wal").write_bytes(bytes(500 if cause == "wal" else 100))
+    monkeypatch.setattr(transfers.shutil, "disk_usage", lambda _: Mock(free=1000))
+
+    async def work():
+        member.loop.create_task = asyncio.create_task
+        member.network.transfers._watch(member.link, 1, EPOCH + 1)
+        await asyncio.sleep(0)
+
+    asyncio.run(work())
+    assert member.link.closed == bool(cause)

@@ -301,6 +301,7 @@ class Lifecycle:
         if not network.remote.agreed:  # between regions, progress extends initLimit
             settings.warn_of_slow_sync(took_ms, self._config)
         network.remote.discard_received()
+        network.transfers.failure = ""
         network.connector.retry_delay.kept()
         self._log.info("member.serving", role=output.role.name.lower(), epoch=output.epoch)
         if output.role is ServerState.LEADING:

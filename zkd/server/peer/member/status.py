@@ -321,6 +321,8 @@ class MemberStatus:
             return STALE
         if lifecycle.disk.is_behind and not lifecycle.looking:
             return "it is applying the transactions that it has missed"
+        if self._network.transfers.failure and not lifecycle.looking:
+            return f"its last snapshot was not stored: {self._network.transfers.failure}"
         blocked = "" if core is None or self._service.begun else election_blocker(core)
         if lifecycle.looking and not blocked:
             blocked = self._network.election.port.rejection()

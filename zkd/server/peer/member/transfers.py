@@ -7,6 +7,7 @@ While this server receives a snapshot, the Zab core gets no packet from that con
 from __future__ import annotations
 
 import asyncio
+import shutil
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
@@ -15,9 +16,18 @@ import apsw
 from zkd.base import budget
 from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import Kind, Packet
-from zkd.server.peer.wire.history import PurgeHolds, TransferProgress, history
+from zkd.server.peer.wire.history import (
+    MEND_OUTRUN,
+    OUTRUN_CHECK_S,
+    PurgeHolds,
+    TransferProgress,
+    history,
+    is_purged,
+)
 from zkd.server.peer.wire.snapshots import SnapshotSettings, receive_snapshot, send_snapshot
-from zkd.storage.files import tree_path
+from zkd.server.peer.wire.sockets import log
+from zkd.storage.files import TREES, tree_path
+from zkd.storage.space.survey import file_bytes
 from zkd.storage.treefile.generation import remove_tree
 from zkd.zab import inputs as i
 from zkd.zab import outputs as o
@@ -34,6 +44,8 @@ if TYPE_CHECKING:
 
 SENDER_BYTES: Final = 32 << 20
 """The memory of a process that sends a snapshot."""
+WAL_SHARE: Final = 3
+"""An observer's snapshot may pin a WAL of up to 1/WAL_SHARE of the free space."""
 
 
 class SyncTransfers:
@@ -64,6 +76,8 @@ class SyncTransfers:
         self._send_failed = send_failed
         senders = budget.SNAPSHOT_SENDERS.of(settings.memory_budget) // SENDER_BYTES
         self._senders = asyncio.Semaphore(max(1, senders))
+        self.failure = ""
+        """Why this server could not store the last snapshot; empty once it serves."""
         self._received: int | None = None
         """The generation number of a received snapshot that is not installed yet, or None."""
 
@@ -104,10 +118,42 @@ class SyncTransfers:
             self._send_failed(e)
         else:
             if self._links.by_number.get(conn) is link:
+                self._watch(link, conn, zxid)
                 self._driver.feed(i.SnapshotStarted(conn, zxid))
                 self._track(link, conn, zxid)
         finally:
             self._holds.release(link)
+
+    def _watch(self, link: Link, conn: int, zxid: int) -> None:
+        """End the transfer of the snapshot at `zxid` as soon as the writes have outrun it."""
+        is_sent = False
+
+        async def sent(_: LinkWriter) -> None:
+            nonlocal is_sent
+            is_sent = True
+
+        async def watch() -> None:
+            while not (is_sent or link.closed):
+                if is_purged(self._settings.log_dir, zxid) or self._slows_writes(link, conn):
+                    reason = "the volume cannot hold the writes during the snapshot's transfer"
+                    log.warning(
+                        "history.not_sent", peer=link.where, reason=reason, mend=MEND_OUTRUN
+                    )
+                    link.reset(reason)
+                await asyncio.sleep(OUTRUN_CHECK_S)
+
+        link.produce(sent)
+        self._tasks.spawn(watch())
+
+    def _slows_writes(self, link: Link, conn: int) -> bool:
+        """Return whether an observer's snapshot pins a WAL that takes much of the free space."""
+        leader, process = self._driver.leader(), link.snapshot_process
+        handler = None if leader is None else leader.handlers.get(conn)
+        if process is None or process.returncode is not None or (handler and not handler.observer):
+            return False
+        folder = self._settings.data_dir
+        wal_bytes = sum(map(file_bytes, folder.glob(f"{TREES}-wal")))
+        return wal_bytes > 0 and WAL_SHARE * wal_bytes > shutil.disk_usage(folder).free
 
     def _track(self, link: Link, conn: int, after: int) -> None:
         """Prevent purging the log above zxid `after` until the transfer on `link` is written. Once
@@ -156,6 +202,7 @@ class SyncTransfers:
                 self._received = (await receive_snapshot(link, zxid, self._settings)).generation
         except (OSError, OperatorError, apsw.Error) as e:
             outcome = i.SnapshotFailed(str(e))
+            self.failure = e.what if isinstance(e, OperatorError) else ""
         held = [*self._links.release(conn), following]
         if role != self._links.role_number:
             self._remove_received()

@@ -18,12 +18,15 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.quorum import encode_history
 from zkd.server.peer.wire.link import Link
 from zkd.server.peer.wire.link_writer import LinkWriter, Producer
-from zkd.storage.errors import LogCorrupt
+from zkd.storage.errors import LogCorrupt, RowsPurged
 from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import MAX_ZXID, LogReader
 
 BATCH_BYTES = 128 << 10
 """The approximate number of bytes of transactions in one write to a learner."""
+MEND_OUTRUN: Final = "the learner tries again; if this repeats, write less or enlarge this volume"
+OUTRUN_CHECK_S: Final = 0.25
+"""The interval between checks whether the writes have outrun a snapshot on its way."""
 
 
 class PurgeHolds:
@@ -57,10 +60,23 @@ class PurgeHolds:
             self._report(lowest)
 
 
+def is_purged(log_dir: Path, after: int) -> bool:
+    """Return whether the log has lost a transaction above the zxid `after`, or cannot be read."""
+    try:
+        with closing(LogReader(log_dir / LOG_NAME)) as log:
+            return log.meta().purged_to > after
+    except (OSError, OperatorError, apsw.Error):
+        return True
+
+
 def _rows(log: LogReader, after: int, upto: int) -> Iterator[tuple[int, bytes]]:
     """Yield zxid and body of each transaction in (after, upto]. Damage raises LogCorrupt."""
     try:
         yield from log.read(after, upto)
+    except RowsPurged as error:
+        raise RowsPurged(
+            error.what, error.where, zxid=error.zxid, good=error.good, mend=MEND_OUTRUN
+        ) from None
     except apsw.CorruptError as error:
         what = f"the log cannot be read: {error}"
         raise LogCorrupt(

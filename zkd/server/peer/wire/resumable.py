@@ -26,7 +26,7 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Malformed
 from zkd.base.jute.quorum import Kind, encode
 from zkd.server.peer.wire.compression import FRAME_BYTES
-from zkd.server.peer.wire.history import PurgeHolds
+from zkd.server.peer.wire.history import OUTRUN_CHECK_S, PurgeHolds, is_purged
 from zkd.server.peer.wire.link import QUEUE_BYTES_MAX, Link
 from zkd.server.peer.wire.link_writer import LinkWriter
 from zkd.server.peer.wire.snapshots import (
@@ -165,12 +165,22 @@ class Spools:
             self.discard(sid)
             self._spools[sid] = spool
             spool.link = link
+            link.loop.call_later(OUTRUN_CHECK_S, self._watch, link.loop, sid, spool)
         if not link.closed:  # otherwise the role may have ended, and its holds with it
             self._holds.hold(spool, spool.zxid)
         link.ended.add_done_callback(lambda _: self._ended(link, sid))
         link.send(encode(Kind.SNAP_BEGIN, spool.zxid, SnapshotPosition(spool.id, offset).encode()))
         link.produce(lambda writer: self._produce(writer, link, spool, offset))
         return spool.zxid
+
+    def _watch(self, loop: asyncio.AbstractEventLoop, sid: int, spool: Spool) -> None:
+        """Free the file of a snapshot whose transactions are purged, because it is useless."""
+        if self._spools.get(sid) is not spool:
+            return
+        if spool.link is None and is_purged(self._settings.log_dir, spool.zxid):
+            self.discard(sid)
+        else:
+            loop.call_later(OUTRUN_CHECK_S, self._watch, loop, sid, spool)
 
     def _continues(self, spool: Spool, wanted: SnapshotPosition) -> bool:
         """Return whether the snapshot `spool` can be resumed at the learner's position `wanted`:
