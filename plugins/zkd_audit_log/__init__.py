@@ -10,12 +10,14 @@ a line. All processes append to the same file, with one write per line. The file
 
 Settings: `plugin.audit.log.file` (zookeeper_audit.log in dataLogDir or dataDir), `.maxBytes`
 (10485760; 0 disables rotation, for use with logrotate), `.backups` (10), `.utc` (false).
+If neither `.maxBytes` nor `.backups` is set, the files take at most a tenth of their volume.
 """
 
 from __future__ import annotations
 
 import fcntl
 import os
+import shutil
 import time
 from collections.abc import Callable
 from functools import partial
@@ -28,6 +30,7 @@ from zkd.plugins.support import open_log, printable
 FILE_NAME: Final = "zookeeper_audit.log"
 MAX_BYTES: Final = 10 * 1024 * 1024
 BACKUPS: Final = 10
+VOLUME_SHARE: Final = 10
 
 Line = Callable[[AuditEvent], str]
 """A function that formats an event as a line without a trailing newline."""
@@ -130,15 +133,28 @@ class AuditFile(AuditSink):
         return self._path.with_name(f"{self._path.name}.{n}")
 
 
+def _fitting_size(path: Path) -> int:
+    """Return the file size at which `path` and its backups fit in their share of the volume."""
+    for folder in path.absolute().parents:
+        try:
+            total = shutil.disk_usage(folder).total
+        except OSError:  # the directory may not exist yet
+            continue
+        return min(MAX_BYTES, total // VOLUME_SHARE // (BACKUPS + 1)) or MAX_BYTES
+    return MAX_BYTES
+
+
 def audit_file(config: Config, name: str, file_name: str, line: Line) -> AuditFile:
     """Create the sink of plugin `audit.NAME` from its settings `file`, `maxBytes` and `backups`."""
     own = settings(config, f"audit.{name}")
     folder = config.get("dataLogDir") or config.get("dataDir") or "."
+    path = Path(own.get("file", str(Path(folder) / file_name)))
+    default_size = MAX_BYTES if "backups" in own else _fitting_size(path)
     return AuditFile(
         name,
-        Path(own.get("file", str(Path(folder) / file_name))),
+        path,
         line,
-        max_bytes=int(own.get("maxBytes", MAX_BYTES)),
+        max_bytes=int(own.get("maxBytes", default_size)),
         backups=int(own.get("backups", BACKUPS)),
     )
 

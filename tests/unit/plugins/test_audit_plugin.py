@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -302,3 +303,23 @@ def test_an_acl_as_apache_writes_it() -> None:
     """ZKUtil.aclToString: entries one behind the other."""
     entries = [(31, "world", "anyone"), (1, "digest", "ann:x"), (6, "ip", None)]
     assert acl_text(entries) == "world:anyone:cdrwadigest:ann:x:rip::cw"
+
+
+@pytest.mark.parametrize(
+    ("total", "own", "rotates"),
+    [
+        (50_000, {}, True),
+        (50_000, {"plugin.audit.log.backups": "10"}, False),
+        (50_000, {"plugin.audit.log.maxBytes": "0"}, False),
+        (1 << 40, {}, False),
+    ],
+)
+def test_the_default_rotation_fits_a_tenth_of_the_volume(
+    total: int, own: dict, rotates: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(total=total))
+    (sink,) = audit.zkd_audit_sinks({"dataDir": str(tmp_path)} | own)
+    for _ in range(100):
+        sink.write(EVENT)
+    sink.close()
+    assert (sum(path.stat().st_size for path in tmp_path.iterdir()) <= 5000) == rotates
