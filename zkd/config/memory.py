@@ -3,6 +3,7 @@ limits, and the check that a configuration fits."""
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
 from zkd.base import budget
@@ -37,16 +38,27 @@ def defaults(resources: Resources) -> dict[str, int]:
 
 
 def findings(config: Config) -> list[Finding]:
-    """A warning if the server with full caches needs more than ENOUGH of its budget."""
+    """A warning if the caches take more than half of the budget, or if the idle server with full
+    caches needs more than ENOUGH of it."""
+    limit, caches = config.memory_budget, config.cache_bytes
     base = SERVER_BYTES + FRONTEND_BYTES * config.frontends
-    room = int(config.memory_budget * ENOUGH) - base
-    if config.cache_bytes <= room:
+    needed = max(2 * caches, int((base + caches) / ENOUGH))
+    if needed <= limit:
         return []
+    usable, advised = int(limit * ENOUGH), min(caches, limit // 4)
+    key, value, changes = "cache.bytes", f"{caches // MIB}MB", []
+    frontends = max(1, (usable - SERVER_BYTES - advised) // FRONTEND_BYTES)
+    if frontends < config.frontends:
+        key, value = "frontends", str(config.frontends)
+        changes.append(f"frontends={frontends}")
+    advised = min(advised, usable - SERVER_BYTES - FRONTEND_BYTES * frontends)
+    if advised < caches:
+        changes.append(f"cache.bytes={advised // MIB}MB")
     what = (
-        f"cache.bytes={config.cache_bytes // MIB}MB does not fit in the memory budget of "
-        f"{config.memory_budget // MIB}MB (the least of memory.budget, cgroup and machine)"
+        f"{key}={value} does not fit in the memory budget of "
+        f"{limit // MIB}MB (the least of memory.budget, cgroup and machine)"
     )
-    mend = f"raise the limit to {int((base + config.cache_bytes) / ENOUGH) // MIB + 1}MB"
-    if room >= CACHE_MIN:
-        mend = f"set cache.bytes={room // MIB}MB, or {mend}"
-    return [Finding(Level.WARNING, "cache.bytes", what, "", mend)]
+    mend = f"raise the limit to {math.ceil(needed / MIB)}MB"
+    if advised >= min(caches, CACHE_MIN):
+        mend = f"set {' and '.join(changes)}, or {mend}"
+    return [Finding(Level.WARNING, key, what, "", mend)]

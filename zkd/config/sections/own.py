@@ -50,7 +50,7 @@ class OwnSettings:
         kinds.BYTES,
         SMALL_BUDGET,
         "Memory for all processes of the server. The limits of all queues and buffers derive from "
-        "it. A value above the default has no effect.",
+        "it. The minimum is 256MB. A value above the default has no effect.",
         default_text="the memory that machine and cgroup allow",
         minimum=256 * kinds.MIB,
     )

@@ -153,12 +153,18 @@ def test_swap_of_all_processes_is_logged_when_it_has_doubled(tmp_path: Path) -> 
 
 
 def test_caches_that_do_not_fit_are_found_with_values_that_do(tmp_path: Path) -> None:
-    def found(cache: str, limit: int) -> list[str]:
-        config = load(None, {"dataDir": str(tmp_path), "frontends": "1", "cache.bytes": cache})
+    def found(cache: str, limit: int, frontends: str = "1") -> list[str]:
+        config = load(
+            None, {"dataDir": str(tmp_path), "frontends": frontends, "cache.bytes": cache}
+        )
         config.take({"memory_budget": limit * MIB})
         mends = [one.mend for one in memory.findings(config)]
-        return [" ".join(re.findall(r"\S+MB|limit", mend)) for mend in mends]
+        return [" ".join(re.findall(r"\S+MB|frontends=\d+|limit", mend)) for mend in mends]
 
-    assert found("256MB", 200) == ["cache.bytes=80MB limit 421MB"]
-    assert found("80MB", 200) == found("256MB", 421) == []
-    assert found("8MB", 64) == ["limit 111MB"]
+    assert found("256MB", 200) == ["cache.bytes=50MB limit 512MB"]
+    assert found("80MB", 200) == found("256MB", 512) == []
+    assert found("8MB", 64) == ["limit 110MB"]
+    assert found("300MB", 512) == ["cache.bytes=128MB limit 600MB"]
+    assert found("64MB", 256, "8") == ["frontends=4 limit 355MB"]
+    assert found("200MB", 256, "8") == ["frontends=4 cache.bytes=64MB limit 525MB"]
+    assert found("64MB", 256, "4") == found("64MB", 355, "8") == []
