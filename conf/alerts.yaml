@@ -268,7 +268,10 @@ groups:
           action: "free some space, and check what is growing: zkd_log_bytes, zkd_tree_bytes, snapshots"
           runbook: docs/runbooks/disk-full.md
       - alert: ZkdDiskLow
-        expr: zkd_disk_free_bytes < 1073741824
+        expr: >-
+          (zkd_disk_free_bytes unless (zkd_disk_free_bytes > 0.05 * zkd_disk_total_bytes
+          unless 0.1 * zkd_disk_total_bytes >= ignoring (directory) group_left () zkd_tree_room_bytes))
+          < 1073741824
         for: 1m
         labels: {severity: warning}
         annotations:

@@ -17,9 +17,10 @@ MEND_ROW = (
     "--keep-log`, which rebuilds the tree and replays the log (docs/repair.md)"
 )
 MEND_NO_ROOM = (
-    "enlarge the volume; or, while all other voters serve, stop this member, remove tree-* from "
-    "dataDir and transactions.* from dataLogDir, and start it (with db.autocreate=false, first "
-    "create the file `initialize` in dataDir)"
+    "delete znodes through another member, or enlarge the volume; otherwise, while all other "
+    "voters serve, stop this member, remove tree-* from dataDir and transactions.* from "
+    "dataLogDir, and start it (with db.autocreate=false, first create the file `initialize` in "
+    "dataDir)"
 )
 MEND_READ = (
     "first look for disk errors in `dmesg`, because SQLite reports a failed read as a malformed "

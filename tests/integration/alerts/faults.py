@@ -512,8 +512,8 @@ def tenant_floods(lab: Lab) -> None:
 
 @fault("DiskLow")
 def disk_low(lab: Lab) -> None:
-    """the disk has 500 MB"""
-    lab.server(disk_mib=500)
+    """the disk has 200 MB, of which another program takes 120"""
+    (lab.server(disk_mib=200).data_dir / "ballast").write_bytes(bytes(120 << 20))
     lab.monitor()
 
 

@@ -172,6 +172,21 @@ def test_each_alert_rings_by_itself_and_none_in_quiet_times(tmp_path: Path) -> N
     promtool(tmp_path, ensembles, firing([*expected, ("older", "ZkdNoLeader")]))
 
 
+def test_a_small_volume_is_judged_by_its_size(tmp_path: Path) -> None:
+    def volume(free: float, total: float, room: float) -> Series:
+        return {
+            'zkd_disk_free_bytes{directory="/a"}': f"{free}xN",
+            'zkd_disk_total_bytes{directory="/a"}': f"{total}xN",
+            "zkd_tree_room_bytes": f"{room}xN",
+            "up": "1xN",
+            "zkd_accepting_writes": "1xN",
+        }
+
+    low = {"small": volume(8e7, 2e8, 1e7), "log": volume(9e8, 1e11, 1e11)}
+    healthy = {"healthy": volume(1.6e8, 2e8, 1e8)}
+    promtool(tmp_path, low | healthy, firing([(name, "ZkdDiskLow") for name in low]))
+
+
 def test_a_job_of_another_name_is_noticed(tmp_path: Path) -> None:
     alert = 'group by (alertname) (ALERTS{alertstate="firing"})'
     promtool(tmp_path, {}, holds(alert, {}, 4), holds(alert, {'{alertname="ZkdNotScraped"}': 1}, 6))

@@ -336,3 +336,11 @@ def test_the_cursor_file_is_replaced_as_a_whole(tmp_path: Path) -> None:
     file.path.write_text('{"zxid": 5}')
     with pytest.raises(ValueError, match="invalid cursor"):
         file.load()
+
+
+def test_a_gap_of_the_built_in_counter_is_no_error(run: Run, caplog) -> None:
+    log, observer = Log(7, 8), Recorder("commit_counter")
+    log.purged = 6
+    run(log, observer, upto=8)
+    await_(lambda: observer.seen == [7, 8])
+    assert (len(observer.gaps), caplog.records) == (1, [])

@@ -331,6 +331,7 @@ _MNTR = {
     "tree_damage": "zk_zkd_tree_damage_total",
     "rescued_trees": "zk_zkd_rescued_trees",
     "disk_free_bytes": "zk_zkd_disk_free_bytes",
+    "disk_total_bytes": "zk_zkd_disk_total_bytes",
     "server_id": "zk_zkd_server_id",
     "tree_bytes": "zk_zkd_data_dir_bytes",
     "log_bytes": "zk_zkd_log_dir_bytes",

@@ -160,6 +160,7 @@ def _state(member: MemberInfo, is_own: bool) -> dict[str, Any]:
         "serving": None if role == UNKNOWN else member.status.serving,
         "lag": member.lag,
         "disk_free_bytes": member.status.facts.get("disk_free_bytes"),
+        "disk_total_bytes": member.status.facts.get("disk_total_bytes"),
     }
 
 

@@ -73,9 +73,9 @@ class MemberInfo:
     def disk_bytes(self) -> int | None:
         """The size of the member's log and of its tree or snapshots."""
         facts = self.status.facts
-        if "tree_bytes" not in facts or "log_bytes" not in facts:
+        tree, log = int(facts.get("tree_bytes", -1)), int(facts.get("log_bytes", -1))
+        if tree < 0 or log < 0:  # a server reports -1 if its storage process does not answer
             return None
-        tree, log = int(facts["tree_bytes"]), int(facts["log_bytes"])
         one_folder = facts.get("data_dir") == facts.get("data_log_dir")
         if one_folder and not _ZKD.search(str(facts.get("version", ""))):
             return max(tree, log)  # Apache ZooKeeper counts the whole directory both times

@@ -57,7 +57,8 @@ SLOT_S: Final = 10.0
 """The length of each member's slot for snapshots (zkd/storage/stagger.py)."""
 GAP_MEND: Final = (
     "the log was purged before the history had copied it; correct the cause of an earlier "
-    "history.lags or history.failed, or raise log.retain"
+    "history.lags or history.failed; enlarge the volume if disk.reclaimed names the log, and "
+    "otherwise raise log.retain"
 )
 
 

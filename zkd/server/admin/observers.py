@@ -89,9 +89,11 @@ BACK_OFF_MAX_S: Final = 30.0
 METRICS_LIMIT_S: Final = 0.5
 METRICS_PAUSE_S: Final = 10.0
 """An observer whose metrics are late is not asked for them again before this."""
+COUNTER_NAME: Final = "commit_counter"
+"""The built-in observer that only feeds metrics, so that its gaps need no action."""
 LAG_ADVICE: Final = (
-    "; raise log.retain or txnLogSizeLimitInKb, or disable the plugin. Further purges are not "
-    "logged until the observer has caught up"
+    "; enlarge a small volume, raise log.retain or txnLogSizeLimitInKb, or disable the plugin. "
+    "Further purges are not logged until the observer has caught up"
 )
 
 ReadLog = Callable[[int, int], list[tuple[int, bytes]]]
@@ -327,7 +329,8 @@ class _Task:
                 reason = "the server received them as part of a snapshot"
                 self._gap(self.zxid, purged.upto, reason, logging.WARNING)
             else:
-                level = logging.DEBUG if self._lags else logging.ERROR
+                is_quiet = self._lags or self.name == COUNTER_NAME
+                level = logging.DEBUG if is_quiet else logging.ERROR
                 self._lags = True
                 self._gap(self.zxid, purged.upto, "the log was purged", level, LAG_ADVICE)
             self.zxid = max(self.zxid, purged.upto)

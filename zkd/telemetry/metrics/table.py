@@ -210,6 +210,8 @@ _OWN: Final = (
     Spec("zkd_disk_free_bytes", MetricType.GAUGE_SET, "s",
          "free disk space in the server's directories",
          merge="min", label="directory"),
+    Spec("zkd_disk_total_bytes", MetricType.GAUGE_SET, "f", "size of each directory's volume",
+         merge="min", label="directory"),
     Spec("zkd_disk_full_seconds", MetricType.GAUGE_SET, "s",
          "time until the disk is full, at the rate of the last hour", merge="min",
          label="directory"),

@@ -12,7 +12,6 @@ from dataclasses import asdict, dataclass, field
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
-from zkd.base.errors import NO_SPACE_MEND
 from zkd.base.units import duration, size
 from zkd.telemetry.status.answers import OLD_READS, STALE, TREE_FULL
 from zkd.telemetry.status.clocks import describe_clock
@@ -26,6 +25,10 @@ if TYPE_CHECKING:
 CRITICAL: Final = "critical"
 WARNING: Final = "warning"
 DISK_LOW_BYTES: Final = 1 << 30
+FREE_SHARE: Final = 0.05
+ROOM_SHARE: Final = 0.1
+"""Less than DISK_LOW_BYTES is enough while the free space and the tree's room exceed these shares
+of the volume."""
 DISK_FULL_SOON_S: Final = 4 * 3600
 TREND_AFTER_S: Final = 900
 """Before this uptime, the use of the disk shows the effects of the start, and no trend."""
@@ -183,8 +186,10 @@ def _of_service(seen: Symptoms) -> Iterator[Problem]:
         yield Problem(CRITICAL, "process_silent", text, action, "out-of-memory")
     for complaint in seen.complaints:
         if complaint.startswith(TREE_FULL):
-            text = f"{complaint.capitalize()}, so writes that add data fail with SystemError."
-            yield Problem(CRITICAL, "tree_full", text, f"To fix it, {NO_SPACE_MEND}.", "disk-full")
+            text = f"{complaint.capitalize()}, so adding data fails."
+            yield Problem(
+                CRITICAL, "tree_full", text, "Delete znodes, or add disk space.", "disk-full"
+            )
         else:
             text = f"The server reports that {complaint}."
             yield Problem(WARNING, "complaint", text, "Correct the cause.", None)
@@ -267,13 +272,19 @@ def _of_members(seen: Symptoms) -> Iterator[Problem]:
             text = f"The {describe_clock(member['id'], ahead_ms)}."
             action = "Run NTP on both. Events and slow requests have the times of their own server."
             yield Problem(WARNING, "clock_skew", text, action, None, member["id"])
-        yield from _of_disk(name, member["disk_free_bytes"], member["id"])
+        free = member["disk_free_bytes"]
+        if free is not None and _is_low(free, member.get("disk_total_bytes")):
+            yield _disk_low(name, free, member["id"])
 
 
-def _of_disk(name: str, free: float | None, member: int | None) -> Iterator[Problem]:
-    if free is not None and free < DISK_LOW_BYTES:
-        text = f"{name} has only {size(free)} of free disk space."
-        yield Problem(WARNING, "disk_low", text, "Free up space on its disk.", "disk-full", member)
+def _is_low(free: float, total: float | None, room: float = inf) -> bool:
+    is_enough = total and free > FREE_SHARE * total and room > ROOM_SHARE * total
+    return free < DISK_LOW_BYTES and not is_enough
+
+
+def _disk_low(name: str, free: float, member: int | None) -> Problem:
+    text = f"{name} has only {size(free)} of free disk space."
+    return Problem(WARNING, "disk_low", text, "Free up space on its disk.", "disk-full", member)
 
 
 def _of_logins(seen: Symptoms) -> Iterator[Problem]:
@@ -292,7 +303,14 @@ def _of_resources(seen: Symptoms) -> Iterator[Problem]:
 
     metrics = seen.metrics
     own_id = next((member["id"] for member in seen.members if member["self"]), None)
-    yield from _of_disk("This server", least("zkd_disk_free_bytes"), own_id)
+    totals, room = _by_label(seen, "zkd_disk_total_bytes"), metrics.get("zkd_tree_room_bytes", inf)
+    least_total = min(totals.values(), default=None)
+    if low := [
+        free
+        for directory, free in _by_label(seen, "zkd_disk_free_bytes").items()
+        if _is_low(free, totals.get(directory, least_total), room)
+    ]:
+        yield _disk_low("This server", min(low), own_id)
     has_trend = (seen.uptime_ms or metrics.get("uptime", inf)) >= TREND_AFTER_S * 1000
     if has_trend and (left_s := least("zkd_disk_full_seconds")) < DISK_FULL_SOON_S:
         text = f"At the recent rate, the disk will be full in {left_s / 60:.0f} minutes."

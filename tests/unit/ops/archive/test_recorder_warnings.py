@@ -57,6 +57,7 @@ def test_a_shortfall_because_of_a_gap_does_not_blame_the_size(recorded):
     recorded.machine.purge()
     recorded.machine.write(recorded.clock)
     warnings = recorded.work()
+    assert "enlarge the volume" in warnings["history.gap"]["mend"]
     assert "log.retain" in warnings["history.gap"]["mend"]
     assert "history.gap" in warnings["history.short"]["mend"]
     assert "raise the size" not in warnings["history.short"]["mend"]

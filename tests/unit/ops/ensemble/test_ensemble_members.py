@@ -293,3 +293,8 @@ def test_a_command_that_is_the_same_for_all_is_refused() -> None:
     check("ssh {host} x", "--run")
     with pytest.raises(OperatorError, match=r"(?s)--run .*same.*\{host\}"):
         check("ssh {hots} x", "--run")
+
+
+def test_the_disk_use_is_unknown_if_storage_does_not_answer() -> None:
+    status = ServerStatus("a:1", facts={"tree_bytes": -1, "log_bytes": -1})
+    assert MemberInfo(None, status).disk_bytes is None

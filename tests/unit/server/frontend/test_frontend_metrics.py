@@ -156,3 +156,8 @@ def test_only_sessions_with_pending_requests_have_a_queue(front: InOneProcess) -
     for _ in range(3):
         waiting.request(wire.SYNC, wire.text("/"))
     assert front.frontend.clients.queue_lengths() == [3]
+
+
+def test_the_size_of_the_volume_is_reported(begin: Begin) -> None:
+    (total,) = metrics(begin())["zkd_disk_total_bytes"].values()
+    assert total > 0

@@ -188,3 +188,20 @@ def test_a_stale_observer_is_not_taken_for_one_that_starts() -> None:
     for serving in (True, False):  # by its peer process, and by `srvr`
         [found] = problems(Symptoms(serving=serving, reason=STALE))
         assert (found.code, found.runbook) == ("not_serving", None)
+
+
+@pytest.mark.parametrize(
+    ("free", "total", "room", "is_low"),
+    [(165, 200, 110, False), (80, 200, 15, True), (900, 100_000, 50_000, True)],
+)
+def test_a_small_volume_is_judged_by_its_size(
+    free: int, total: int, room: int, is_low: bool
+) -> None:
+    metrics = {
+        "zkd_disk_free_bytes": {"/a": free << 20},
+        "zkd_disk_total_bytes": {"/a": total << 20},
+        "zkd_tree_room_bytes": room << 20,
+    }
+    other = member(2, disk_free_bytes=165 << 20, disk_total_bytes=200 << 20)
+    for form in (metrics, monitor(metrics)):
+        assert codes(Symptoms(metrics=form, members=[other])) == ["disk_low"] * is_low

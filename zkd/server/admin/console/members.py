@@ -54,6 +54,7 @@ def mntr_facts(text: str) -> dict[str, Any]:
         facts["uptime_ms"] = int(values["zk_uptime"])
         free = (int(text) for key, text in values.items() if key.endswith("zkd_disk_free_bytes"))
         facts["disk_free_bytes"] = min(free)
+        facts["disk_total_bytes"] = int(values["zk_zkd_disk_total_bytes"])
     return facts
 
 

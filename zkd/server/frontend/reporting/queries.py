@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final
 
 from zkd.base.bus import queries
@@ -223,6 +225,14 @@ class QueryHandler:
         registry.gauge_set(
             "zkd_cache_bytes", lambda: {name: replica.view.cache_bytes if replica.started else 0}
         )
+        registry.gauge_set("zkd_disk_total_bytes", self._volume_sizes)
+
+    def _volume_sizes(self) -> dict[str, int]:
+        config, sizes = self._child.config, {}
+        for folder in {config.data_dir, config.data_log_dir}:
+            with suppress(OSError):
+                sizes[str(folder)] = shutil.disk_usage(folder).total
+        return sizes
 
     def _dump_metrics(self) -> dict[str, Any]:
         """Bring all metrics up to date, and return them."""
