@@ -330,7 +330,8 @@ class BackupSource(ServerTimeline):
 def _name(meta: LogMeta, attempt: int, ensemble: EnsembleIdentity) -> str:
     """The name of a log's timeline. A recovery or a fork changes it, the first ID does not."""
     left = (*ensemble.former, *ensemble.copy_of)
-    text = " ".join((f"{meta.id.hex()} {meta.generation} {meta.losses} {attempt}", *left))
+    generation = meta.generation - (meta.generation == meta.converted)
+    text = " ".join((f"{meta.id.hex()} {generation} {meta.losses} {attempt}", *left))
     return hashlib.sha256(text.encode()).hexdigest()[:8]
 
 

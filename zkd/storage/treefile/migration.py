@@ -86,7 +86,7 @@ def migrated(
         return tree, Migration(old_format, tree.node_count, time.monotonic() - began, refusal)
     new = TreeWriter(path, settings)
     try:
-        log.name_tree(new.generation)
+        log.name_tree(new.generation, is_converted=True)
     except BaseException:
         new.close()
         raise

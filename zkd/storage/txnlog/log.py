@@ -103,6 +103,8 @@ class LogMeta:
     losses: int = 0
     """How often this log has continued after losing durable transactions. After each loss, a zxid
     may denote a different transaction than before."""
+    converted: int = -1
+    """The generation that is only a converted copy of the one before it, if any."""
     incomplete_at: int = -1
     """The log's count of truncations (`cut`) when acknowledged transactions were found missing. The
     log counts as incomplete until the next truncation or replacement changes `cut`."""
@@ -405,10 +407,12 @@ class LogWriter:
         rows: list[Any] = self._reader.run(_all, self.db, self._reader, UNCHECKED, (after, limit))
         return [(zxid, body) for zxid, body in rows if isinstance(body, bytes)]
 
-    def name_tree(self, generation: int) -> None:
+    def name_tree(self, generation: int, *, is_converted: bool = False) -> None:
         """Record durably which tree-N.db belongs to this log. The rows are kept."""
-        self._update([(PUT_META, ("generation", generation))], "log.truncate")
-        self.meta.generation = generation
+        converted = generation if is_converted else -1
+        puts = [(PUT_META, ("generation", generation)), (PUT_META, ("converted", converted))]
+        self._update(puts, "log.truncate")
+        self.meta.generation, self.meta.converted = generation, converted
 
     def replace(
         self,
