@@ -57,7 +57,9 @@ class Small(Member):
             self.config, self.driver, parts.storage, parts.frontends, self.service, self.disk,
             self.links,
         )  # fmt: skip
-        self.transport = Mock(get_write_buffer_size=lambda: 0)
+        self.transport = Mock(get_write_buffer_size=lambda: 0, is_closing=lambda: True)
+        for name in ("write", "abort", "pause_reading", "resume_reading"):
+            getattr(self.transport, name).return_value = None
         self.link = self.connected()
 
     def connected(self):
@@ -207,6 +209,17 @@ def test_requests_of_learners_wait_for_commits_up_to_a_limit(member):
     member.tick()
     assert "memory.budget" in member.link.reason
     assert leader.waiting_bytes() == 0
+
+
+def test_a_write_that_has_waited_does_not_overtake_a_sync(member):
+    member.lead()
+    member.parts.frontends.lagging = True
+    forwards(member, Op.CREATE_SESSION, wire.int_(10_000))
+    forwards(member, Op.SYNC, wire.text("/"))
+    forwards(member, Op.SET_DATA, wire.set_data("/", MB, -1))
+    member.tick()
+    broadcast = member.driver.leader().broadcast
+    assert ([sync.zxid for sync in broadcast.syncs], broadcast.proposed) == ([EPOCH + 1], EPOCH + 2)
 
 
 def lag(member):

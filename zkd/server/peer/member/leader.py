@@ -92,6 +92,9 @@ class LeaderRole(Primary):
         """The learners' requests that are not handled yet, in the order of arrival."""
         self._asked_bytes = 0
         """The memory that those requests take."""
+        self._is_resuming = False
+        """Whether `resume` is running. A step of the core calls it again, in the middle of a
+        request that later ones must not overtake."""
         self._syncs: dict[int, tuple[FrontEndLink, Conn, int]] = {}
         """The front-end, connection and xid of each sync in progress, by the sync's number."""
         self._last_tag = 0
@@ -250,10 +253,11 @@ class LeaderRole(Primary):
     def resume(self) -> None:
         """Handle the queued requests of learners, as far as there is room for proposals."""
         asked = self._asked
-        if not asked or self.validator.tree is None:
+        if not asked or self.validator.tree is None or self._is_resuming:
             return
+        self._is_resuming = True
         room = self._service.room_bytes()
-        while asked and room > 0:
+        while asked and room > 0 and self._service.role is self:
             request = asked.popleft()
             size = _size_of(request)
             room -= size
@@ -267,6 +271,7 @@ class LeaderRole(Primary):
                 self._prepare(request)
                 if len(request.body) >= SUBMIT_BYTES:
                     self.submit()
+        self._is_resuming = False
         self._service.submit_paced()
 
     def _revalidate(self, asked: RevalidateAsked) -> None:
