@@ -57,9 +57,9 @@ class Transport:
         """The answer is text, or TLS."""
         self.protocol: Any = None
 
-    def get_extra_info(self, name: str) -> Any:
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
         values = {"peername": ("127.0.0.1", 40000), "socket": SimpleNamespace(fileno=lambda: 10)}
-        return values.get(name)
+        return values.get(name, default)
 
     def set_protocol(self, protocol: Any) -> None:
         self.protocol = protocol
@@ -93,6 +93,9 @@ class Transport:
 
     def resume_reading(self) -> None:
         self.reading = True
+
+    def set_write_buffer_limits(self, *limits: int, **named: int) -> None:
+        pass
 
     def get_write_buffer_size(self) -> int:
         return 0
@@ -221,7 +224,9 @@ class Front:
             self.begin()
         frontend = self.frontend
         client = Checked(frontend.context)
-        conn = ClientProtocol(client, frontend.acceptor, frontend.handshakes, frontend.pipeline)
+        conn = ClientProtocol(
+            client, frontend.acceptor, frontend.handshakes, frontend.pipeline, frontend.intake
+        )
         transport = Transport()
         transport.protocol = conn
         conn.connection_made(transport)

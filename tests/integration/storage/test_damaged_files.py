@@ -282,7 +282,7 @@ def test_a_log_that_is_no_database_any_more(image: Image, run_zkd: RunZkd) -> No
 
 def test_a_bit_flipped_in_the_tree(image: Image, run_zkd: RunZkd) -> None:
     data = image.copy()
-    flip(data / "tree-1.db", 4096 + 3)
+    flip(data / "tree-1.db", 2 * 4096 + 3)  # the root of `node`, behind the pointer map
     text = refusal(data)
     assert "the data of / cannot be read" in text
     assert re.search("`zkd check` .*damaged data", text)

@@ -26,6 +26,7 @@ RELEASED = [
     (q.ShedConnections(5), {"parts": [], "shed": 5}),
     (q.MoveLeader(0), {"parts": [], "move_leader": 0}),
     (q.Flush(2.0), {"parts": [], "flush": 2.0}),
+    (q.Purge(), {"parts": [], "purge": True}),
     (q.AskMembers(b"body", 2.0, [2]), {"parts": [], "members": (b"body", 2.0, [2])}),
     (q.LastApplied(), {"console": ("applied", ())}),
     (q.Znodes(["/a"], 9), {"console": ("znodes", (["/a"], 9))}),

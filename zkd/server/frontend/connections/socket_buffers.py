@@ -24,6 +24,7 @@ last until the event loop writes again."""
 RECEIVE_BYTES: Final = 128 << 10
 """The receive buffer that Linux gives to a new connection."""
 SHORT_READ_BYTES: Final = 4 << 10
+TCP_NOTSENT_LOWAT: Final = 25
 SO_BUF_LOCK: Final = 72
 """The option that keeps the kernel from tuning a buffer, since Linux 5.14."""
 SOCK_RCVBUF_LOCK: Final = 2
@@ -44,13 +45,13 @@ _READ_BUFFER: Final = memoryview(bytearray(128 << 10))
 
 def limit_unsent(listener: socket.socket) -> None:
     """Limit the unsent bytes of all sockets that `listener` accepts."""
-    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, UNSENT_BYTES)
+    listener.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
 
 
 def widen_if_distant(transport: Any) -> None:
     if _is_distant(transport):
         sock = transport.get_extra_info("socket")
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, DISTANT_UNSENT_BYTES)
+        sock.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, DISTANT_UNSENT_BYTES)
 
 
 def received_bytes(transport: Any) -> int:
