@@ -211,6 +211,17 @@ def test_requests_of_learners_wait_for_commits_up_to_a_limit(member):
     assert leader.waiting_bytes() == 0
 
 
+def test_a_leader_on_a_small_volume_has_fewer_bytes_in_progress(tmp_path, monkeypatch):
+    monkeypatch.setattr("zkd.config.derived.disk_usage", lambda _: Mock(total=48 << 20))
+    member = Small(tmp_path)
+    member.lead()
+    forwards(member, Op.CREATE_SESSION, wire.int_(10_000))
+    for _ in range(10):
+        forwards(member, Op.SET_DATA, wire.set_data("/", MB, -1))
+    member.tick()
+    assert 1 < len(member.stores()) <= 3
+
+
 def test_a_write_that_has_waited_does_not_overtake_a_sync(member):
     member.lead()
     member.parts.frontends.lagging = True
