@@ -146,8 +146,13 @@ async def pipelined_values(stage: Stage) -> None:
     async with _scene(stage, 0):
         clients = await stage.connect(Flooder, stage.scaled(1000), sids=[1])
         stage.sessions += clients
-        seconds = stage.scaled(15)
-        await asyncio.gather(*(one.flood(wire.SET_DATA, len(NOISE), 2, seconds) for one in clients))
+        async with asyncio.TaskGroup() as floods:
+            for one in clients:
+                floods.create_task(one.flood(wire.SET_DATA, len(NOISE), 2, float("inf")))
+                await asyncio.sleep(0)  # filling gigabytes of buffers must not delay the pings
+            await asyncio.sleep(stage.scaled(15))
+            for one in clients:
+                one.stops = True
 
 
 REPLICATION = {

@@ -184,7 +184,7 @@ class Flooder(Session):
     """A session that sends by the clock, whether or not replies come."""
 
     served = 0
-    _writes = _blocked = False
+    stops = _writes = _blocked = False
 
     async def flood(self, op: int, size: int, rate: float, seconds: float) -> None:
         """Requests that are due wait here while the socket is full, and are dropped at the end."""
@@ -193,7 +193,7 @@ class Flooder(Session):
         body = write if self._writes else wire.watched(READ)
         count = max(1, min(BATCH_BYTES // len(body), int(rate / 10)))
         began, sent, batch = monotonic(), 0, b""
-        while (passed := monotonic() - began) < seconds:
+        while (passed := monotonic() - began) < seconds and not self.stops:
             while sent < passed * rate and self.ready.is_set() and not self._blocked:
                 if self.transport.is_closing():
                     break
