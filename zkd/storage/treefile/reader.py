@@ -141,6 +141,12 @@ class TreeReader:
             return row[:3]  # type: ignore[no-any-return]
         raise self._damaged(path or "/")
 
+    def stat(self, path: str) -> bytes:
+        """Return the raw stat of a znode without reading its data; empty if it does not exist."""
+        parent, _, name = path.rpartition("/")
+        rows = list(self.rows("parent = ? AND name = ?", (parent, name), data=False))
+        return rows[0][3] if rows else b""
+
     def unchecked(self, path: str) -> tuple[Any, Any, Any, bool] | None:
         """Return the unverified data, stat and ACL of a znode, and whether they match their
         checksums; None if it does not exist. Damaged values may have any type."""

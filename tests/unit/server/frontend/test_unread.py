@@ -102,6 +102,17 @@ def test_a_large_read_waits_for_room_and_keeps_its_place(
     assert xids(other) == [other.xid]
 
 
+def test_a_read_that_waits_loads_no_data(front: InOneProcess) -> None:
+    fill(front)
+    reader, view = front.client(), front.frontend.replica.view
+    loads = view.hits + view.misses
+    reader.request(wire.GET_DATA, READ)
+    assert (xids(reader), view.hits + view.misses) == ([], loads)
+    for path in ("/", "/zookeeper", "/missing"):  # from memory, and from the tree file
+        assert view.data_bytes(path) == 0
+    assert view.reader.stat("/zookeeper") == view.get("/zookeeper").stat
+
+
 def test_a_client_whose_read_waits_is_pinged(front: InOneProcess) -> None:
     fill(front)
     reader = front.client()

@@ -399,7 +399,7 @@ class Pipeline:
             self._defer(client, xid, op, frame)
         elif (
             self._reply_room.is_full
-            and self._reads.reply_bytes(op, frame) > self._reply_room.reply_max
+            and self._reads.reply_bytes(op, frame, True) > self._reply_room.reply_max
         ):
             self._defer(client, xid, op, frame)
             self._end_turn(client)
@@ -412,7 +412,7 @@ class Pipeline:
         The same holds for a read that may have to wait for room, which a later write would end."""
         room = self._reply_room
         cached = self._replica.cache.young.get(frame) if may_be_prepared(op) else None
-        size = self._reads.reply_bytes(op, frame) if cached is None else len(cached)
+        size = self._reads.reply_bytes(op, frame, room.is_full) if cached is None else len(cached)
         may_lack_room = size > SCARCE_BYTES and room.promised + size > room.write_max // 2
         if (
             may_lack_room
@@ -470,7 +470,7 @@ class Pipeline:
 
     def _waits_for_room(self, client: ClientConnection, read: Deferred) -> bool:
         """Suspend a client's requests if its next reply is large. Return whether it is."""
-        size = self._reads.reply_bytes(read.op, read.frame)
+        size = self._reads.reply_bytes(read.op, read.frame, True)
         if size <= self._reply_room.reply_max:
             return False
         if client.state == states.OPEN:

@@ -329,22 +329,25 @@ class Reads:
         read.reply_bytes = self._result_bytes(Op.GET_CHILDREN, path)
         self._long_reads.start(read)
 
-    def reply_bytes(self, op: int, frame: bytes) -> int:
-        """Estimate the size of the reply to a read of znodes. Return 0 for any other request."""
+    def reply_bytes(self, op: int, frame: bytes, may_wait: bool) -> int:
+        """Estimate the size of the reply to a read of znodes. Return 0 for any other request.
+        With `may_wait` no data is loaded, because the cache might drop it before its turn."""
         size = 0
         try:
             if op == Op.MULTI_READ:
                 for part, path, _ in _reads_of(frame, CLICKHOUSE_READS):
-                    size += STAT_BYTES + self._result_bytes(part, path)
+                    size += STAT_BYTES + self._result_bytes(part, path, may_wait)
                     if size > ESTIMATE_MAX:
                         break
             elif op == Op.GET_DATA or op == Op.GET_ACL or op in LISTINGS:
-                size = self._result_bytes(op, _path(frame)[0])
+                size = self._result_bytes(op, _path(frame)[0], may_wait)
         except (Malformed, UnicodeError, ClientRefusal):  # `run` will answer with the error
             pass
         return size
 
-    def _result_bytes(self, op: int, path: str) -> int:
+    def _result_bytes(self, op: int, path: str, may_wait: bool) -> int:
+        if may_wait and op == Op.GET_DATA:
+            return self._replica.view.data_bytes(path or "/")
         node = self._replica.view.get(path or "/")
         if node is None or op == Op.EXISTS:
             return 0

@@ -35,7 +35,7 @@ from zkd.storage.treefile.writer import configuration_stat
 from zkd.tree import effects as fx
 from zkd.tree.paths import CONFIG
 from zkd.tree.settings import TreeSettings
-from zkd.tree.stat import CVERSION, STAT_BYTES, client_stat, num_children, owner
+from zkd.tree.stat import CVERSION, STAT_BYTES, client_stat, data_length, num_children, owner
 
 UNKNOWN: Final = b"not known"
 """The placeholder for a changed znode's data or ACL that has not been read from the tree file."""
@@ -81,6 +81,7 @@ class TreeOnDisk(Protocol):
     generation: int
 
     def node(self, path: str) -> tuple[bytes | None, bytes, bytes | None] | None: ...
+    def stat(self, path: str) -> bytes: ...
     def children(self, path: str, after: str = "", limit: int = 0) -> tuple[list[str], bool]: ...
     def ephemerals_for_client(self, owner: int) -> list[str]: ...
     def count_below(
@@ -250,6 +251,12 @@ class TreeView:
     def children(self, path: str) -> bytes | None:
         """Return the cached, encoded names of a node's children, or None: then use `listing`."""
         return self._lists.get(path)
+
+    def data_bytes(self, path: str) -> int:
+        """Return the length of a znode's data without loading the data."""
+        node = self._changed.get(path)
+        stat = self.reader.stat(path) if node is None else node.stat
+        return data_length(stat) if stat else 0
 
     def listing_bytes(self, path: str, count: int) -> int:
         """Return the size of a cached listing, or estimate it from a few of its `count` names."""

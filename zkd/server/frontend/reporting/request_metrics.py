@@ -29,6 +29,7 @@ from zkd.plugins.api import Identity
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.connections.frames import picked_frames
+from zkd.server.frontend.connections.states import HELD
 from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reporting.counters import Counters
 from zkd.telemetry.logs import Log
@@ -342,11 +343,11 @@ class RequestMetrics:
             client.record_latency(took_s * 1000)
         if op in PREPARED:
             self._fast_op = op
-        self._pick_reads(data, picked_frames(data, count, picks, random()))
+        self._pick_reads(data, picked_frames(data, count, picks, random()), client.state == HELD)
         self._attribute_prepared()
         self._attribute(now)
 
-    def _pick_reads(self, data: bytes, positions: list[int]) -> None:
+    def _pick_reads(self, data: bytes, positions: list[int], may_wait: bool) -> None:
         """Sample the paths of the reads at `positions` in `data`, for the list of busiest paths."""
         reads: list[tuple[int, str]] = []
         for pos in positions:
@@ -358,7 +359,7 @@ class RequestMetrics:
             self._path_shares.picked([path_pick(shortened(path, self._depth)) for _, path in reads])
             op, path = reads[int(random() * len(reads))]
             if path and op in PREPARED:
-                self._sampled = (path, self._size(op, path))
+                self._sampled = (path, self._size(op, path, may_wait))
 
     def last_requests(self) -> list[tuple[Any, ...]]:
         """Return the sampled requests, the oldest first: Unix time, address, port, session,
@@ -406,10 +407,12 @@ class RequestMetrics:
         """Return the user name, or else the address, under which a client's requests count."""
         return self._user_of(client.identities) or client.address[0]
 
-    def _size(self, op: int, path: str) -> int:
+    def _size(self, op: int, path: str, may_wait: bool) -> int:
         """Return the size of a read's result, as `DataTree.updateReadStat` counts it."""
         view = self._replica.view
         try:
+            if may_wait and op == Op.GET_DATA and (length := view.data_bytes(path)):
+                return len(path) + STAT_BYTES + length
             node = view.get(path)
         except ClientRefusal:
             return 0
