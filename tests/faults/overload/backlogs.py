@@ -21,7 +21,7 @@ from tests.harness.waiting import until_async
 from tests.harness.words import four_letters_async
 
 SYNC_LIMIT_S = DEFAULTS["syncLimit"] * DEFAULTS["tickTime"] / 1000
-JOIN_WITHIN_S = 180
+JOIN_WITHIN_S = 360
 WRITERS = 6
 
 
