@@ -326,7 +326,7 @@ class Reads:
             return b"".join((int_(total), *parts, stat))
 
         read = LongRead(client, xid, Op.GET_CHILDREN, path, steps, take, end)
-        read.reply_bytes = self._result_bytes(Op.GET_CHILDREN, path)
+        read.reply_bytes = self._result_bytes(Op.GET_CHILDREN, path, False)
         self._long_reads.start(read)
 
     def reply_bytes(self, op: int, frame: bytes, may_wait: bool) -> int:
