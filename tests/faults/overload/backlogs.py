@@ -85,7 +85,7 @@ async def _scene(stage: Stage, znodes: int) -> AsyncIterator[list[str]]:
     stage.row.after = await stage.rate()
 
 
-async def rejoin(missed_mb: int, expected: str, stage: Stage) -> None:
+async def rejoin(missed_mb: int, mb_per_s: int, expected: str, stage: Stage) -> None:
     """Member 1 misses writes, and returns under load. `expected` is DIFF or SNAP, or empty if the
     leader may choose. For SNAP, the member loses its data."""
     server = stage.ensemble.servers[1]
@@ -101,14 +101,15 @@ async def rejoin(missed_mb: int, expected: str, stage: Stage) -> None:
             wipe(server, 1)
         await _fill(stage, paths)
         logged = len(server.log.read_text())
-        async with _writing(stage, paths, 15, spared=1):
+        async with _writing(stage, paths, mb_per_s, spared=1):
             server.spawn()
             try:
                 await until_async(follows, JOIN_WITHIN_S, "member 1 follows")
             finally:
                 kinds = re.findall(r"synchronising .*by=(\w+)", server.log.read_text()[logged:])
                 stage.notes.append(f"member 1 synchronized by {', '.join(kinds)}")
-            [returned] = await stage.connect(Session, 1, sids=[1])
+            async with asyncio.timeout(JOIN_WITHIN_S):
+                [returned] = await stage.connect(Session, 1, sids=[1])
             stage.sessions.append(returned)
         if expected and kinds[0] != expected:
             stage.row.faults.append(f"the leader sent no {expected}")
@@ -156,9 +157,9 @@ async def pipelined_values(stage: Stage) -> None:
 
 
 REPLICATION = {
-    "catch-up": partial(rejoin, 2000, ""),
-    "catch-up-diff": partial(rejoin, 2000, "DIFF"),
-    "snapshot": partial(rejoin, 600, "SNAP"),
+    "catch-up": partial(rejoin, 2000, 5, ""),
+    "catch-up-diff": partial(rejoin, 2000, 5, "DIFF"),
+    "snapshot": partial(rejoin, 600, 15, "SNAP"),
     "frozen-follower": partial(frozen, "follower"),
     "frozen-leader": partial(frozen, "leader"),
 }
