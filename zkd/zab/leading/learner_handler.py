@@ -122,6 +122,7 @@ class LearnerHandler:
         self.synced_ms = reply_ms + state.settings.sync_ms
         self.heard_ms: int | None = None
         """When the last packet arrived; None before UPTODATE."""
+        self._joins_until_ms = 0
 
     def enter(self, phase: HandlerPhase) -> None:
         """Enter `phase`, and set the deadline for the learner's next packet."""
@@ -129,6 +130,7 @@ class LearnerHandler:
         self.phase = phase
         if phase is HandlerPhase.LIVE:
             self.reply_ms = state.now_ms + state.settings.sync_ms
+            self._joins_until_ms = state.now_ms + state.settings.init_ms
         elif phase in _REPLY_WITHIN_INIT_LIMIT:
             self.reply_ms = state.now_ms + state.settings.init_ms
         else:
@@ -292,6 +294,18 @@ class LearnerHandler:
         if self.oldest is not None and zxid >= self.oldest.zxid:
             newest, self._newest = self._newest, None
             self.oldest = None if newest is None or zxid >= newest.zxid else newest
+
+    def extend_join(self, has_backlog: bool) -> bool:
+        """Renew the deadlines of the acks while the learner reads the proposals that were made
+        during its synchronization, for at most initLimit. Return whether it still reads them."""
+        if not has_backlog:
+            self._joins_until_ms = 0
+        if self._state.now_ms >= self._joins_until_ms:
+            return False
+        for proposal in (self.oldest, self._newest):
+            if proposal is not None:
+                proposal.sent_ms = self._state.now_ms
+        return True
 
     def is_slow(self) -> bool:
         """Whether a proposal has waited for its ack for longer than syncLimit."""

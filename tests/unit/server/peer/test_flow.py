@@ -259,6 +259,7 @@ def test_a_slow_learner_gets_the_same_packets_from_the_log(member):
 
 def test_writes_slow_down_before_the_purge_overtakes_a_follower(member):
     member.lead()
+    member.tick()  # the follower has joined
     lag(member)
     member.flow.log_bytes = 8_000_000
     member.tick()
@@ -274,6 +275,24 @@ def test_writes_slow_down_before_the_purge_overtakes_a_follower(member):
     member.loop.run()
     member.tick(1.25)
     assert len(member.stores()) == 2
+
+
+@pytest.mark.parametrize("has_joined", [False, True])
+def test_only_a_joining_follower_gets_time_for_its_backlog(member, has_joined):
+    member.lead()
+    if has_joined:
+        member.tick()
+    lag(member)
+    leader = member.driver.leader()
+    handler, state = leader.handlers[1], leader.state
+    handler.proposed(EPOCH + 100)
+    state.now_ms += state.settings.sync_ms + 1
+    member.tick()
+    assert (handler.is_slow(), not member.service.ration) == (has_joined, has_joined)
+    state.now_ms += state.settings.init_ms
+    member.tick()
+    assert handler.is_slow()
+    assert not member.service.ration
 
 
 def test_a_learner_whose_proposals_were_purged_is_disconnected(member):

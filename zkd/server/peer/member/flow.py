@@ -83,16 +83,27 @@ class FlowControl:
         self._check_queues()
 
     def _ration(self, now: float) -> None:
-        """Slow the writes down while the purge is about to overtake a follower. On a small volume,
-        the follower would otherwise get one snapshot after another."""
+        """Slow the writes down while the purge is about to overtake a follower, or while a follower
+        ends its join. The follower would otherwise get one snapshot after another."""
         service, total = self._service, self._backlog.total
         earned = 1 + int((now - self._rationed_at) * RATION_BYTES)
         self._rationed_at = now
-        if self._follower_lag() <= max(self.log_bytes // 4, self.log_bytes - MARGIN_BYTES):
+        lag_max = max(self.log_bytes // 4, self.log_bytes - MARGIN_BYTES)
+        if not self._extend_joins() and self._follower_lag() <= lag_max:
             service.ration = 0
         else:
             debt = min(max(total - (service.ration or total), 0), 2 * RATION_BYTES)
             service.ration = total - debt + min(earned, RATION_BYTES)
+
+    def _extend_joins(self) -> bool:
+        """Give time to the learners that still read from the log after their synchronization.
+        Return whether a follower is among them."""
+        leader, has_follower = self._driver.leader(), False
+        for conn, link in self._links.by_number.items():
+            handler = None if leader is None else leader.handlers.get(conn)
+            if handler is not None and handler.extend_join(link.writer.deferred_bytes > 0):
+                has_follower = has_follower or not handler.observer
+        return has_follower
 
     def _follower_lag(self) -> int:
         """Return the most bytes that are queued for a follower that needs this leader's log."""
