@@ -73,7 +73,9 @@ def test_a_full_server_says_so_and_resumes_after_deleteall(tmp_path: Path, run_z
         assert (status, NO_SPACE_MEND in printed) == (1, True)
         status, printed = run_zkd("status", server.hosts, "--json")
         assert status == 0
-        assert NO_SPACE_MEND in json.loads(printed)["servers"][0]["problems"][0]
+        problem = json.loads(printed)["servers"][0]["problems"][0]
+        assert "no room to grow on the disk of this server" in problem
+        assert "Delete znodes" in problem
         assert run_zkd("shell", "-s", server.hosts, "deleteall", "/leak")[0] == 0
         assert run_zkd("status", server.hosts, "--wait", "10")[0] == 0
         assert grows(client)
