@@ -268,7 +268,7 @@ class Reader:
             reading.close()
 
     def _read(self, reading: Reading) -> tuple[int, int, bytes]:
-        """Return what `Reading.read` does, with the events as text. After a gap there is none."""
+        """Return the two zxids of `Reading.read`, and the events as text (empty after a gap)."""
         with self._stream.turns:
             oldest, upto, events = reading.read(self._after, BATCH)
             return oldest, upto, self._events(events if oldest <= self._after else []).encode()

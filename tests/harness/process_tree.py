@@ -250,7 +250,7 @@ class Group:
 
 class Budget(contextlib.ExitStack):
     """The memory of one server, which starts with `prefix` and `settings`. The server gets a
-    control group if the machine allows one, and `memory.budget` otherwise. A thread samples the
+    cgroup if the machine allows one, and `memory.budget` otherwise. A thread samples the
     PSS of the process that `root` returns, and of its descendants."""
 
     def __init__(self, size: int, root: Callable[[], Popen[bytes] | None]) -> None:

@@ -81,7 +81,8 @@ CLIENT_REPLIES: Final = Bound(16, 256 * MIB)
 """Unsent replies and events, beyond 16 KiB for each connection. From half of the bound on, large
 reads take turns. At the bound, the clients that have made no progress are disconnected first."""
 RECEIVE_BUFFERS: Final = Bound(32, 1024 * MIB)
-"""The growth of the kernel's receive buffers for clients. Only those of distant clients grow on."""
+"""The growth of the kernel's receive buffers for clients. Beyond this bound, only the buffers of
+distant clients keep growing."""
 BULKY_WRITES: Final = Bound(256, 2 * MIB)
 """Writes of 8 KiB or more that are in flight, which many processes copy. Further ones wait."""
 AUDIT_EVENTS: Final = Bound(128, 64 * MIB)

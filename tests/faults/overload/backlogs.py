@@ -72,7 +72,7 @@ async def _writing(
 @contextlib.asynccontextmanager
 async def _scene(stage: Stage, znodes: int) -> AsyncIterator[list[str]]:
     """Create empty znodes, and measure the scene inside the context. The members first take a few
-    large values, one at a time, so that their size before is that of a server in use."""
+    large values, one at a time, so that the baseline is the memory of a server in use."""
     stage.bystanders.pause_s = 0.05
     paths = [f"/large-{number}" for number in range(stage.scaled(znodes))]
     [session] = await stage.connect(Session, 1, sids=[3])

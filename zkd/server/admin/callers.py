@@ -92,7 +92,7 @@ class CallerJournal:
         return Callers(caller for caller, _ in known if caller.last > after)
 
     def needs_segment(self) -> bool:
-        """Whether so many callers have come since the last segment that the next one is due."""
+        """Whether the callers added since the last segment exceed a quarter of the bound."""
         return self._memory - self._memory_kept > self._memory_max // 4
 
     def _keep(self, caller: Caller, launch: int) -> None:

@@ -12,8 +12,8 @@ MARKS_MAX: Final = 16_384
 
 
 class TxnBacklog:
-    """The sizes of the recent transactions, by zxid. The size of a batch is that of its messages
-    to storage and to a front-end together, which is about what the batch takes in each process."""
+    """The sizes of the recent transactions, by zxid. The size of a batch is the sum of its
+    messages to storage and to a front-end, which approximates its memory in each process."""
 
     def __init__(self) -> None:
         self.largest = 0

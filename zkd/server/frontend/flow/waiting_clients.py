@@ -10,9 +10,10 @@ from zkd.server.frontend.flow.intake import Intake
 from zkd.server.frontend.flow.unread import Unread
 
 SILENCE_SHARE: Final = 1 / 6
-"""The fraction of the session timeout after which the server stands in for a ping or its reply."""
+"""The fraction of the session timeout after which the server renews a waiting client's session,
+or sends the client an unrequested ping reply."""
 STAND_IN_TIMEOUTS: Final = 4
-"""The session timeouts for which the server stands in for a client that waits for a turn."""
+"""The number of session timeouts for which the server renews a waiting client's session."""
 
 
 def keep_alive(clients: Clients, intake: Intake, unread: Unread, now: float) -> None:
