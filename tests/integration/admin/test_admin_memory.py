@@ -118,7 +118,7 @@ def test_the_budget_limits_pages_exports_and_plans(large: Server) -> None:
     assert api.code("GET", "/subtree/export", path="/some") == "too_large"
     for _ in range(12):
         zxid = client.set("/some/0", bytes(1_000_000)).mzxid
-    assert api.get("/history", path="/some/0")["next"]
+    assert len(api.get("/history", path="/some/0")["changes"]) < 12
     assert len(api.pages("/history", "changes", path="/some/0")) == 13
     client.delete("/some", recursive=True)
     assert api.code("GET", "/restore", path="/some", zxid=hex(zxid)) == "too_large"
