@@ -157,8 +157,8 @@ async def pipelined_values(stage: Stage) -> None:
 
 
 REPLICATION = {
-    "catch-up": partial(rejoin, 2000, 5, ""),
-    "catch-up-diff": partial(rejoin, 2000, 5, "DIFF"),
+    "catch-up": partial(rejoin, 2000, 15, ""),
+    "catch-up-diff": partial(rejoin, 2000, 15, "DIFF"),
     "snapshot": partial(rejoin, 600, 15, "SNAP"),
     "frozen-follower": partial(frozen, "follower"),
     "frozen-leader": partial(frozen, "leader"),
