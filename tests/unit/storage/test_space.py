@@ -236,3 +236,8 @@ def test_what_is_given_up_all_the_time_is_logged_seldom_and_in_full():
         warnings.report_given_up(second, {"log": second + 1, "history": second + 1, "snapshots": 0})
     assert log.info.call_count == 1
     assert [call.kwargs["bytes"] for call in log.warning.call_args_list] == [1, 60, 60]
+
+
+def test_a_log_that_a_learner_needs_leaves_room_for_a_pinned_wal():
+    usage = VolumeUsage(total=300 << 20, free=140 << 20, tree=100 << 20, wals=60 << 20)
+    assert divide(usage, is_needed=True).log == 40 << 20

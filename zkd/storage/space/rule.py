@@ -82,7 +82,7 @@ def divide(usage: VolumeUsage, *, keeps_log: bool = False, is_needed: bool = Fal
     left -= min(left, history, usage.history)
     log = left if keeps_log else max(0, left - usage.wals) // 2
     if is_needed:
-        log = max(log, min(left, NEEDED_MAX))
+        log = max(log, min(left - usage.wals, NEEDED_MAX))
     left -= log if usage.log else 0
 
     log, step = max(log, least * (NEEDED_STEPS if is_needed else 1)), least + left // STEPS

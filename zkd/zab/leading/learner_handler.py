@@ -123,6 +123,9 @@ class LearnerHandler:
         self.heard_ms: int | None = None
         """When the last packet arrived; None before UPTODATE."""
         self._joins_until_ms = 0
+        """Until this time, syncLimit does not apply to the acks of a learner with a backlog."""
+        self._awaited_until_ms = 0
+        """Until this time, writes may wait for that backlog. Progress does not extend it."""
 
     def enter(self, phase: HandlerPhase) -> None:
         """Enter `phase`, and set the deadline for the learner's next packet."""
@@ -254,6 +257,7 @@ class LearnerHandler:
     def send_up_to_date(self) -> None:
         self.enter(HandlerPhase.LIVE)
         self.heard_ms = self._state.now_ms
+        self._awaited_until_ms = self._joins_until_ms
         self.send((Kind.UP_TO_DATE, -1, self.side_offer(), None))
 
     def extend_catch_up(self) -> None:
@@ -297,7 +301,7 @@ class LearnerHandler:
 
     def extend_join(self, has_backlog: bool) -> bool:
         """Renew the deadlines of the acks while the learner reads the proposals that were made
-        during its synchronization, for at most initLimit. Return whether it still reads them."""
+        during its synchronization. Return whether writes should wait for the learner."""
         if not has_backlog:
             self._joins_until_ms = 0
         if self._state.now_ms >= self._joins_until_ms:
@@ -305,7 +309,7 @@ class LearnerHandler:
         for proposal in (self.oldest, self._newest):
             if proposal is not None:
                 proposal.sent_ms = self._state.now_ms
-        return True
+        return self._state.now_ms < self._awaited_until_ms
 
     def is_slow(self) -> bool:
         """Whether a proposal has waited for its ack for longer than syncLimit."""

@@ -277,6 +277,49 @@ def test_writes_slow_down_before_the_purge_overtakes_a_follower(member):
     assert len(member.stores()) == 2
 
 
+def test_a_small_ration_gives_the_learners_a_whole_turn(member):
+    member.lead()
+    forwards(member, Op.CREATE_SESSION, wire.int_(10_000))
+    member.packets(bare(Kind.ACK, member.stores()[0][0]))
+    member.service.ration = member.parts.storage.backlog.total
+    for _ in range(400):
+        forwards(member, Op.SET_DATA, wire.set_data("/", bytes(4000), -1))
+    member.service.ration += 1
+    member.service.resume()
+    assert 200 < member.parts.validator.zxid - EPOCH < 300
+
+
+def test_a_reconnecting_client_waits_only_for_its_own_writes(member):
+    member.lead()
+    lag(member)
+    member.tick()
+    member.tick(0.05)
+    forwards(member, Op.CREATE_SESSION, wire.int_(10_000))
+    for _ in range(4):
+        forwards(member, Op.SET_DATA, wire.set_data("/", MB, -1))
+    sent = []
+    member.carriers[o.SendPackets] = lambda output: sent.extend(output.packets)
+    for session in (7, 8):
+        member.packets((Kind.REVALIDATE, -1, quorum.revalidate(session, 10_000), None))
+    member.tick(0.1)
+    answers = [quorum.read_revalidated(one[2]) for one in sent if one[0] == Kind.REVALIDATE]
+    assert answers == [(8, False)]
+
+
+def test_a_joining_follower_that_makes_progress_slows_writes_only_for_init_limit(member):
+    member.lead()
+    lag(member)
+    leader = member.driver.leader()
+    leader.state.now_ms += leader.state.settings.init_ms
+    leader.handlers[1].extend_catch_up()
+    member.tick()
+    assert not member.service.ration
+
+
+def test_a_log_that_cannot_be_read_does_not_count_as_purged(tmp_path):
+    assert not transfers.is_purged(tmp_path, 0)
+
+
 @pytest.mark.parametrize("has_joined", [False, True])
 def test_only_a_joining_follower_gets_time_for_its_backlog(member, has_joined):
     member.lead()

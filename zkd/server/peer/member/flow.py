@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from zkd.server.peer.member.service import ClientService
     from zkd.server.peer.storage_link import StorageLink
     from zkd.server.peer.wire.link import Link
+    from zkd.zab.leading.learner_handler import LearnerHandler
 
 RATION_BYTES: Final = 2 << 20
 """The growth of the backlog per second while a leader waits for a follower: 1 MB of data."""
@@ -76,6 +77,8 @@ class FlowControl:
             self._frontends.check_lag(service.announced, now)
             service.grant_if_changed()
         service.resume()
+        if service.ration and isinstance(service.role, LeaderRole):
+            service.role.answer_reconnections()
         self.regulate()
         self._links.lagging.tick(self._disk.logged)
         self._check_uncommitted()
@@ -97,23 +100,28 @@ class FlowControl:
 
     def _extend_joins(self) -> bool:
         """Give time to the learners that still read from the log after their synchronization.
-        Return whether a follower is among them."""
-        leader, has_follower = self._driver.leader(), False
-        for conn, link in self._links.by_number.items():
-            handler = None if leader is None else leader.handlers.get(conn)
-            if handler is not None and handler.extend_join(link.writer.deferred_bytes > 0):
-                has_follower = has_follower or not handler.observer
+        Return whether writes should wait for a follower among them."""
+        has_follower = False
+        for handler, link in self._handlers():
+            if handler.extend_join(link.writer.deferred_bytes > 0) and not handler.observer:
+                has_follower = True
         return has_follower
 
     def _follower_lag(self) -> int:
         """Return the most bytes that are queued for a follower that needs this leader's log."""
-        leader, lag = self._driver.leader(), 0
-        for conn, link in self._links.by_number.items():
-            handler = None if leader is None else leader.handlers.get(conn)
+        lag = 0
+        for handler, link in self._handlers():
             needs_log = link.writer.deferred_bytes or link.writer.producing is not None
-            if needs_log and handler is not None and not handler.observer:
+            if needs_log and not handler.observer:
                 lag = max(lag, link.writer.backlog_bytes)
         return lag
+
+    def _handlers(self) -> list[tuple[LearnerHandler, Link]]:
+        """Return the handler and the connection of each learner of this leader."""
+        leader, links = self._driver.leader(), self._links.by_number
+        if leader is None:
+            return []
+        return [(one, links[conn]) for conn, one in leader.handlers.items() if conn in links]
 
     def _learner(self) -> Learner | None:
         role = None if self._driver.core is None else self._driver.core.role

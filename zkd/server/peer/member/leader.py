@@ -247,6 +247,20 @@ class LeaderRole(Primary):
         self._asked_bytes -= sizes[conn]
         return conn
 
+    def answer_reconnections(self) -> None:
+        """Revalidate the sessions that wait only behind the requests of other sessions."""
+        if self.validator.tree is None:
+            return
+        writers = {one.session for one in self._asked if isinstance(one, LearnerRequest)}
+        kept = [one for one in self._asked if one.session in writers]
+        passing = [one for one in self._asked if one.session not in writers]
+        self._asked.clear()
+        self._asked.extend(kept)
+        for request in passing:
+            self._asked_bytes -= _size_of(request)
+            if isinstance(request, RevalidateAsked) and self._service.role is self:
+                self._revalidate(request)
+
     def touched(self, output: Touched) -> None:
         self._sessions.heard_by_learner(output.sessions, monotonic())
 

@@ -11,7 +11,7 @@ their connections get every transaction with the next BEGIN. An ended role's req
 from __future__ import annotations
 
 from time import monotonic
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base import failpoints
 from zkd.base.bus import messages
@@ -34,6 +34,10 @@ if TYPE_CHECKING:
     from zkd.server.peer.validator import Validator
     from zkd.tree.state import Applied
     from zkd.zab.outputs import Committed, Serving, Synced, Touched
+
+TURN_BYTES: Final = 1_000_000
+"""The learners' requests that a leader takes at once while writes are rationed. Each front-end also
+sends all that it has, so a smaller turn would starve the learners' clients."""
 
 
 class _Queued:
@@ -260,7 +264,7 @@ class ClientService:
             return 0
         room = (self._in_progress_max - self._storage.backlog.after(self.committed)) // 2
         if self.ration:
-            room = min(room, self.ration - self._storage.backlog.total)
+            room = min(room, TURN_BYTES)
         for txn in self.prepared:
             body: bytes = txn[BODY]
             room -= len(body)

@@ -61,12 +61,13 @@ class PurgeHolds:
 
 
 def is_purged(log_dir: Path, after: int) -> bool:
-    """Return whether the log has lost a transaction above the zxid `after`, or cannot be read."""
+    """Return whether the log has lost a transaction above the zxid `after`. An unreadable log
+    does not count: the error may pass, and otherwise the reader of the transactions reports it."""
     try:
         with closing(LogReader(log_dir / LOG_NAME)) as log:
             return log.meta().purged_to > after
     except (OSError, OperatorError, apsw.Error):
-        return True
+        return False
 
 
 def _rows(log: LogReader, after: int, upto: int) -> Iterator[tuple[int, bytes]]:
