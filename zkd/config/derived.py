@@ -60,6 +60,13 @@ def serves_tls(config: Config) -> bool:
     return config.secure_listen_port >= 0 or config.client_port_unification
 
 
+def authenticates_members(config: Config) -> bool:
+    """Whether the ports between servers require a certificate or a SASL login."""
+    tls = config.ssl_quorum and not config.port_unification
+    by_certificate = tls and config.quorum_tls.client_auth == "need"
+    return by_certificate or config.quorum_auth_server_require_sasl
+
+
 def serves_observers(config: Config) -> bool:
     """Whether this server is an observer master while it follows."""
     return config.observer_master_port > 0 and not is_observer(config)

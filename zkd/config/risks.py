@@ -22,6 +22,7 @@ from ipaddress import ip_address
 
 from zkd.base.system import rights
 from zkd.config import exposures
+from zkd.config.derived import authenticates_members
 from zkd.config.logins import (
     UNPROVED,
     callers_show_certificates,
@@ -123,8 +124,7 @@ def _members(config: Config) -> Iterator[Risk]:
     is_open = mine is None or any(_open(address.host) for address in mine.addresses)
     reached = config.quorum_listen_on_all_ips or is_open
     tls = config.ssl_quorum and not config.port_unification
-    sasl = config.quorum_auth_server_require_sasl
-    if not sasl and not (tls and config.quorum_tls.client_auth == "need"):
+    if not authenticates_members(config):
         anybody = "any program that can reach the quorum and election ports"
         who = anybody if reached else "any user on this machine"
         key = "sslQuorum"

@@ -24,6 +24,10 @@ class ElectionSettings:
     reconfig_enabled: bool = False
     founding_ms: int = 0
     """How long after its start a server without data waits to hear from all voters."""
+    trusts_new_members: bool = False
+    """Take a newer configuration also from a non-voter that belongs to this ensemble."""
+    authenticated: bool = False
+    """The election port admits only servers with a certificate or a SASL login."""
 
 
 @dataclass(frozen=True, slots=True)

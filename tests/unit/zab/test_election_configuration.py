@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import struct
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +28,7 @@ from election_support import (
     started,
 )
 
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership, parse_membership
 from zkd.zab.electing.election import Election, NewerConfiguration, UnusableConfiguration
 from zkd.zab.electing.fast_leader_election import Decided
@@ -37,7 +39,7 @@ from zkd.zab.settings import ElectionSettings
 from zkd.zab.zxid import LOWEST
 
 VECTORS = Path(__file__).parents[2] / "vectors" / "fle-messages.json"
-RECONFIG = ElectionSettings(reconfig_enabled=True)
+RECONFIG = ElectionSettings(reconfig_enabled=True, trusts_new_members=True)
 
 # ---- configurations
 
@@ -83,6 +85,55 @@ def test_a_newer_configuration_is_not_taken_from_a_server_that_is_no_voter(sid: 
     assert sent(others) == [(sid, 1, 1)]  # the answer that any server outside gets
     assert election.electorate.committed == own
     assert election.searching
+
+
+NO_ID = EnsembleIdentity()
+OURS = EnsembleIdentity("a" * 16, settled=True)
+FOREIGN = EnsembleIdentity("b" * 16, settled=True)
+
+
+def takes_list(
+    own: EnsembleIdentity,
+    theirs: EnsembleIdentity | None,
+    voters: tuple[int, ...] = (3, 4, 5),
+    *,
+    authenticated: bool = False,
+    empty: bool = False,
+) -> bool:
+    """Whether server 3 of the servers 1, 2 and 3 takes a newer list from server 4."""
+    election = Election(3, THREE, settings=replace(RECONFIG, authenticated=authenticated))
+    election.start(0 if empty else 5, 0 if empty else 1, 0, empty=empty)
+    newer = members(voters, version=9)
+    notification = replace(with_config(newer.text()), identity=theirs)
+    election.hear_identity(4, notification, own)
+    first, *_ = election.received(4, notification, 10)
+    taken = election.electorate.committed == newer
+    assert isinstance(first, NewerConfiguration if taken else UnusableConfiguration)
+    return taken
+
+
+def test_a_new_member_proves_itself_by_the_ensemble_id() -> None:
+    assert takes_list(OURS, OURS)
+    assert takes_list(replace(OURS, settled=False), OURS)
+    assert not any(takes_list(OURS, theirs) for theirs in (None, NO_ID, FOREIGN))
+    assert not takes_list(OURS, OURS, (4, 5, 6))
+    assert not takes_list(OURS, OURS, (3, 5, 6))
+
+
+def test_a_new_member_proves_itself_by_its_credentials() -> None:
+    assert takes_list(OURS, None, authenticated=True)
+    assert takes_list(NO_ID, OURS, authenticated=True)
+    assert not takes_list(OURS, FOREIGN, authenticated=True)
+    assert not takes_list(OURS, NO_ID, authenticated=True)
+    for apart in (OURS.forked(), OURS.renewed(5)):
+        assert not takes_list(apart, None, authenticated=True)
+        assert not takes_list(apart, OURS, authenticated=True)
+
+
+def test_servers_that_have_never_served_take_the_newest_list() -> None:
+    assert takes_list(NO_ID, NO_ID, empty=True)
+    assert not takes_list(NO_ID, NO_ID)
+    assert not takes_list(NO_ID, FOREIGN, empty=True)
 
 
 def test_a_newer_configuration_is_taken_from_a_voter_of_the_one_last_seen() -> None:

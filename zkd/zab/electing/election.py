@@ -44,7 +44,7 @@ RETURN_POLLS: Final = 4
 
 @dataclass(frozen=True, slots=True)
 class NewerConfiguration:
-    """A voter has sent a newer committed configuration, which the caller must activate. `restart`:
+    """A member has sent a newer committed configuration, which the caller must activate. `restart`:
     its content differs, so the election has ended, and the caller must call `start` again."""
 
     text: str
@@ -63,7 +63,7 @@ class SupersededLists:
 
 @dataclass(frozen=True, slots=True)
 class UnusableConfiguration:
-    """A notification's configuration was ignored, because it is invalid or from a non-voter."""
+    """A notification's configuration was ignored, because it is invalid or from an outsider."""
 
     from_sid: int
     why: str
@@ -129,6 +129,8 @@ class Election:
         self.settings = settings or ElectionSettings()
         self.electorate = Electorate(sid, committed, last_seen, tuple(lists))
         self.identities = StatedIdentities()
+        self._identity = EnsembleIdentity()
+        """The identity of this server's data, as last given to `hear_identity`."""
         self._has_strangers = False
         """A voter's notification shows that its data belongs to another ensemble."""
 
@@ -288,6 +290,7 @@ class Election:
         """Record the ensemble identity in a notification. Returns the servers known to belong to an
         ensemble other than `own`. Call this before `received`."""
         electorate = self.electorate
+        self._identity = own
         self.identities.hear(from_sid, theirs)
         strangers = self.identities.strangers(own)
         self.identities.keep(electorate.known | frozenset(electorate.committed.servers))
@@ -394,7 +397,7 @@ class Election:
         self, sid: int, theirs: Notification
     ) -> NewerConfiguration | UnusableConfiguration | None:
         """Adopt the configuration in a notification if it is newer. Unlike in Apache ZooKeeper the
-        sender must be a voter, because any host can send a notification."""
+        sender must belong to the ensemble, because a wrong configuration is stored for good."""
         known = not theirs.config or theirs.config == self.electorate.text
         if known or not self.settings.reconfig_enabled:
             return None
@@ -402,10 +405,12 @@ class Election:
             newer = parse_membership(theirs.config)
             if newer.version <= self.electorate.committed.version:
                 return None
-            if sid not in self.electorate.voters:
+            if not self._belongs(sid, theirs.identity, newer):
                 raise ValueError(
                     f"its configuration, version={newer.version:x}, is ignored: that server is "
-                    "not a voter in this server's configuration"
+                    "not a voter in this server's configuration, and has not proved that it "
+                    "belongs to this ensemble; if this server has missed a reconfig, replace its "
+                    "server lines with those of a current member, and restart it"
                 )
             if not newer.voters():
                 raise ValueError("a configuration without a participant")
@@ -415,6 +420,20 @@ class Election:
             return UnusableConfiguration(sid, str(fault))
         restart = self.configured(newer, self.electorate.last_seen, lists)
         return NewerConfiguration(theirs.config, newer, restart, lists)
+
+    def _belongs(self, sid: int, theirs: EnsembleIdentity | None, newer: Membership) -> bool:
+        """Whether server `sid`, which states the identity `theirs` and the configuration `newer`,
+        belongs to this ensemble. The reasons: docs/development/zab.md, "A missed reconfig"."""
+        own, settings = self._identity, self.settings
+        if sid in self.electorate.voters:
+            return True
+        if not (settings.trusts_new_members and sid in newer.servers and self.sid in newer.servers):
+            return False
+        if theirs is None:  # a fork or a recovery keeps the credentials of the ensemble it has left
+            return settings.authenticated and not own.former and not own.copy_of
+        if theirs.id:
+            return theirs.id == own.id or (settings.authenticated and not own.excludes(theirs))
+        return self._empty and theirs == own
 
     def _is_to_change_candidature(self) -> bool:
         """Whether this server should withdraw as a candidate or, after a wait, stand again. It

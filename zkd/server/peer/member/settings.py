@@ -10,7 +10,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.base.system import textfiles
-from zkd.config.derived import is_observer, own_addresses, reachable, serves_observers
+from zkd.config.derived import (
+    authenticates_members,
+    is_observer,
+    own_addresses,
+    reachable,
+    serves_observers,
+)
 from zkd.config.tls.contexts import Stores
 from zkd.config.tls.names import stands_for
 from zkd.server.peer.wire.election_connection import ElectionPortSettings
@@ -70,6 +76,8 @@ def core_settings(config: Config) -> ZabSettings:
             min_interval_ms=config.fastleader_min_notification_interval,
             max_interval_ms=config.fastleader_max_notification_interval,
             reconfig_enabled=config.reconfig_enabled,
+            trusts_new_members=True,
+            authenticated=authenticates_members(config),
         ),
     )
 
