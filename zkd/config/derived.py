@@ -75,7 +75,8 @@ def serves_observers(config: Config) -> bool:
 def fixed_at_start(config: Config) -> tuple[object, ...]:
     """What this server's processes derive from its line when they start. A reconfiguration
     restarts them only if this changes."""
-    return set(own_addresses(config)), _waits_for_its_disk(config), serves_observers(config)
+    checks_reachability = len(own_addresses(config)) > 1
+    return checks_reachability, _waits_for_its_disk(config), serves_observers(config)
 
 
 def is_observer(config: Config) -> bool:

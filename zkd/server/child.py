@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import errno
 import gc
 import json
 import mmap
@@ -37,6 +38,8 @@ if TYPE_CHECKING:
 
 NOT_SERVING = "Not serving"
 """The beginning of a member's status text while the member refuses clients."""
+DESCRIPTORS_MAX = 253
+"""The most file descriptors that Linux passes with one packet (SCM_MAX_FD)."""
 ALIVE_INTERVAL_S = 1.0
 STACKS_INTERVAL_S = 0.5
 TRIM_INTERVAL_S = 15.0
@@ -98,6 +101,8 @@ class Child:
     """Called with the current launches of all processes when one of them has ended or restarted."""
     on_reload: Callable[[], None] | None = None
     """Called when values of `config` have changed."""
+    on_listeners: Callable[[], None] | None = None
+    """Called when `listeners` and `secure_listeners` have been replaced."""
     stopping: bool = False
     """Whether the supervisor has ordered a stop. The main loop must then end."""
     served: bool = False
@@ -185,7 +190,7 @@ class Child:
         """Handle the waiting messages from the supervisor. Raises SupervisorGone."""
         while True:
             try:
-                packet = self.control.recv(65536)
+                packet, descriptors, _, _ = socket.recv_fds(self.control, 65536, DESCRIPTORS_MAX)
             except BlockingIOError:
                 return
             except ConnectionResetError:
@@ -208,12 +213,28 @@ class Child:
                 self.stopping = True
             if "members" in message:
                 self.config.take({"membership": parse_membership(message["members"])})
+            if "client_ports" in message:
+                self.config.take(message["client_ports"])
+            if "listeners" in message:
+                self._take_listeners(descriptors, *message["listeners"])
             if "plugins_offer" in message:
                 self.plugins.offer(message["plugins_offer"], message["keys"])
             if "plugins_in_force" in message:
                 self.plugins.follow(message["plugins_in_force"])
             if "reload" in message:
                 self._reload(message["reload"])
+
+    def _take_listeners(self, descriptors: list[int], plain: int, secure: int) -> None:
+        """Take the sockets of new client ports. Raises OSError if some have not arrived: the
+        process must then end, and its next launch inherits them."""
+        if len(descriptors) != plain + secure:
+            raise OSError(errno.EMFILE, "no file descriptor is free for the new client port")
+        sockets = [socket.socket(fileno=descriptor) for descriptor in descriptors]
+        for listener in sockets:
+            listener.set_inheritable(False)
+        self.listeners, self.secure_listeners = sockets[:plain], sockets[plain:]
+        if self.on_listeners is not None:
+            self.on_listeners()
 
     def _reload(self, changed: str) -> None:
         """Apply reloaded settings from the supervisor. `changed` has them pickled, in base64."""

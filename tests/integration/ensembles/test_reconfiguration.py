@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 from collections.abc import Iterator
 
 import pytest
@@ -16,13 +17,13 @@ from kazoo.exceptions import (
     NoAuthError,
 )
 
-from tests.harness import apache
-from tests.harness.ensemble import Ensemble, Writer
+from tests.harness import apache, wire
+from tests.harness.ensemble import Ensemble, Writer, lines
 from tests.harness.servers import free_port
 from tests.harness.trees import CONFIG
 from tests.harness.variants import slow
 from tests.harness.waiting import until
-from tests.harness.words import mode
+from tests.harness.words import four_letters, mode
 from tests.integration.ensembles.changing import SUPER, Changing, Growing
 from tests.integration.ensembles.load import clients
 from tests.integration.ensembles.scenes import cases, same_trees
@@ -137,16 +138,75 @@ def test_apaches_shell_changes_the_members() -> None:
         assert set(members(ensemble.client(2))) == {1, 2, 3}
 
 
-def test_a_server_gets_another_client_port() -> None:
-    with Changing() as ensemble:
-        old, new = ensemble.servers[1].port, free_port()
+def test_a_server_gets_other_ports_and_keeps_its_processes_and_clients() -> None:
+    with Changing() as ensemble, socket.create_server(("127.0.0.1", 0)) as taken:
+        server, new = ensemble.servers[1], free_port()
         client = ensemble.client(2, auth_data=SUPER)
-        line = ensemble.line(1).replace(f";127.0.0.1:{old}", f";127.0.0.1:{new}")
-        client.reconfig(joining=line, leaving=None, new_members=None)
-        until(lambda: answers(new) and not answers(old))
+        pids, ports = server.pids(), ensemble.lines[1].partition(":")[2]
+
+        def change(line: str, event: str) -> None:
+            count = server.log.read_text().count(event)
+            client.retry(client.reconfig, f"server.1={line}", None, None)
+            until(lambda: server.log.read_text().count(event) > count)
+            ensemble.serving(2, 3)
+            assert connected.call(wire.SYNC, wire.text("/"))[0] == 0
+
+        with wire.Client(server.port) as connected:
+            change(f"127.0.0.1:{ports};127.0.0.1:{taken.getsockname()[1]}", "client_port.unchanged")
+            assert answers(server.port)
+            for host in ("127.0.0.1", "localhost"):
+                change(f"{host}:{ports};{host}:{new}", "client_port.changed")
+                until(lambda: answers(new) and not listens(server.port))
+            assert f"clientPort={new}\n" in four_letters(new, "conf")
+            election = free_port()
+            change(f"127.0.0.1:{free_port()}:{election};127.0.0.1:{new}", "client_port.changed")
+            until(lambda: listens(election) and not listens(int(ports.split(":")[1])))
+        assert server.pids() == pids
+        server.kill("frontend 1")
+        until(lambda: answers(new))
         ensemble.servers[1].stop()  # its own settings still name the old port
         ensemble.servers[1].start()
         until(lambda: answers(new))
+
+
+@pytest.mark.slow("ensembles")
+@pytest.mark.parametrize("keys", [{}, {"region.east": "1,2,3"}], ids=["plain", "in a region"])
+def test_all_members_get_other_ports_between_servers_and_elect_there(keys: dict[str, str]) -> None:
+    with Changing(**keys) as ensemble, writing(ensemble):
+        client = ensemble.client(auth_data=SUPER)
+        pids = [server.pids() for server in ensemble.servers.values()]
+        old = [int(port) for line in ensemble.lines.values() for port in line.split(":")[1:3]]
+        ensemble.lines = lines((1, 2, 3))
+        with contextlib.suppress(ConnectionLoss):  # the leader ends its role as it commits this
+            client.reconfig(None, None, ",".join(map(ensemble.line, ensemble.lines)))
+        until(lambda: not any(map(listens, old)))
+        ensemble.all_serve()
+        assert [server.pids() for server in ensemble.servers.values()] == pids
+        leader = ensemble.leader()
+        ensemble.kill(leader)
+        ensemble.start(leader)
+        ensemble.all_serve()
+
+
+@pytest.mark.slow("ensembles")
+def test_a_member_that_has_missed_a_reconfig_forms_a_majority_with_a_new_member() -> None:
+    with Changing() as ensemble:
+        ensemble.servers[3].stop()
+        joining = f"{ensemble.add(4)},{ensemble.add(5)}"
+        client = ensemble.client(4, auth_data=SUPER)
+        with contextlib.suppress(ConnectionLoss):
+            client.reconfig(joining, "1,2", None)
+        until(lambda: ensemble.leader() in (4, 5))
+        for sid in (1, 2, 5):
+            ensemble.servers[sid].stop()
+        ensemble.start(3)
+        ensemble.all_serve()
+        assert set(members(ensemble.client(3))) == {3, 4, 5}
+
+
+def listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 def answers(port: int) -> bool:

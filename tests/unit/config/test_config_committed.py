@@ -259,7 +259,7 @@ def test_a_leader_stays_when_its_wildcard_becomes_a_name() -> None:
     [
         ("", "0.0.0.0:2888:3888", False),
         ("", "zk1:2888:3888:observer", False),
-        ("", "zk1:2888:3889:observer", True),
+        ("", "zk1:2888:3889:observer", False),
         ("", "[fd00::1]:2888:3888:observer", False),
         ("syncEnabled=false\n", "0.0.0.0:2888:3888", True),
         ("observerMasterPort=2191\n", "0.0.0.0:2888:3888", True),

@@ -101,6 +101,7 @@ class FrontEndProcess:
         self._configure()
         child.on_launches = self._on_launches
         child.on_reload = self._configure
+        child.on_listeners = self._on_listeners
 
     # -- the parts, from the bottom up. A lambda calls a part that is built later. -------------
 
@@ -232,7 +233,13 @@ class FrontEndProcess:
         self.tasks = BackgroundTasks(self.loop)
         self.tls: Any = None
         """The TlsPort, or None. Its module is loaded only if the server serves TLS."""
-        if serves_tls(self.config):
+        self._build_tls()
+        self.listener = Listener(
+            self.child, self.loop, self.tasks, self.clients, self.to_peer, self.acceptor, self.tls
+        )
+
+    def _build_tls(self) -> None:
+        if self.tls is None and serves_tls(self.config):
             from zkd.server.frontend.connections.tls import TlsPort
 
             self.tls = TlsPort(
@@ -240,9 +247,6 @@ class FrontEndProcess:
                 self.admission, self.acceptor, self.metrics,
             )
             self.handshakes.on_attached = self.tls.count_session
-        self.listener = Listener(
-            self.child, self.loop, self.tasks, self.clients, self.to_peer, self.acceptor, self.tls
-        )
     # fmt: on
 
     def _configure(self) -> None:
@@ -255,6 +259,10 @@ class FrontEndProcess:
         self.reporters.configure()
         self.replica.watches.connection_limit = config.watch_limit_connection
         self.replica.watches.path_limit = config.watch_limit_path
+
+    def _on_listeners(self) -> None:
+        self._build_tls()
+        self.listener.move(self.tls)
 
     def _on_closed(self, client: ClientConnection, reason: str) -> None:
         """Remove a closed connection from every part, and report it to the peer."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import errno
 import socket
+from collections.abc import Sequence
+from contextlib import ExitStack
 from typing import Final
 
 from zkd.base.addresses import WILDCARDS
@@ -15,6 +17,9 @@ from zkd.config.derived import listen_backlog
 
 PLACES: Final = ("listen_address", "listen_port", "secure_listen_address", "secure_listen_port")
 """The attributes of a configuration that say where clients are served."""
+
+Listeners = tuple[list[socket.socket], list[socket.socket]]
+"""A front-end's plain and TLS sockets, in the order of their addresses."""
 
 
 def places(config: Config) -> tuple[str | int, ...]:
@@ -34,12 +39,32 @@ def resolve(config: Config) -> dict[str, list[SocketAddress]]:
     }
 
 
-def listen(
-    config: Config, ports: dict[str, list[SocketAddress]]
-) -> list[tuple[list[socket.socket], list[socket.socket]]]:
+def listen(config: Config, ports: dict[str, list[SocketAddress]]) -> list[Listeners]:
     """Bind the client ports; return each front-end's (plain, TLS) sockets. Raises OperatorError."""
     plain, secure = (_port(config, wanted, key) for key, wanted in ports.items())
     return list(zip(plain, secure, strict=True))
+
+
+def listen_instead(
+    config: Config,
+    ports: dict[str, list[SocketAddress]],
+    before: dict[str, list[SocketAddress]],
+    sockets: list[Listeners],
+) -> list[Listeners]:
+    """Return each front-end's sockets for `ports`, while `sockets` still listen on `before`. An
+    address that stays keeps its socket, and so its waiting connections. Raises OperatorError."""
+    own = [place for addresses in before.values() for place in addresses]
+    moved: list[Listeners] = [([], []) for _ in sockets]
+    with ExitStack() as closing:
+        for kind, (key, wanted) in enumerate(ports.items()):
+            missing = [place for place in wanted if place not in before[key]]
+            bound = _port(config, missing, key, own)
+            for old, added, new in zip(sockets, bound, moved, strict=True):
+                by_place = dict(zip(before[key], old[kind], strict=True))
+                by_place.update(zip(missing, map(closing.enter_context, added), strict=True))
+                new[kind].extend(by_place[place] for place in wanted)
+        closing.pop_all()
+    return moved
 
 
 def listen_for_admin(config: Config) -> list[socket.socket]:
@@ -54,11 +79,24 @@ def listen_for_admin(config: Config) -> list[socket.socket]:
         return []
 
 
-def _port(config: Config, wanted: list[SocketAddress], key: str) -> list[list[socket.socket]]:
+def _overlap(one: SocketAddress, other: SocketAddress) -> bool:
+    """Return whether a listener on one address makes the other address appear to be in use."""
+    same_port = one.family == other.family and one.address[1] == other.address[1] != 0
+    return same_port and (
+        one.host == other.host or one.host in WILDCARDS or other.host in WILDCARDS
+    )
+
+
+def _port(
+    config: Config, wanted: list[SocketAddress], key: str, own: Sequence[SocketAddress] = ()
+) -> list[list[socket.socket]]:
     """Bind the client port of the setting `key`; return each front-end's sockets. First check that
-    the port is free, because SO_REUSEPORT would silently share it with another server."""
+    the port is free, because SO_REUSEPORT would silently share it with another server. The check
+    omits the addresses on which this server listens already (`own`)."""
+    others = [place for place in wanted if not any(_overlap(place, held) for held in own)]
     try:
-        free, backlog = network.unused(wanted), listen_backlog(config)
+        checked = dict(zip(others, network.unused(others), strict=True))
+        free, backlog = [checked.get(place, place) for place in wanted], listen_backlog(config)
         return [network.listen(free, backlog, shared=True) for _ in range(config.frontends)]
     except OSError as error:
         from zkd.ops.local.listeners import process_at

@@ -328,29 +328,24 @@ class Supervisor:
             self._listen_elsewhere(new)
 
     def _listen_elsewhere(self, new: configuration.Config) -> None:
-        """Move the front-ends to the client ports of `new`; keep the old ones if binding fails."""
+        """Give the running front-ends the client ports of `new`; keep the old ports if binding
+        fails. Established connections stay in both cases."""
+        frontends = [worker for worker in self.workers if worker.kind == "frontend"]
+        held = [(worker.plain, worker.secure) for worker in frontends]
         try:
             ports = client_ports.resolve(new)
+            sockets = client_ports.listen_instead(self.config, ports, self._ports, held)
         except OperatorError as e:
             self.log.error("client_port.unchanged", what=e.what, where=e.where, mend=e.mend)
             return
-        frontends = [worker for worker in self.workers if worker.kind == "frontend"]
-        self._stop(("frontend",))
-        for worker in frontends:
-            for listener in worker.listeners:
-                listener.close()
-        try:
-            sockets = client_ports.listen(new, ports)
-        except OperatorError as e:
-            self.log.error("client_port.unchanged", what=e.what, where=e.where, mend=e.mend)
-            sockets = client_ports.listen(self.config, self._ports)
-        else:
-            self._ports = ports
-            self.config.take({name: getattr(new, name) for name in client_ports.PLACES})
-            self.log.info("client_port.changed", address=new.listen_address, port=new.listen_port)
+        self._ports = ports
+        places = {name: getattr(new, name) for name in client_ports.PLACES}
+        self.config.take(places)
+        others = [worker for worker in self.workers if worker.kind != "frontend"]
+        send_to_all(others, client_ports=places)
         for worker, (plain, secure) in zip(frontends, sockets, strict=True):
-            worker.plain, worker.secure = plain, secure
-            worker.restart_at = time.monotonic()
+            worker.replace_listeners(plain, secure, places)
+        self.log.info("client_port.changed", address=new.listen_address, port=new.listen_port)
 
     def _timeout_s(self) -> float:
         due = [worker.restart_at - time.monotonic() for worker in self.workers if worker.restart_at]

@@ -65,6 +65,23 @@ class Worker:
             with contextlib.suppress(BlockingIOError, BrokenPipeError, ConnectionResetError):
                 self.control.send(json.dumps(message).encode())
 
+    def replace_listeners(
+        self, plain: list[socket.socket], secure: list[socket.socket], places: dict[str, object]
+    ) -> None:
+        """Give a front-end other client ports; `places` has their settings. A front-end that cannot
+        take the message is killed, and its next launch inherits the sockets."""
+        for listener in {*self.plain, *self.secure} - {*plain, *secure}:
+            listener.close()
+        self.plain, self.secure = plain, secure
+        if self.control is None or not self.pid:
+            return
+        packet = json.dumps({"client_ports": places, "listeners": [len(plain), len(secure)]})
+        descriptors = [listener.fileno() for listener in (*plain, *secure)]
+        try:
+            socket.send_fds(self.control, [packet.encode()], descriptors)
+        except OSError:
+            os.kill(self.pid, signal.SIGKILL)
+
     def note_end(self) -> None:
         """Update `hung_plugins` after the child's exit. If the child was killed while loading
         plugins, add those. Otherwise clear the list, so that a repaired plugin is tried again."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 from collections.abc import Coroutine
 from functools import partial
 from time import monotonic
@@ -57,7 +58,10 @@ class Listener:
         self._acceptor = acceptor
         self._tls = tls
         self._begun = False
-        self._servers: list[asyncio.AbstractServer] = []
+        self._sockets = {*child.listeners, *child.secure_listeners}
+        """The open listening sockets, including any that are replaced before they are used."""
+        self._servers: dict[socket.socket, asyncio.AbstractServer] = {}
+        self._changing = asyncio.Lock()
         self._trusted: asyncio.AbstractServer | None = None
 
     def begin(self, *, ready: bool = True) -> None:
@@ -68,22 +72,39 @@ class Listener:
         elif ready:
             self._child.ready()
 
+    def move(self, tls: Any) -> None:
+        """Accept on the child's new sockets in place of the old ones. Connections stay open."""
+        self._tls = tls
+        if self._begun:
+            self._tasks.start(self._listen_for_clients())
+
     async def _listen(self, ready: bool) -> None:
+        await self._listen_for_clients()
+        await self._listen_for_trusted()
+        if ready:
+            self._child.ready()
+
+    async def _listen_for_clients(self) -> None:
+        """Accept on exactly the sockets that the child has now."""
         child = self._child
         plain = (
             self._tls.either if child.config.client_port_unification else self._acceptor.protocol
         )
         # The loop calls listen() again, by default with a backlog of 100.
         create = partial(self._loop.create_server, backlog=listen_backlog(child.config))
-        for listener in (*child.listeners, *child.secure_listeners):
-            limit_unsent(listener)
-        for listener in child.listeners:
-            self._servers.append(await create(plain, sock=listener))
-        for listener in child.secure_listeners:
-            self._servers.append(await create(self._tls.secure, sock=listener))
-        await self._listen_for_trusted()
-        if ready:
-            child.ready()
+        async with self._changing:
+            wanted = dict.fromkeys(child.listeners, plain)
+            for listener in child.secure_listeners:
+                wanted[listener] = self._tls.secure
+            for listener in self._servers.keys() - wanted.keys():
+                self._servers.pop(listener).close()
+            for listener in self._sockets - wanted.keys():
+                listener.close()
+            self._sockets = set(wanted)
+            for listener, protocol in wanted.items():
+                if listener not in self._servers and not child.stopping:
+                    limit_unsent(listener)
+                    self._servers[listener] = await create(protocol, sock=listener)
 
     async def _listen_for_trusted(self) -> None:
         """Listen on the Unix socket for trusted clients, and re-create it whenever it vanishes."""
@@ -101,7 +122,7 @@ class Listener:
             )
 
     def close(self) -> None:
-        for server in self._servers:
+        for server in self._servers.values():
             server.close()
         self._servers.clear()
         if self._trusted is not None:

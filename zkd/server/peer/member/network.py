@@ -16,7 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from zkd.base.jute import election as votes
-from zkd.config.derived import tree_settings
+from zkd.config.derived import own_addresses, tree_settings
 from zkd.ops.local.processes import FLUSH_WITHIN_S, refresh_tree_file
 from zkd.server.peer.member import settings
 from zkd.server.peer.member.connector import LeaderConnector
@@ -137,6 +137,7 @@ class Network:
         security = settings.security(config, loop)
         link = settings.link_settings(config, security)
         snapshots = settings.snapshot_settings(config, tree_settings(config))
+        self._config, self._own = config, own_addresses(config)
         self._tasks = tasks = Tasks(loop, failed)
         self.holds = holds = PurgeHolds(keep_log_after)
         self.remote = remote = Remote(
@@ -186,6 +187,14 @@ class Network:
         """Use the addresses of the current configuration for later connections."""
         self.election.members_changed()
         self.connector.members_changed()
+
+    def listen_at_own_line(self) -> None:
+        """Move the listening ports if this server's addresses have changed. Connections stay."""
+        before, self._own = self._own, own_addresses(self._config)
+        if self._own != before:
+            addresses = [(address.host, address.election_port) for address in self._own]
+            self._tasks.spawn(self.election.port.move(addresses))
+            self.ports.move()
 
     def _all(self) -> list[Watched]:
         return [*self.links.by_number.values(), *self.election.port.connections]

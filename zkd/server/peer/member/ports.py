@@ -66,6 +66,8 @@ class LearnerPorts:
         self._tasks = tasks
         self.relay = RelayPort(loop, config, driver, link_settings, links, addresses, tasks)
         self._listener: LearnerListener | None = None
+        self._own_addresses: Callable[[Config], list[Address]] = settings.quorum_addresses
+        """Returns the addresses on which the present role listens."""
         self._last_change: asyncio.Task[None] | None = None
         """The latest task that opens or closes a port. The next one waits for it to finish."""
 
@@ -73,13 +75,13 @@ class LearnerPorts:
         if self.relay.opened:
             self.relay.leads()
         else:
-            self._open(settings.quorum_addresses(self._config), self._settings)
+            self._open(settings.quorum_addresses, self._settings)
 
     def listen_as_observer_master(self) -> None:
         config = self._config
         self._links.serve_observers()
         limited = settings.master_link_settings(config, self._settings.security)
-        self._open(settings.master_addresses(config), limited)
+        self._open(settings.master_addresses, limited)
 
     def listen_for_neighbors(self) -> None:
         """Open the quorum port if this learner's region has other members, which may connect."""
@@ -90,6 +92,13 @@ class LearnerPorts:
     def open_for_handover(self, output: o.OpenQuorumPort) -> None:
         """Open the quorum port for a time, so that others can test it before this server leads."""
         self.relay.open(self._last_change, monotonic() + output.for_ms / 1000)
+
+    def move(self) -> None:
+        """Move the open ports to this server's present addresses. Learners stay connected."""
+        self.relay.move()
+        if self._last_change is not None:
+            work = self._move(self._links.role_number, self._last_change)
+            self._last_change = self._tasks.spawn(work)
 
     def tick(self, now: float) -> None:
         """Close a quorum port that was opened for a leader handover, if the handover's time is up
@@ -109,23 +118,20 @@ class LearnerPorts:
             await self._listener.close("the server is shutting down")
         await self.relay.close()
 
-    def _open(self, addresses: list[Address], link: LinkSettings) -> None:
-        work = self._listen(addresses, link, self._links.role_number, self._last_change)
+    def _open(self, addresses: Callable[[Config], list[Address]], link: LinkSettings) -> None:
+        self._own_addresses = addresses
+        work = self._listen(link, self._links.role_number, self._last_change)
         self._last_change = self._tasks.spawn(work)
 
     async def _listen(
-        self,
-        addresses: list[Address],
-        link: LinkSettings,
-        role: int,
-        before: asyncio.Task[None] | None,
+        self, link: LinkSettings, role: int, before: asyncio.Task[None] | None
     ) -> None:
         if before is not None:
             await asyncio.wait([before])
         while role == self._links.role_number:
             listener = LearnerListener(self._loop, link, self._links, self._addresses)
             try:
-                await listener.start(addresses, everywhere=self._config.quorum_listen_on_all_ips)
+                await self._bind(listener)
             except OperatorError as e:
                 log.error("quorum.bind_failed", what=e.what, where=e.where)
                 await asyncio.sleep(BIND_AGAIN_S)
@@ -135,6 +141,15 @@ class LearnerPorts:
             else:
                 self._listener = listener
             return
+
+    async def _bind(self, listener: LearnerListener) -> None:
+        addresses = self._own_addresses(self._config)
+        await listener.start(addresses, everywhere=self._config.quorum_listen_on_all_ips)
+
+    async def _move(self, role: int, before: asyncio.Task[None]) -> None:
+        await asyncio.wait([before])
+        if self._listener is not None and role == self._links.role_number:
+            await self._bind(self._listener)
 
     async def _free(self, before: asyncio.Task[None]) -> None:
         await asyncio.wait([before])
@@ -186,6 +201,13 @@ class RelayPort:
         if not self.opened:
             self.opened = True
             self._opening = self._tasks.spawn(self._listen(before))
+
+    def move(self) -> None:
+        """If the port is open, bind it again at this server's present addresses."""
+        if self._opening is not None and self.opened:
+            self._opening.cancel()
+            self._tried.clear()
+            self._opening = self._tasks.spawn(self._listen(self._opening))
 
     def is_expired(self, now: float) -> bool:
         """Return whether the port is still open after the time for which it was opened."""

@@ -295,6 +295,7 @@ class MemberProcess:
         self.network.members_changed()
         self.questions.members_changed()
         if self.config.my_id in membership.servers:
+            self.network.listen_at_own_line()
             self.child.say(members=True)
         else:
             log.warning("member.without_vote", version=hex(membership.version))

@@ -128,7 +128,6 @@ class Duplicates:
         self, loop: asyncio.AbstractEventLoop, settings: ElectionPortSettings, port: DuplicatesPort
     ) -> None:
         self._loop = loop
-        self._settings = settings
         self._port = port
         self._my_id = settings.my_id
         self.replacements: defaultdict[int, Replacements] = defaultdict(Replacements)
@@ -230,10 +229,9 @@ class Duplicates:
         sid = self._my_id
         log.error("election.duplicate_id", per=sid, sid=sid, other=show(other), seen_by=seen_by)
 
-    async def check_own_address(self) -> None:
+    async def check_own_address(self, addresses: Sequence[Address]) -> None:
         """Log if none of this server's configured election addresses is an address of this machine.
         That is normal behind a NAT, but may also mean that `myid` was copied by mistake."""
-        addresses = self._settings.addresses
         for address in addresses:
             try:
                 places = await lookups.resolve(*address)

@@ -17,6 +17,7 @@ import random
 import socket
 import ssl
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 from typing import Protocol
 
 from zkd.base.addresses import is_loopback
@@ -70,6 +71,7 @@ class ElectionNet:
         """Accepted connections that may still wait for TLS or for their first byte."""
         self._connections: set[ElectionConnection] = set()
         self._acceptor: sockets.Acceptor | None = None
+        self._moving = asyncio.Lock()
         self.tasks = sockets.Tasks(loop)
         self._next_anonymous = -1
         self._rejections: dict[int, str] = {}
@@ -97,7 +99,16 @@ class ElectionNet:
             await asyncio.sleep(sockets.BIND_PAUSE_S)
         self._acceptor = sockets.Acceptor(self.loop, socks, settings.options, self._accepted)
         if settings.listen_on_all:
-            self.tasks.spawn(self._duplicates.check_own_address())
+            self.tasks.spawn(self._duplicates.check_own_address(settings.addresses))
+
+    async def move(self, addresses: Sequence[Address]) -> None:
+        """Listen on other addresses, and announce them. Connections stay. Raises OperatorError."""
+        async with self._moving:
+            self.settings = replace(self.settings, addresses=addresses)
+            if self._acceptor is not None:
+                await self._acceptor.close()
+            if not self.closed:
+                await self.start()
 
     @property
     def listening(self) -> list[Address]:

@@ -88,7 +88,9 @@ class LearnerListener:
 
     async def start(self, addresses: Sequence[Address], *, everywhere: bool = False) -> None:
         """Listen on the addresses; with `everywhere` (quorumListenOnAllIPs), on all interfaces.
-        Raises OperatorError if a port cannot be bound."""
+        A second call moves the port, and keeps the links. Raises OperatorError if binding fails."""
+        if self._acceptor is not None:
+            await self._acceptor.close()
         try:
             socks = await sockets.bind(addresses, everywhere=everywhere)
         except OSError as e:
