@@ -64,7 +64,8 @@ def collect_cycles() -> None:
 class Board:
     """Shared memory with a slot for each front-end: the last zxid that its clients may have seen. A
     front-end writes its slot before it sends a reply or event that reflects the zxid. A slot is 8
-    aligned bytes, written by one store, so it is never seen half written."""
+    aligned bytes, written by one store, so it is never seen half written. The clients' sockets
+    order the accesses (docs/development/architecture.md, "Shared memory")."""
 
     def __init__(self, slots: int) -> None:
         self.memory = mmap.mmap(-1, max(8 * slots, mmap.PAGESIZE))

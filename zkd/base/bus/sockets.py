@@ -95,8 +95,7 @@ class _Stream:
         self.is_new = False
         for descriptor in descriptors:
             with contextlib.suppress(OSError):  # the sender then uses only the socket
-                self.shared = SharedBuffer(descriptor)
-                self.shared.release()
+                self.shared = SharedBuffer(descriptor, sender=False)
             os.close(descriptor)
         return data
 
@@ -133,7 +132,7 @@ class Inbox:
         """The messages that have been read. The first `_taken` of them have been returned."""
         self._taken = 0
         self._borrowed: list[SharedBuffer] = []
-        """The shared memory that holds some of the messages that have been read."""
+        """For each message that has been read from shared memory, its buffer."""
         self.unread = False
         """Whether a sender's socket may still hold bytes that the last `recv` did not read."""
         if listener is not None:
@@ -410,7 +409,7 @@ class StreamOutbox(Outbox):
         descriptor = memory_file("zkd-bus")
         try:
             os.ftruncate(descriptor, BUFFER_BYTES)
-            self._shared = SharedBuffer(descriptor)
+            self._shared = SharedBuffer(descriptor, sender=True)
             socket.send_fds(self.sock, [RING], [descriptor])
         finally:
             os.close(descriptor)

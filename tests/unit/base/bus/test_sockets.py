@@ -127,6 +127,22 @@ def test_an_unheard_message_in_shared_memory_comes_with_the_next_wakeup(bus: Bus
     out.close()
 
 
+def test_only_the_semaphore_frees_shared_memory(bus: Bus) -> None:
+    """The test takes the receiver's post away. No other sign may let the sender overwrite."""
+    receiver, _, out = connected(bus)
+    frame = marshal.dumps(bytes(BUFFER_BYTES * 2 // 3))
+    out.send_frame(frame)
+    shared = out._shared
+    assert len(receiver.recv()) == len(frame)
+    assert not shared.put(frame)
+    assert not receiver.read()
+    assert shared._try_wait() == 0
+    assert not shared.put(frame)
+    shared._post()
+    assert shared.put(frame)
+    out.close()
+
+
 def test_a_place_in_shared_memory_may_arrive_byte_by_byte(bus: Bus) -> None:
     receiver, _, out = connected(bus)
     held = bytearray()
