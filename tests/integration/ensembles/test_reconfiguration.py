@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import ssl
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from kazoo.client import KazooClient
@@ -18,11 +20,12 @@ from kazoo.exceptions import (
 )
 
 from tests.harness import apache, wire
+from tests.harness.certificates import Authority
 from tests.harness.ensemble import Ensemble, Writer, lines
 from tests.harness.servers import free_port
 from tests.harness.trees import CONFIG
 from tests.harness.variants import slow
-from tests.harness.waiting import until
+from tests.harness.waiting import WITHIN_S, until
 from tests.harness.words import four_letters, mode
 from tests.integration.ensembles.changing import SUPER, Changing, Growing
 from tests.integration.ensembles.load import clients
@@ -202,6 +205,31 @@ def test_a_member_that_has_missed_a_reconfig_forms_a_majority_with_a_new_member(
         ensemble.start(3)
         ensemble.all_serve()
         assert set(members(ensemble.client(3))) == {3, 4, 5}
+
+
+@pytest.mark.slow("ensembles")
+def test_a_running_member_gets_its_first_tls_port(tmp_path: Path) -> None:
+    ca, secure = Authority(tmp_path), free_port()
+    keys = {"ssl.keyStore.location": ca.issue("server"), "ssl.trustStore.location": ca.trusted}
+    with Changing(2, started=False, **keys, **{"ssl.clientAuth": "none"}) as ensemble:
+        plain = {sid: free_port() for sid in (1, 2)}
+        ensemble.lines[2] += f";127.0.0.1:{plain[2]};127.0.0.1:{free_port()}"
+        for sid, port in plain.items():
+            ensemble.put(sid, clientPort=port, frontends=2)
+        ensemble.start()
+        ensemble.all_serve()
+        server = ensemble.servers[1]
+        pids, client = server.pids(), ensemble.client(1, auth_data=SUPER)
+        client.reconfig(f"{ensemble.line(1)};127.0.0.1:{secure}", None, None)
+        until(lambda: listens(secure))
+        context = ssl.create_default_context(cafile=ca.trusted)
+        for _ in range(10):  # both front-ends
+            connection = socket.create_connection(("127.0.0.1", secure), WITHIN_S)
+            with context.wrap_socket(connection, server_hostname="localhost") as tls:
+                tls.sendall(b"srvr")
+                assert tls.recv(100).startswith(b"Zookeeper version")
+            assert answers(server.port)
+        assert server.pids() == pids
 
 
 def listens(port: int) -> bool:

@@ -134,3 +134,15 @@ def test_the_kernel_gives_a_learner_that_does_not_read_init_limit(tmp_path: Path
     for links in (settings.link_settings, settings.master_link_settings):
         assert links(config, PLAIN).options.dead_after_s == 60
     assert settings.election_settings(config, PLAIN).options.dead_after_s == 4
+
+
+def test_only_required_credentials_count_as_proof_in_an_election(tmp_path: Path) -> None:
+    def authenticated(**values: object) -> bool:
+        config = member(tmp_path)
+        config.take(values)
+        return settings.core_settings(config).election.authenticated
+
+    assert authenticated(ssl_quorum=True)
+    assert authenticated(quorum_auth_server_require_sasl=True)
+    assert not authenticated(ssl_quorum=True, port_unification=True)
+    assert not authenticated(quorum_auth_enable_sasl=True)
