@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -14,9 +15,11 @@ from zkd.cli import options
 from zkd.cli.progress import bar
 from zkd.config import Config
 from zkd.config.derived import storage_settings
+from zkd.config.runtime import of_a_running_server
 from zkd.ops.client.target import Target
+from zkd.ops.local.processes import may_be_member
 from zkd.ops.local.server_files import require_log
-from zkd.storage.repair.check import FileFinding
+from zkd.storage.repair.check import FileFinding, with_harmless_repair
 from zkd.storage.repair.check import check as check_files
 from zkd.storage.repair.recovery import GivenUp
 
@@ -48,6 +51,13 @@ def check(target: Target, accept_log_end: bool, as_json: bool) -> None:
         findings = check_files(
             server.data_dir, server.data_log_dir, storage_settings(server).tree, progress
         )
+    is_running = True
+    with suppress(PermissionError):  # the directory of another user's server
+        is_running = of_a_running_server(server.data_dir, server.runtime_dir) is not None
+    findings = [
+        with_harmless_repair(finding, is_running=is_running, is_member=may_be_member(server))
+        for finding in findings
+    ]
     if as_json:
         options.print_json(_report(server, findings, given_up), indent=2)
     else:

@@ -23,6 +23,7 @@ from zkd.config.derived import rank_among_members
 from zkd.ops.client.target import Target
 from zkd.ops.local.processes import committed_of
 from zkd.ops.local.purging import KINDS, give_up
+from zkd.ops.local.replaying import passing_damage
 from zkd.ops.snapshots.taking import DEFAULT_FORMAT, FOLDER, NICENESS, purge_by_hand, take
 from zkd.storage.stagger import wait_for_slot
 
@@ -71,7 +72,7 @@ def snapshot(
     if scheduled:
         _wait_for_slot(config)
     with bar(as_json) as progress:
-        taken = take(
+        taken = passing_damage(config, take)(
             config,
             name,
             output,

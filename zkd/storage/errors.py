@@ -107,3 +107,7 @@ def inaccessible(path: Path, error: BaseException) -> OperatorError | None:
 
 class RowsPurged(LogCorrupt):
     """The transactions that a reader wants have been purged. The tree file has their changes."""
+
+
+LOG_DAMAGE = (LogCorrupt, apsw.CorruptError, apsw.IOError, UnicodeDecodeError)
+"""The errors that a reader of the log gets at a damaged row or page (txnlog/damage.py)."""

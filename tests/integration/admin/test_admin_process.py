@@ -321,7 +321,7 @@ def test_observers_read_few_large_transactions_at_a_time(tmp_path: Path) -> None
     assert found == list(range(1, 20))
     assert peak < 6 * BATCH_BYTES
     reader = LogReader(tmp_path / LOG_NAME)
-    assert [zxid for zxid, _ in reader.backwards()] == found[::-1]
+    assert [zxid for zxid, _ in reader.backwards(pytest.fail)] == found[::-1]
     reader.close()
     writer.close()
 

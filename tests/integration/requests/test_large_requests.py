@@ -67,7 +67,7 @@ def test_what_follows_the_log_sees_large_transactions(server: Server) -> None:
 
     found = [
         [(change.op, change.path) for change in one.changes]
-        for one in newest(server.data_dir, 1 << 62, "/large")
+        for one in newest(server.data_dir, 1 << 62, "/large", pytest.fail)
     ]
     assert found == [
         [("setData", "/large"), ("delete", "/large")], [("setData", "/large")],

@@ -14,7 +14,7 @@ from zkd.base.jute.codec import Malformed
 from zkd.plugins.api import Commit, CommitObserver, MetricFamily
 from zkd.plugins.guard import PluginFaults, Provenance
 from zkd.plugins.loader import Loaded
-from zkd.server.admin.observers import CursorFile, LogCursor, LogPurged, ObserverRunner
+from zkd.server.admin.observers import CursorFile, LogCursor, LogPurged, ObserverRunner, RowsDamaged
 
 DEADLINE_S = 20.0
 MODULE = "zkd.server.admin.observers"
@@ -244,6 +244,14 @@ def test_a_lagging_observer_is_logged_once_with_a_remedy(run: Run, caplog) -> No
     runner.committed(11)
     await_(lambda: observer.seen == [7, 8, 11])
     assert len(caplog.records) == 2, "it had caught up in between"
+
+
+def test_damage_is_a_gap(run: Run) -> None:
+    log, observer = Log(7), Recorder()
+    log.fail = RowsDamaged(6)
+    run(log, observer, upto=7)
+    await_(lambda: observer.seen == [7])
+    assert [(*span, "damaged" in why) for *span, why in observer.gaps] == [(0, 6, True)]
 
 
 def test_a_snapshot_is_not_called_a_purge(run: Run, caplog) -> None:

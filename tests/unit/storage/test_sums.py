@@ -18,7 +18,7 @@ from zkd.base.jute.protocol import Err
 from zkd.base.jute.txn import HEADER
 from zkd.server.admin.console import scans
 from zkd.storage.apache.conversion import SIGNATURE, write_stream
-from zkd.storage.errors import LogCorrupt, RowDamaged
+from zkd.storage.errors import RowDamaged
 from zkd.storage.repair.check import check_tree_file
 from zkd.storage.settings import StorageSettings
 from zkd.storage.treefile.generation import GenerationWriter
@@ -237,7 +237,8 @@ def test_the_log_is_verified_when_it_is_read_backwards(tmp_path: Path) -> None:
         writer.append(rows)
         writer.purge(1, 1)
         with closing(LogReader(writer.path)) as log:
-            assert list(log.backwards()) == rows[:0:-1]
+            assert list(log.backwards(pytest.fail)) == rows[:0:-1]
             writer.db.execute("UPDATE txn SET body = zeroblob(32) WHERE zxid = 7")
-            with pytest.raises(LogCorrupt, match="transaction 0x7 is wrong"):
-                list(log.backwards())
+            faults: list[str] = []
+            assert list(log.backwards(faults.append)) == [r for r in rows[:0:-1] if r[0] != 7]
+            assert faults == ["the checksum of transaction 0x7 is wrong"]

@@ -91,7 +91,7 @@ def scanned(path):
 
 def assert_reads(reader, rows):
     bodies = [body for _, body in rows]
-    assert list(reader.read(0)) == list(reader.backwards())[::-1] == rows
+    assert list(reader.read(0)) == list(reader.backwards(pytest.fail))[::-1] == rows
     assert [reader.body(zxid) for zxid, _ in rows] == bodies
     assert reader.joined(0, MAX_ZXID, 1 << 30) == (0, b"".join(bodies), list(map(len, bodies)))
     assert scanned(reader.path) == (rows, [])
@@ -160,7 +160,7 @@ def test_a_purge_between_a_query_and_its_files_is_no_damage(scene, monkeypatch, 
         if how == "joined":
             assert reader.joined(0, 9, 1 << 20)[:2] == (6, b"".join(body for _, body in rest))
         elif how == "backwards":
-            assert list(reader.backwards()) == rest[::-1]
+            assert list(reader.backwards(pytest.fail)) == rest[::-1]
         else:
             assert scanned(reader.path) == (rest, [])
 

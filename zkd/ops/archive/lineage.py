@@ -189,7 +189,7 @@ def share_a_znode(past: TreeReader, present: RowSource, log: LogReader | None = 
         node = present.node(join(parent, name))
         if node is not None and birth == _birth(node[1]):
             return True
-        if log is not None and (body := log.body(birth[0])) and time_of(body) == birth[1]:
+        if log is not None and (body := log.intact_body(birth[0])) and time_of(body) == birth[1]:
             return True
     return False
 

@@ -31,13 +31,14 @@ from zkd.ops.archive.segment import SEGMENT_BYTES, Segment, now_ms, time_of
 from zkd.ops.archive.store import FolderStore, Store
 from zkd.ops.archive.timeline import Timeline, ZxidSpan
 from zkd.storage import database, identity
-from zkd.storage.errors import TreeDamaged
+from zkd.storage.errors import LOG_DAMAGE, TreeDamaged
 from zkd.storage.files import HISTORY_NAME, SNAPSHOTS_NAME, find_log, tree_path
 from zkd.storage.snapshots.snapshot import list_snapshots
 from zkd.storage.treefile.generation import remove_tree
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.treefile.schema import put_meta
 from zkd.storage.treefile.stored_settings import is_member
+from zkd.storage.txnlog.damage import LogDamage, first_damage
 from zkd.storage.txnlog.log import MAX_ZXID, LogMeta, LogReader
 from zkd.storage.txnlog.mark import marked_committed
 
@@ -82,6 +83,9 @@ class ServerTimeline(Timeline):
     def _open(self, committed: int | None) -> None:
         self.opened_ms = now_ms()
         self._runs: tuple[list[SegmentFile], list[ZxidSpan]] | None = None
+        self.damage: set[LogDamage] = set()
+        """The damaged parts of the log that reads have met. They count as purged."""
+        self._probed: set[int] = set()
         self.meta = self.log.meta()
         self._ensemble = identity.read(self.data_dir)
         with closing(open_tree(self.data_dir, self.log_dir, cache_bytes=CACHE_BYTES)) as tree:
@@ -89,7 +93,7 @@ class ServerTimeline(Timeline):
             """Whether all that the server had acknowledged at `opened_ms` is included."""
             committed = committed or marked_committed(self.log_dir, self.log)
             known = MAX_ZXID if not is_member(tree.db) else max(committed, tree.zxid)
-            self.node_count, self._tree_zxid = tree.node_count, tree.zxid
+            self.node_count, self.tree_zxid = tree.node_count, tree.zxid
         self.committed = min(known, self.log.last())
         store = FolderStore(self.data_dir / HISTORY_NAME)
         self._journal = journal_bytes(store.path)  # first: segments take callers out of it
@@ -116,10 +120,10 @@ class ServerTimeline(Timeline):
         if not self.files:
             return True
         last = max(self.files, key=lambda file: file.last)
-        body = self.log.body(last.last)
+        body = self.log.intact_body(last.last)
         if body is None:
             return last.last <= self.log.meta().purged_to
-        return time_of(body) == last.last_ms
+        return not body or time_of(body) == last.last_ms
 
     def close(self) -> None:
         """Close the log."""
@@ -138,16 +142,37 @@ class ServerTimeline(Timeline):
     # -- with the log --------------------------------------------------------------------------
 
     def pieces(self) -> list[ZxidSpan]:
-        with self._explained(), self.log.db:
+        with self._explained():
             after = min(self.log.meta().purged_to, self.committed)
-            ends = [self.log.body(zxid) for zxid in (self.log.first() or 0, self.committed)]
-        if after == self.committed or ends[0] is None or ends[1] is None:
-            logged = ZxidSpan(self.committed, self.committed, self.opened_ms, self.opened_ms)
-        else:
-            logged = ZxidSpan(after, self.committed, time_of(ends[0]), time_of(ends[1]))
-        if self.files and after > max(file.last for file in self.files):
-            self.list_again(self.store.names())  # the server may have moved rows into a segment
-        return [*super().pieces(), logged]
+            if self.files and after > max(file.last for file in self.files):
+                self.list_again(self.store.names())  # the server may have moved rows into a segment
+            self._probe(after)
+            logged = []
+            for damage in sorted(self.damage):
+                if damage.after > after:
+                    logged.append(self._logged_span(after, damage.after))
+                after = max(after, damage.upto)
+            return [*super().pieces(), *logged, self._logged_span(after, self.committed)]
+
+    def _probe(self, purged_to: int) -> None:
+        """Look for damage wherever the files stop, because damage may be the reason. Reading the
+        whole log would take too long."""
+        ends = {file.last for file in self.files} | {purged_to}
+        for after in sorted(ends - {file.after for file in self.files} - self._probed):
+            self._probed.add(after)
+            is_filed = any(file.after <= after < file.last for file in self.files)
+            if after >= purged_to and not is_filed:
+                later = (file.after for file in self.files if file.after > after)
+                self._joined(after, min([self.committed, *later]))
+
+    def _logged_span(self, after: int, upto: int) -> ZxidSpan:
+        """Return the span of the log's rows in (after, upto]."""
+        first, last = self.log.first_body(after, upto), self.log.intact_body(upto)
+        if first is None or last is None:
+            return ZxidSpan(upto, upto, self.opened_ms, self.opened_ms)
+        last_ms = time_of(last) if last else self.opened_ms
+        filed = (file.first_ms for file in self.files if file.last > after)
+        return ZxidSpan(after, upto, time_of(first) if first else next(filed, last_ms), last_ms)
 
     def runs(self) -> list[ZxidSpan]:
         if self._runs is None or self._runs[0] != self.files:
@@ -192,9 +217,9 @@ class ServerTimeline(Timeline):
 
     def from_log(self, after: int, upto: int) -> Segment | None:
         """The next transactions in the log above `after` up to `upto`, with their callers; None if
-        there are none. They begin later than `after` if rows have been purged."""
+        there are none. They begin later than `after` if rows are purged or damaged."""
         with self._explained():
-            begin, content, lengths = self.log.joined(after, upto, SEGMENT_BYTES)
+            begin, content, lengths = self._joined(after, upto)
         if not lengths:
             return None
         segment = Segment(begin, content, lengths).in_order_of_time()
@@ -204,6 +229,21 @@ class ServerTimeline(Timeline):
         segment.callers = self.callers.within(sessions, begin, segment.last)
         with self._explained():
             return without_values(segment, self.omission) if self.omission else segment
+
+    def _joined(self, after: int, upto: int) -> tuple[int, bytes, list[int]]:
+        """Like `LogReader.joined`, but the transactions end before damage, or begin above it."""
+        while after < upto:
+            try:
+                return self.log.joined(after, upto, SEGMENT_BYTES)
+            except LOG_DAMAGE:
+                if (damage := first_damage(self.log.path, after, upto)) is None:
+                    raise
+            self.damage.add(damage)
+            if self.log.first_body(after, damage.after):
+                upto = damage.after
+            else:
+                after = damage.upto
+        return after, b"", []
 
     # -- snapshots -----------------------------------------------------------------------------
 
@@ -219,7 +259,7 @@ class ServerTimeline(Timeline):
         bases = sorted(older) + super().bases()
         begins = self.spans()[-1].first
         if begins > 0 and all(zxid < begins for zxid, _ in bases):
-            bases.append((self._tree_zxid, self.opened_ms))
+            bases.append((self.tree_zxid, self.opened_ms))
         return bases
 
     def unpack_snapshot(self, zxid: int, path: Path) -> bool:

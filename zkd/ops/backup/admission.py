@@ -237,8 +237,8 @@ def continues(server: ServerTimeline, stored: Timeline, catalog: Catalog) -> boo
         return False
     for file in stored.files:  # a copy of the server may have written some of them
         if file.name not in catalog.compared:
-            body = server.log.body(file.last)
-            if body is not None and time_of(body) != file.last_ms:
+            body = server.log.intact_body(file.last)
+            if body and time_of(body) != file.last_ms:
                 return False
             catalog.compared.add(file.name)
     return not contradicts(server, stored)
@@ -249,7 +249,7 @@ def contradicts(source: Timeline, stored: Timeline) -> bool:
     if not stored.files:
         return False
     file = max(stored.files, key=lambda segment: segment.last)
-    body = source.log.body(file.last) if isinstance(source, ServerTimeline) else None
-    if body is not None:
+    body = source.log.intact_body(file.last) if isinstance(source, ServerTimeline) else None
+    if body:
         return time_of(body) != file.last_ms
     return lineage.has_transaction(source, file.last, file.last_ms) is False

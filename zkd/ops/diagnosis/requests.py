@@ -21,7 +21,6 @@ from zkd.base.jute.protocol import CLICKHOUSE_WRITES, Op
 from zkd.base.units import hexadecimal
 from zkd.ops.diagnosis.transactions import Transaction, newest
 from zkd.ops.local.processes import ask_at
-from zkd.storage.errors import LogCorrupt
 from zkd.storage.treefile.schema import unsigned
 from zkd.telemetry.logs.format import stamp
 from zkd.tree.paths import is_below
@@ -125,12 +124,15 @@ def _with_log(
     if "log_dir" not in answer:  # the server runs an older version
         return entries
     applied = max(frontend["applied"] for frontend in answers.values())
-    log = newest(Path(answer["log_dir"]), applied, below)
+    faults: list[str] = []
+    log = newest(Path(answer["log_dir"]), applied, below, faults.append)
     try:
-        return _merged(entries, log, session, below, count)
-    except (OSError, apsw.Error, LogCorrupt) as error:
-        warn(f"the transaction log cannot be read, so writes are missing: {error}")
-        return entries
+        entries = _merged(entries, log, session, below, count)
+    except (OSError, apsw.Error, UnicodeDecodeError) as error:
+        faults.append(str(error))
+    if faults:
+        warn(f"the transaction log cannot be read, so writes are missing: {faults[-1]}")
+    return entries
 
 
 def _merged(

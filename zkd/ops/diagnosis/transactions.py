@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import os
 from collections import Counter, deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -137,15 +137,17 @@ class Selection:
                 yield row
 
 
-def newest(log_dir: Path, committed: int, below: str | None = None) -> Iterator[Transaction]:
+def newest(
+    log_dir: Path, committed: int, below: str | None, on_damage: Callable[[str], None]
+) -> Iterator[Transaction]:
     """Yield the committed transactions of a running server, the newest first. With `below`, yield
-    only errors and transactions that contain this path. Raises OSError, LogCorrupt and the
-    errors of SQLite."""
+    only errors and transactions that contain this path. `on_damage` gets a message for each damaged
+    transaction. Raises OSError and the errors of SQLite."""
     path = log_dir / LOG_NAME
     path.with_name(f"{LOG_NAME}-shm").stat()  # of a stopped server SQLite would make one, as root
     needle = _needle(below)
     with closing(LogReader(path)) as log:
-        for zxid, body in log.backwards():
+        for zxid, body in log.backwards(on_damage):
             if zxid <= committed and (needle in body or TxnHeader.decode(body).type == Op.ERROR):
                 yield Transaction.decode(body)
 

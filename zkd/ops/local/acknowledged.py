@@ -10,6 +10,7 @@ from typing import Final
 from zkd.config import Config
 from zkd.config.derived import tree_settings
 from zkd.ops.local.processes import committed_of
+from zkd.ops.local.replaying import passing_damage
 from zkd.plugins.trees import CACHE_BYTES, CurrentTree, open_current, require_data
 from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.stored_settings import is_member
@@ -20,6 +21,12 @@ LAG_S: Final = 2.0
 LOOK_S: Final = 0.05
 COUNTER: Final = 0xFFFFFFFF
 """The bits of a zxid below its epoch; they are 0 where an epoch begins, without a transaction."""
+
+
+def current_tree(config: Config, upto: int) -> CurrentTree:
+    """Like `open_current`, but a running server flushes its tree file past damage in the log."""
+    folders = config.data_dir, config.data_log_dir
+    return passing_damage(config, open_current)(*folders, tree_settings(config), upto=upto)
 
 
 def acknowledged_tree(config: Config, warn: Callable[[str], None]) -> CurrentTree:
@@ -33,7 +40,7 @@ def acknowledged_tree(config: Config, warn: Callable[[str], None]) -> CurrentTre
     upto = MAX_ZXID if committed is None else committed
     deadline = time.monotonic() + LAG_S
     while True:
-        tree = open_current(*folders, tree_settings(config), upto=upto)
+        tree = current_tree(config, upto)
         behind = committed is not None and tree.zxid < committed and bool(committed & COUNTER)
         if not behind or time.monotonic() > deadline:
             break

@@ -26,6 +26,7 @@ from zkd.base.system import rights
 from zkd.base.units import plural
 from zkd.config import Config
 from zkd.config.derived import tree_settings
+from zkd.ops.local.replaying import passing_damage
 from zkd.ops.local.trusted import HEADER_BYTES, TrustedSession
 from zkd.ops.snapshots.taking import DEFAULT_FORMAT, take
 from zkd.storage.snapshots.difference import Difference
@@ -75,7 +76,7 @@ def put_back(
             live = scratch / f"live-{count}.zkd"
             # Of the moment of the last answer, if the tree on disk is not newer: so clients that
             # only change what is there need not be quiet for this to end.
-            take(config, DEFAULT_FORMAT, live, committed=session.zxid)
+            passing_damage(config, take)(config, DEFAULT_FORMAT, live, committed=session.zxid)
     raise OperatorError(
         "clients kept writing: the last pass had to revert "
         f"{plural(difference.differing, 'znode')}",

@@ -79,6 +79,8 @@ def last_change_in(whole: ArchiveHistory, path: str) -> LastChange:
     for last in history.changes(path, since=since):
         deletion = last if last.op == DELETE else deletion
         saw_creation |= last.op == CREATE
+    if timeline.spans()[-1].first > span.first and len(timeline.spans()) > len(spans):
+        return last_change_in(whole, path)  # the search has met damage in the log
     elsewhere = f"find the change with `zkd history {shlex.quote(path)} -R`, and use --before ZXID"
     if last is None:
         what = f"the history has no change of this znode since {time_text(span.first_ms)}"

@@ -27,6 +27,7 @@ from zkd.ops.archive.omitted_files import has_omitted
 from zkd.ops.archive.recording import base_of
 from zkd.ops.archive.replay import no_such_znode
 from zkd.ops.local import rewriting
+from zkd.ops.local.acknowledged import current_tree
 from zkd.ops.local.histories import server_history
 from zkd.ops.local.processes import committed_of, folder_of_server, may_be_member
 from zkd.ops.local.server_files import arguments_for
@@ -41,7 +42,7 @@ from zkd.ops.restore.consequences import (
 )
 from zkd.ops.restore.past import PastTree, require_same_ensemble
 from zkd.ops.snapshots.taking import DEFAULT_FORMAT, take
-from zkd.plugins.trees import CurrentTree, open_current
+from zkd.plugins.trees import CurrentTree
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.errors import RowDamaged
 from zkd.storage.repair.check import Progress
@@ -132,7 +133,7 @@ def present_tree(server: Config, committed: int | None) -> Iterator[CurrentTree]
     OperatorError."""
     upto = MAX_ZXID if committed is None else committed
     with leaving_no_trace(), explained(server.data_dir, "see `zkd check`"):
-        tree = open_current(server.data_dir, server.data_log_dir, tree_settings(server), upto=upto)
+        tree = current_tree(server, upto)
     with closing(tree):
         yield tree
 

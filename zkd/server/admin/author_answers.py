@@ -19,6 +19,7 @@ from zkd.ops.local.processes import living
 from zkd.server.admin.author_collector import end_of_run, next_stored
 from zkd.server.admin.member_reports import MemberState
 from zkd.server.admin.shared_log import SharedLog
+from zkd.storage.errors import LOG_DAMAGE
 from zkd.storage.files import HISTORY_NAME
 from zkd.storage.txnlog.log import MAX_ZXID, count_between
 
@@ -134,9 +135,12 @@ def _of_writers(callers: list[Caller], after: int, upto: int, shared: SharedLog)
     """Leave out the idle connections among callers, unless it is cheaper to send them all."""
     if len(callers) * FEW_CALLERS <= count_between(after, upto):
         return callers
-    with shared.reader() as log, log.db:
-        if log.meta().purged_to > after:
-            return callers
-        rows: Any = log.db.execute(SESSIONS, (after, upto))
-        sessions = {int.from_bytes(raw, "big", signed=True) for (raw,) in rows}
+    try:
+        with shared.reader() as log, log.db:
+            if log.meta().purged_to > after:
+                return callers
+            rows: Any = log.db.execute(SESSIONS, (after, upto))
+            sessions = {int.from_bytes(raw, "big", signed=True) for (raw,) in rows}
+    except LOG_DAMAGE:
+        return callers
     return [caller for caller in callers if caller.session in sessions]

@@ -60,6 +60,10 @@ GAP_MEND: Final = (
     "history.lags or history.failed; enlarge the volume if disk.reclaimed names the log, and "
     "otherwise raise log.retain"
 )
+DAMAGE_MEND: Final = (
+    "these transactions are damaged in the log; the history continues from a new snapshot; run "
+    "`zkd check`, and check the disk"
+)
 
 
 def failure_fields(error: Exception) -> dict[str, Any]:
@@ -105,6 +109,8 @@ class Recorder:
         self._recorded_at = self._busy_until = -math.inf
         self._gap_at = 0.0
         """The monotonic time from which the next gap is logged."""
+        self._damage: set[int] = set()
+        """The zxid before each damaged part of the log that has been reported."""
         self._allowance = sys.maxsize
         """The bytes that may be written before the next upkeep."""
         self._segment_at = self._upkeep_at = self._snapshot_at = 0.0
@@ -231,7 +237,8 @@ class Recorder:
         self._segment_at, self._recorded_at = math.inf, now
         timeline.callers = self.callers.known()
         for file in recording.record(timeline, origin_of(self._config), settled):
-            if 0 < self._recorded < file.after and now >= self._gap_at:
+            is_purged = all(damage.upto != file.after for damage in timeline.damage)
+            if 0 < self._recorded < file.after and is_purged and now >= self._gap_at:
                 self._gap_at = now + UPKEEP_S  # on a small volume, heavy writes cause many gaps
                 fields = {"after": hex(self._recorded), "upto": hex(file.after)}
                 self._log.warning("history.gap", **fields, mend=GAP_MEND)
@@ -240,6 +247,11 @@ class Recorder:
             if self._ending.is_set() or self._allowance <= 0:
                 self._segment_at = 0.0  # the rest is due after the upkeep
                 break
+        for after, upto in sorted(timeline.damage):
+            if after not in self._damage:
+                self._damage.add(after)
+                self._log.warning("history.gap", after=hex(after), upto=hex(upto), mend=DAMAGE_MEND)
+                self._upkeep_at = self._snapshot_at = 0.0
         self.callers.forget(self._recorded)
 
     def _upkeep(self, timeline: ServerTimeline) -> None:
@@ -273,7 +285,10 @@ class Recorder:
             if wait_s := wait_for_slot(*rank_among_members(self._config), SLOT_S, time.time()):
                 self._upkeep_at = min(self._upkeep_at, time.monotonic() + wait_s)
                 return True
-        refresh_tree_file(self._config)
+        if base is not None or not timeline.damage:
+            refresh_tree_file(self._config)
+        elif timeline.tree_zxid < max(timeline.damage).upto:  # else the older tree restores more
+            refresh_tree_file(self._config, age_s=0.0)
         began = time.monotonic()
         try:
             recording.begin(timeline, origin_of(self._config))
@@ -308,8 +323,8 @@ class Recorder:
         first_times = [
             file.first_ms for name in sizes if isinstance(file := parse(name), SegmentFile)
         ]
-        first = timeline.log.body(timeline.log.first() or 0)
-        self._oldest_ms = min(first_times + ([] if first is None else [time_of(first)]), default=0)
+        first = timeline.log.first_body(0, MAX_ZXID)
+        self._oldest_ms = min(first_times + ([time_of(first)] if first else []), default=0)
 
     def _measure_shortfall(self, timeline: ServerTimeline, limits: HistoryLimits) -> None:
         """Warn when moments within history.retain can no longer be restored."""

@@ -35,7 +35,9 @@ from zkd.plugins.loader import Loaded
 from zkd.plugins.provider_metrics import is_sound
 from zkd.server.admin.commits import decode
 from zkd.server.admin.shared_log import SharedLog
-from zkd.storage.errors import LogCorrupt
+from zkd.storage.errors import LOG_DAMAGE
+from zkd.storage.txnlog.damage import first_damage
+from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.telemetry import logs
 
 # -- the cursor: the position of an observer in the log, in a file of its own ----------------------
@@ -109,6 +111,10 @@ class LogPurged(Exception):
         super().__init__(f"the log was purged up to {upto:#x}")
         self.upto = upto
         self.by_snapshot = by_snapshot
+
+
+class RowsDamaged(LogPurged):
+    """The rows after the zxid asked for, up to `upto`, are damaged."""
 
 
 def pages_of(observers: Sequence[Loaded[CommitObserver]], faults: PluginFaults) -> dict[str, Page]:
@@ -324,6 +330,11 @@ class _Task:
         upto = self._committed
         try:
             rows = self._read_batch(self.zxid)
+        except RowsDamaged as damaged:
+            end = min(damaged.upto, upto)
+            self._gap(self.zxid, end, "the log is damaged", advice="; run `zkd check`")
+            self.zxid = end
+            return
         except LogPurged as purged:
             if purged.by_snapshot:
                 reason = "the server received them as part of a snapshot"
@@ -393,7 +404,7 @@ class _Task:
 
 
 # -- reading the log -------------------------------------------------------------------------------
-# An error about purged rows becomes LogPurged. Other errors propagate, and the runner retries
+# An error about purged or damaged rows becomes LogPurged. After other errors, the runner retries
 # later. The file is opened on first use, and again after an error.
 
 
@@ -411,24 +422,29 @@ class ObservedLog(SharedLog):
             logs.get("admin").warning("log.unreadable", file=str(self.path), error=str(error))
             return None
 
-    def read(self, after: int, limit: int) -> list[tuple[int, bytes]]:
+    def read(self, after: int, limit: int, upto: int = MAX_ZXID) -> list[tuple[int, bytes]]:
         """At most `limit` rows (zxid, body) above `after`, not many more bytes than BATCH_BYTES.
         Raises LogPurged, apsw.Error, OperatorError."""
         rows: list[tuple[int, bytes]] = []
         size = 0
         try:
             with self.reader() as reader:
-                for row in reader.read(after):
+                for row in reader.read(after, upto):
                     rows.append(row)
                     size += len(row[1])
                     if len(rows) >= limit or size >= BATCH_BYTES:
                         break
-        except LogCorrupt as error:
+        except LOG_DAMAGE:
+            if rows:
+                return rows
             with self.reader() as reader:
                 meta = reader.meta()
-            if meta.purged_to <= error.good:
-                raise
-            if not rows:
+            if meta.purged_to > after:
                 # A snapshot starts a new chain of checksums; a purge continues the chain.
                 raise LogPurged(meta.purged_to, by_snapshot=meta.chain_base == 0) from None
+            if (damage := first_damage(self.path, after, upto)) is None:
+                raise
+            if damage.after == after:
+                raise RowsDamaged(damage.upto) from None
+            return self.read(after, limit, damage.after)
         return rows

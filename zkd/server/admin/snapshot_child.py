@@ -30,6 +30,7 @@ from zkd.base.system import rights
 from zkd.base.system.parent import die_with_parent
 from zkd.config import Config
 from zkd.config.derived import tree_settings
+from zkd.ops.local.replaying import passing_damage
 from zkd.ops.local.rewriting import put_back, scratch_folder
 from zkd.ops.snapshots.taking import purge, take
 from zkd.storage.repair.check import check_tree_file
@@ -79,7 +80,9 @@ def main() -> int:
             answer = {"removed": [str(path) for path in purge(config)]}
         else:
             flags = {name: job.get(name, False) for name in ("by_hand", "scheduled")}
-            taken = take(config, job["format"], None, committed=job["committed"], **flags)
+            taken = passing_damage(config, take)(
+                config, job["format"], None, committed=job["committed"], **flags
+            )
             answer = taken.as_object()
     except OperatorError as error:
         answer = {"error": [error.what, error.where, error.mend]}

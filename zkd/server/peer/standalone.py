@@ -17,11 +17,12 @@ from typing import TYPE_CHECKING, Any, Final
 from zkd.base import failpoints
 from zkd.base.bus import messages
 from zkd.base.bus.txns import ZXID, are_large, frames_of
+from zkd.ops.local.replaying import can_replay_again
 from zkd.server.peer.primary import Primary
 from zkd.server.peer.sessions import Conn, FrontEndLink
 from zkd.server.peer.storage_link import DISK_FULL, RETRY_S, HeldTxns
 from zkd.storage import identity
-from zkd.storage.errors import RowsPurged
+from zkd.storage.errors import LOG_DAMAGE
 from zkd.storage.files import LOG_NAME
 from zkd.storage.txnlog.log import LogReader
 from zkd.zab.zxid import epoch_of
@@ -261,8 +262,10 @@ class Standalone(Primary):
         try:
             for _zxid, body in log.read(base.zxid, durable):
                 tree.apply(body)
-        except RowsPurged:  # storage has flushed meanwhile
+        except LOG_DAMAGE as error:
             base.close()
+            if not can_replay_again(self._config, base.zxid, error):
+                raise
             self._load(durable)
             return
         finally:

@@ -16,7 +16,7 @@ from typing import Any, Final
 import apsw
 
 from zkd.base.errors import OperatorError
-from zkd.storage import database
+from zkd.storage import database, formats
 from zkd.storage.errors import LogCorrupt, RowDamaged, inaccessible
 from zkd.storage.files import TREES, find_log, find_mark, tree_path
 from zkd.storage.repair.agreement import (
@@ -52,6 +52,13 @@ class FileFinding:
 EMPTY_LOG: Final = "the log is empty, but 0x{:x} was durable"
 REPLAYED: Final = (
     "start the server: if the tree has no other damage, replaying the log brings it up to date"
+)
+SAVE_FIRST: Final = (
+    "stop the server gracefully, which saves its changes in the tree file, and check again"
+)
+SYNC_FIRST: Final = (
+    "while the other members serve, run `zkd init --empty CONFIG`, so that this member syncs from "
+    "them and nothing is lost"
 )
 STEPS_BETWEEN_REPORTS: Final = 1_000_000
 """The number of SQLite VM instructions between progress reports during an integrity check."""
@@ -103,14 +110,14 @@ def check(
             findings += _check_agreement(log, meta, path, tree_zxid, claims)
         findings += _check_live_log(log, meta, tree_zxid, progress)
     except OperatorError as e:
-        findings.append(FileFinding(str(log_path), e.what, MEND_LOG))
+        findings.append(FileFinding(str(log_path), e.what, _remedy(e, MEND_LOG)))
     except (apsw.Error, UnicodeDecodeError) as e:
         findings.append(_unreadable(log_path, e, MEND_LOG))
     finally:
         log.close()
     if meta is not None:
         for finding in check_tree_file(path, meta.id, settings or TreeSettings(), progress):
-            findings.append(replace(finding, mend=MEND_TREE))
+            findings.append(replace(finding, mend=finding.mend or MEND_TREE))
     return findings
 
 
@@ -132,6 +139,21 @@ def _has_tables(path: Path, vfs: str) -> bool:
         return False
     with closing(database.open_reader(path, 0, vfs)) as db:
         return db.table_exists(None, "meta")
+
+
+def _remedy(error: OperatorError, repair: str) -> str:
+    """Return the error's own remedy, which may lose less than the general `repair` of the file."""
+    if error.mend == formats.MEND_EMPTY:
+        return f"{error.mend}; otherwise {repair}"
+    return error.mend if error.mend and "`zkd check`" not in error.mend else repair
+
+
+def with_harmless_repair(finding: FileFinding, *, is_running: bool, is_member: bool) -> FileFinding:
+    """If a finding's remedy gives up transactions, put the steps that lose nothing before it."""
+    if not finding.mend.endswith((GO_ON, MEND_LOG)):
+        return finding
+    steps = [SAVE_FIRST] * is_running + [SYNC_FIRST] * is_member
+    return replace(finding, mend="; failing that, ".join([*steps, finding.mend]))
 
 
 def _unreadable(path: Path, error: Exception, mend: str = "") -> FileFinding:
@@ -190,7 +212,7 @@ def _check_live_log(
                     mend = (
                         "the tree already contains this transaction, so the server can start "
                         "without it; `zkd check --accept-log-end` removes the log up to this "
-                        "transaction"
+                        "transaction, and keeps all znodes and all later transactions"
                     )
                 return [*findings, FileFinding(str(log.path), e.what, mend)]
 
@@ -236,7 +258,7 @@ def check_tree_readable(data_dir: Path, log_dir: Path) -> list[FileFinding]:
         return []
     path = tree_path(data_dir, meta.generation)
     findings = check_tree_file(path, meta.id, TreeSettings(), contents=False)
-    return [replace(finding, mend=MEND_TREE) for finding in findings]
+    return [replace(finding, mend=finding.mend or MEND_TREE) for finding in findings]
 
 
 def check_tree_file(
@@ -255,7 +277,7 @@ def check_tree_file(
     try:
         reader = TreeReader(path, tree_id=tree_id)
     except OperatorError as e:
-        return [FileFinding(where, e.what)]
+        return [FileFinding(where, e.what, _remedy(e, ""))]
     except (apsw.Error, UnicodeDecodeError) as e:
         return [_unreadable(path, e)]
 

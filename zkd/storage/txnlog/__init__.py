@@ -6,4 +6,5 @@ mark.py     the file that shows when the log has lost its end
 keeper.py   checkpoints and the purge
 replay.py   passes committed transactions to the tree
 scan.py     reads damaged logs, for `zkd log`
+damage.py   tells a reader where to continue after damaged rows
 """

@@ -26,7 +26,7 @@ from zkd.base import budget, failpoints
 from zkd.base.checksums import crc32
 from zkd.base.errors import OperatorError
 from zkd.storage import database, formats
-from zkd.storage.errors import LogCorrupt, RowsPurged
+from zkd.storage.errors import LOG_DAMAGE, LogCorrupt, RowsPurged
 from zkd.storage.paced_sync import PIECE_BYTES, Patience, write_back
 from zkd.storage.treefile.schema import PUT_META, put_meta, read_meta, require
 from zkd.storage.txnlog.values import (
@@ -405,7 +405,7 @@ class LogWriter:
     def unchecked(self, after: int, limit: int) -> list[tuple[int, bytes]]:
         """Return (zxid, body) of at most `limit` rows above `after`, without verifying them."""
         rows: list[Any] = self._reader.run(_all, self.db, self._reader, UNCHECKED, (after, limit))
-        return [(zxid, body) for zxid, body in rows if isinstance(body, bytes)]
+        return [(zxid, body) for zxid, body in rows if body]
 
     def name_tree(self, generation: int, *, is_converted: bool = False) -> None:
         """Record durably which tree-N.db belongs to this log. The rows are kept."""
@@ -540,11 +540,12 @@ def _insertions(
 
 
 def _resolved(reader: ValueReader, row: Any) -> Any:
-    """Return a row (zxid, body, ...) with the transaction in place of a reference."""
+    """Return a row (zxid, body, ...) with the transaction in place of a reference. A body of
+    another type is damaged, and becomes empty."""
     body = row[1]
-    if isinstance(body, bytes) and len(body) == REFERENCE_BYTES:
+    if not isinstance(body, bytes) or len(body) == REFERENCE_BYTES:
         columns = list(row)
-        columns[1] = reader.body(body)
+        columns[1] = reader.body(body) if isinstance(body, bytes) else b""
         return tuple(columns)
     return row
 
@@ -576,8 +577,7 @@ def _corrupt(path: Path, zxid: int, good: int, body: object) -> LogCorrupt:
         str(path),
         zxid=zxid,
         good=good,
-        mend=f"see `zkd check`; the log is intact up to 0x{good:x}, and `zkd check "
-        "--accept-log-end` continues from there",
+        mend="run `zkd check`, which shows whether the tree already contains this transaction",
     )
 
 
@@ -651,7 +651,11 @@ class LogReader:
         return None if row is None else int(row[0])
 
     def row_bytes(self, after: int, upto: int) -> int:
-        return mean_row_bytes(self.db, after, upto)
+        """Estimate the mean size of the rows in (after, upto]; 0 if they cannot be read."""
+        try:
+            return mean_row_bytes(self.db, after, upto)
+        except apsw.CorruptError:
+            return 0
 
     def read(self, after: int, upto: int = MAX_ZXID) -> Iterator[tuple[int, bytes]]:
         """Yield the verified (zxid, body) of every row in (after, upto]. Raises LogCorrupt if a row
@@ -667,6 +671,17 @@ class LogReader:
         sql = "SELECT zxid, body FROM txn WHERE zxid = ?"
         rows = self.values.run(_all, self.db, self.values, sql, (zxid,))
         return bytes(rows[0][1]) if rows else None
+
+    def intact_body(self, zxid: int) -> bytes | None:
+        """Return the transaction with this zxid; b"" if it is damaged, None without such a row."""
+        return self.first_body(zxid - 1, zxid)
+
+    def first_body(self, after: int, upto: int) -> bytes | None:
+        """Return the first transaction in (after, upto]; b"" if it is damaged, None without one."""
+        try:
+            return self.values.run(self._joined_here, after, upto, MAX_ZXID, 1)[2] or None
+        except LOG_DAMAGE:
+            return b""
 
     def joined(self, after: int, upto: int, size: int) -> tuple[int, bytes, list[int]]:
         """Read about `size` bytes of transactions in (after, upto], concatenated for speed. Returns
@@ -699,14 +714,16 @@ class LogReader:
             return meta.purged_to, meta.chain_base
         return row[0], row[1]
 
-    def _joined_here(self, after: int, upto: int, size: int) -> tuple[int, int, bytes, list[int]]:
+    def _joined_here(
+        self, after: int, upto: int, size: int, rows: int = -1
+    ) -> tuple[int, int, bytes, list[int]]:
         """Do the work of `_joined` in Python, which is faster than SQLite for large rows."""
         content = BytesIO()  # each row is freed at once, so that the next one reuses its pages
         lengths: list[int] = []
         with self.db:
             before, crc = self._chain_at(after)
             last = before
-            with closing(self.db.execute(SELECT, (before, upto, -1))) as cursor:
+            with closing(self.db.execute(SELECT, (before, upto, rows))) as cursor:
                 for stored in cursor:
                     row = _resolved(self.values, stored)
                     crc = _verified(self.path, row, last, crc)
@@ -747,7 +764,7 @@ class LogReader:
                 self.db.limit(apsw.SQLITE_LIMIT_LENGTH, longest)
         piece, lengths = result
         last, last_crc = self._chain_at(end)
-        if crc32(piece, crc) != last_crc or TAG in piece:
+        if piece is None or crc32(piece, crc) != last_crc or TAG in piece:
             return self._joined_here(before, end, size)
         return before, last, piece, json.loads(lengths)
 
@@ -759,16 +776,18 @@ class LogReader:
             first = self._chain_at(rows[-1][0] - 1) if rows else (0, 0)
         return rows, more, first
 
-    def backwards(self) -> Iterator[tuple[int, bytes]]:
-        """Yield (zxid, body) of every row, the newest first. Raises LogCorrupt at a damaged row."""
+    def backwards(self, on_damage: Callable[[str], None]) -> Iterator[tuple[int, bytes]]:
+        """Yield (zxid, body) of every intact row, the newest first. `on_damage` gets a message
+        for each other row."""
         before = MAX_ZXID
         while True:
             rows, more, first = self.values.run(self._slice_before, before)
             earlier = [*((zxid, crc) for zxid, _, crc in rows[1:]), first]
-            for (zxid, body, stored), (good, crc) in zip(rows, earlier, strict=False):
-                if not isinstance(body, bytes) or crc32(body, crc) != stored:
-                    raise _corrupt(self.path, zxid, good, body)
-                yield zxid, body
+            for (zxid, body, stored), (_, crc) in zip(rows, earlier, strict=False):
+                if crc32(body, crc) == stored:
+                    yield zxid, body
+                else:
+                    on_damage(wrong_checksum(zxid, body))
             if not more:
                 return
             before = rows[-1][0]

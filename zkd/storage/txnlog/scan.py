@@ -26,7 +26,7 @@ from zkd.storage.txnlog.values import is_reference, wrong_checksum
 Row = tuple[int, bytes]
 """The zxid and the bytes of a transaction."""
 
-UNREADABLE: Final = (apsw.CorruptError, apsw.IOError)
+UNREADABLE: Final = (apsw.CorruptError, apsw.IOError, UnicodeDecodeError)
 TORN: Final = "the file ends in the middle of a transaction"
 
 

@@ -89,7 +89,7 @@ def parts(timeline: ServerTimeline, after: int, upto: int) -> Iterator[Segment]:
     upto = min(upto, timeline.committed)
     span = next((span for span in timeline.spans() if span.first < upto <= span.last), None)
     after = upto if span is None else max(after, span.first)
-    step = LOG_STEP
+    step, known_damage = LOG_STEP, len(timeline.damage)
     while upto > after:
         begin = max(after, _window_begin(timeline, upto, step))
         window, size = [], 0
@@ -97,6 +97,9 @@ def parts(timeline: ServerTimeline, after: int, upto: int) -> Iterator[Segment]:
             window.append(segment)
             if (size := size + len(segment.content)) >= SEGMENT_BYTES and step > 1:
                 break
+        if len(timeline.damage) > known_damage:  # the span may have a gap now
+            yield from parts(timeline, after, upto)
+            return
         if size >= SEGMENT_BYTES and window[-1].last < upto and step > 1:
             step = max(1, min(step, sum(map(len, window))) // 2)  # the window was too large
             continue

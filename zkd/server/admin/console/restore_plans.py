@@ -24,6 +24,7 @@ from zkd.ops.archive.changes import ChangeFinder
 from zkd.ops.archive.history import ArchiveHistory, Moment, time_text
 from zkd.ops.archive.replay import tree_at
 from zkd.ops.archive.server import ServerTimeline
+from zkd.ops.local.acknowledged import current_tree
 from zkd.ops.restore import consequences, live
 from zkd.ops.restore.as_user import UNDOABLE, Reducer, User, UserPlan
 from zkd.ops.restore.consequences import (
@@ -34,7 +35,7 @@ from zkd.ops.restore.consequences import (
     WidenedAcl,
     ZnodeChange,
 )
-from zkd.plugins.trees import CACHE_BYTES, CurrentTree, open_current
+from zkd.plugins.trees import CACHE_BYTES, CurrentTree
 from zkd.server.admin.console import history_routes, past, past_acls
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
@@ -196,8 +197,8 @@ def _compare(
         raise ApiError("no_node", f"The znode {path} did not exist at this zxid.")
     kinds = {join(*row[:2]): ephemeral.kind(owner(row[3]), settings) for row in limits.rows(then)}
     with ExitStack() as stack:
-        place, upto = (config.data_dir, config.data_log_dir), history_routes.committed(call)
-        tree = stack.enter_context(closing(open_current(*place, settings, upto=upto)))
+        upto = history_routes.committed(call)
+        tree = stack.enter_context(closing(current_tree(config, upto)))
         now = _Limited(tree, limits)
         for _ in limits.rows(now):
             pass

@@ -5,12 +5,12 @@ A watch event is queued before the change that it announces can be read.
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Final
 
 from zkd.base.bus.messages import ConfiguredMessage
 from zkd.config import Config
 from zkd.config.derived import tree_settings
+from zkd.ops.local.replaying import can_replay_again
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections import replies
 from zkd.server.frontend.connections.client import ClientConnection, Clients
@@ -19,7 +19,7 @@ from zkd.server.frontend.grant import AppliedZxid
 from zkd.server.frontend.reading.cache import CHILDREN, CHILDREN2, EXISTS, GET_DATA, Cache
 from zkd.server.frontend.reading.tree_view import TreeView
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
-from zkd.storage.errors import RowsPurged
+from zkd.storage.errors import LOG_DAMAGE
 from zkd.storage.files import LOG_NAME
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.txnlog.log import LogReader
@@ -169,13 +169,17 @@ class Replica:
         if self.started and self.applied >= zxid and not self.is_replaced():
             return
         while True:
-            with suppress(RowsPurged):  # storage has flushed meanwhile
-                self._replay(zxid)
+            reader = self.open_tree()
+            try:
+                self._replay(reader, zxid)
+            except LOG_DAMAGE as error:
+                if not can_replay_again(self.config, reader.zxid, error):
+                    raise
+            else:
                 return
 
-    def _replay(self, zxid: int) -> None:
+    def _replay(self, reader: TreeReader, zxid: int) -> None:
         applied = self.applied
-        reader = self.open_tree()
         if not self.started:
             self.started = True
             self.view = TreeView(

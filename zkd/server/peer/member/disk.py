@@ -20,9 +20,10 @@ from zkd.base import budget
 from zkd.base.bus import messages
 from zkd.base.bus.txns import ZXID
 from zkd.config.derived import in_progress_bytes
+from zkd.ops.local.replaying import can_replay_again
 from zkd.server.peer.member.loading import TreeLoading
 from zkd.server.peer.validator import DIGEST_EVERY
-from zkd.storage.errors import LogCorrupt, RowsPurged
+from zkd.storage.errors import LOG_DAMAGE
 from zkd.storage.files import LOG_NAME, tree_path
 from zkd.storage.txnlog.log import LogReader
 from zkd.storage.txnlog.staged import StagedRows
@@ -380,12 +381,12 @@ class Disk:
         loading = self._loading
         try:
             loading.work(monotonic() + SLICE_S)
-        except LogCorrupt as e:
+        except LOG_DAMAGE as e:
             loading.close()
             self._loading = None
             if self._awaits_snapshot:
                 return  # receiving a snapshot needs no tree
-            if not isinstance(e, RowsPurged):
+            if not can_replay_again(self._config, loading.base.zxid, e):
                 raise
         if loading.is_too_large():
             # Without a leader, storage can apply only what is already committed.
