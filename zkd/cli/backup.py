@@ -124,7 +124,8 @@ def backup(
     with bar(as_json or follow) as progress:
         refresh_tree_file(config)
         asked = partial(committed_of, config), partial(newest_callers, config)
-        sender = Sender(config, job.destination, *asked, progress)
+        flush = partial(refresh_tree_file, config, age_s=0.0)
+        sender = Sender(config, job.destination, *asked, progress, flush)
         rounds = Rounds(job, sender, warn, snapshot, start_over, take_over)
         if follow:
             Follower(rounds, report, lambda e: warn(f"{explain(e)}\n  retrying")).run()
@@ -161,7 +162,7 @@ def _print(job: BackupJob, done: Round, as_json: bool) -> None:
         f"sent {snapshot}{plural(done.transactions, 'transaction')}, {size(done.size)}, "
         f"{done.seconds:.2f} s{removed}",
     ]
-    if done.gap:
+    if done.gap and not done.damage:
         lines.append(
             "there is a gap before this snapshot, which is usual after a restore; otherwise back "
             "up more often or raise history.retain, and back up two members of an ensemble"

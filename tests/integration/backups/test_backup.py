@@ -433,6 +433,73 @@ def test_follow_outlasts_restarts_restores_and_an_absent_destination(
     assert (restored["zxid"], restored["digest_equal"]) == (hex(zxid), True)
 
 
+def _before_each_put(backups: Backups, kind: str, command: str) -> None:
+    """Use a store that runs the script `tree` or `txns` before it takes a file of that kind."""
+    home = backups.to.parent
+    (home / "draft").write_text(command)
+    (home / "draft").replace(home / kind)
+    script = f"{home}/$(echo {{name}} | cut -d- -f2)"
+    put = f"[ ! -e {script} ] || . {script}; cd {backups.to}; cat >.{{name}}; mv .{{name}} {{name}}"
+    backups.use_commands("get", "list", "delete", put=put)
+
+
+def test_follow_sends_transactions_beside_a_refused_or_slow_snapshot(
+    backups: Backups, metrics: Metrics, tmp_path: Path
+) -> None:
+    def followed() -> None:
+        _, zxid = backups.write()
+        until(lambda: backups.reaches(zxid))
+
+    _before_each_put(backups, "tree", "")
+    backups.grow()
+    _before_each_put(backups, "tree", "echo EntityTooLarge; exit 1")
+    pids, options = tmp_path / "pids", ("--follow", "--set=backup.follow.interval=100ms")
+    with backups.started(*options, "--new-snapshot") as process:
+        until(lambda: "EntityTooLarge" in backups.printed.read_text())
+        followed()
+        _before_each_put(backups, "tree", f"echo $$ >> {pids}; sleep 200")
+        pid = int(until(lambda: pids.exists() and pids.read_text()))
+        _before_each_put(backups, "txns", "echo SlowDown >&2; exit 1")
+        backups.write()
+        until(lambda: "SlowDown" in backups.printed.read_text())
+        _before_each_put(backups, "txns", "")
+        followed()
+        followed()
+        assert (lives(pid), metrics()["failed"]) == (True, 1)
+        _, zxid = backups.write()
+        process.terminate()
+        assert (process.wait(30), backups.reaches(zxid)) == (0, True)
+        until(lambda: not lives(pid))
+    _before_each_put(backups, "tree", "")
+    with backups.started(*options):
+        until(lambda: "sent a snapshot" in backups.printed.read_text())
+    assert (len(backups.timeline().snapshots), metrics()["failed"]) == (2, 0)
+    assert backups.json("verify")["good"]
+
+
+def test_follow_writes_due_snapshots_into_a_directory(backups: Backups) -> None:
+    backups.grow()
+    keys = "--set=backup.follow.interval=50ms", "--set=backup.snapshot.transactions=1"
+    with backups.started("--follow", *keys) as process:
+        until(lambda: backups.write() and len(backups.timeline().snapshots) > 3)
+        process.terminate()
+        assert (process.wait(30), "retrying" in backups.printed.read_text()) == (0, False)
+    assert backups.json("verify")["good"]
+
+
+def test_each_run_sends_its_transactions_although_a_snapshot_is_refused(backups: Backups) -> None:
+    _before_each_put(backups, "tree", "")
+    backups.grow()
+    _before_each_put(backups, "tree", "echo EntityTooLarge >&2; exit 1")
+    for words in (["--new-snapshot"], []):
+        _, zxid = backups.write()
+        status, printed = backups.run(*words)
+        assert (status, "EntityTooLarge" in printed, backups.reaches(zxid)) == (2, True, True)
+    _before_each_put(backups, "tree", "")
+    backups.json()
+    assert len(backups.timeline().snapshots) == 2
+
+
 def test_folders_that_were_put_back_begin_another_timeline(
     run_zkd: RunZkd, zookeeper: Server, tmp_path: Path
 ) -> None:

@@ -9,19 +9,22 @@ from __future__ import annotations
 import json
 import os
 import re
-import socket
+import shutil
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
+from statistics import median
 from typing import Any
 
 import pytest
 
-from tests.harness.servers import free_port
+from tests.harness.proxy import Proxy
 from tests.harness.waiting import until
+from tests.integration.backups.minio import SECRET, Minio, minio
 from tests.integration.conftest import RunZkd
+from zkd.ops.archive.names import SegmentFile, SnapshotFile, parse
 from zkd.testing import Server
 
 PAGE = Path(__file__).parents[3] / "docs" / "backup.md"
@@ -42,6 +45,7 @@ class Manual:
         patch.setenv("PATH", f"{directory}:{os.environ['PATH']}")
         patch.setenv("HOME", str(home))
         patch.setattr(os, "nice", lambda _: 0)
+        patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
         self.home = home
         self.version = shell(f"{program} version").splitlines()[0]
         blocks = re.findall(r"^```(sh|ini)\n(.*?)^```$", PAGE.read_text(), re.M | re.S)
@@ -51,7 +55,7 @@ class Manual:
             if f"/etc/zkd/{program}." in text
         ]
         [self.keys] = [text for kind, text in own if kind == "ini"]
-        self.setup, *self.upkeep = [text for kind, text in own if kind == "sh"]
+        self.setup, *self.upkeep = [text for kind, text in own if kind == "sh"] or [":"]
 
     def configuration(self, data_dir: Path, port: int) -> Path:
         file = self.home / f"{data_dir.name}.cfg"
@@ -115,39 +119,122 @@ def test_rclone_keeps_a_backup_in_a_directory(
 ) -> None:
     manual = Manual("rclone", release, tmp_path, monkeypatch)
     (tmp_path / "rclone.conf").write_text(f"[store]\ntype = alias\nremote = {tmp_path}/remote\n")
+    (tmp_path / "remote" / "zkd").mkdir(parents=True)
     whole_life(manual, zookeeper, run_zkd)
 
 
-@contextmanager
-def _s3(directory: Path) -> Iterator[str]:
-    """An S3 server on the loopback; the section of rclone.conf that reaches it."""
-
-    def listens() -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
-
-    directory.mkdir()
-    port = free_port()
-    command = ["rclone", "serve", "s3", "-q", f"--addr=127.0.0.1:{port}", "--auth-key=zkd,secret"]
-    with subprocess.Popen([*command, directory]) as process:
-        try:
-            until(listens)
-            yield (
-                f"[store]\ntype = s3\nprovider = Rclone\nendpoint = http://127.0.0.1:{port}\n"
-                "env_auth = false\naccess_key_id = zkd\nsecret_access_key = secret\n"
-            )
-        finally:
-            process.kill()
+@pytest.fixture(name="store")
+def _store(tmp_path: Path) -> Iterator[Minio]:
+    with minio(tmp_path / "minio") as store:
+        (tmp_path / "rclone.conf").write_text(store.remote())
+        yield store
+    shutil.rmtree(store.home)
 
 
 @pytest.mark.slow("backups")
-def test_rclone_keeps_a_backup_in_s3(
-    zookeeper: Server, run_zkd: RunZkd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.usefixtures("store")
+@pytest.mark.parametrize("release", ["debian", "current"])
+def test_rclone_keeps_a_backup_in_s3_with_a_key_for_one_bucket(
+    release: str,
+    zookeeper: Server,
+    run_zkd: RunZkd,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    whole_life(Manual("rclone", release, tmp_path, monkeypatch), zookeeper, run_zkd)
+
+
+@pytest.mark.slow("backups")
+@pytest.mark.parametrize("release", ["debian", "current"])
+def test_the_errors_of_s3_reach_the_operator(
+    release: str,
+    store: Minio,
+    zookeeper: Server,
+    run_zkd: RunZkd,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def assert_refused(code: str, *words: str) -> None:
+        status, printed = run_zkd("backup", file, *words)
+        assert (status, code in printed, SECRET in printed) == (2, True, False), printed
+        assert code in (zookeeper.data_dir / "backup" / "last-backup.json").read_text()
+
+    manual = Manual("rclone", release, tmp_path, monkeypatch)
+    file, client = manual.configuration(zookeeper.data_dir, zookeeper.port), zookeeper.client()
+    recipe = file.read_text()
+    file.write_text(recipe.replace("--s3-no-check-bucket", ""))
+    assert_refused("AccessDenied")
+    file.write_text(recipe)
+    (tmp_path / "rclone.conf").write_text(store.remote().replace(SECRET, "mistyped"))
+    assert_refused("SignatureDoesNotMatch")
+    (tmp_path / "rclone.conf").write_text(store.remote())
+    for _ in range(8):
+        client.create("/n", os.urandom(1_000_000), sequence=True)
+    zookeeper.restart()  # flushes the tree file
+    assert run_zkd("backup", file)[0] == 0
+    assert store.mc("quota", "set", "own/zkd", "--size", "1MB")
+    assert_refused("QuotaExceeded", "--new-snapshot")
+
+
+@pytest.mark.slow("backups")
+@pytest.mark.alone
+def test_no_write_waits_for_a_snapshot_of_a_gigabyte(
+    store: Minio,
+    zookeeper: Server,
+    run_zkd: RunZkd,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The snapshot and the transactions share a line of 10 MB/s. MEGABYTES sets another size."""
+
+    def stored(kind: type) -> list[Any]:
+        return [one for one in map(parse, store.names()) if isinstance(one, kind)]
+
+    megabytes = int(os.getenv("MEGABYTES", "1000"))
     manual = Manual("rclone", "current", tmp_path, monkeypatch)
-    with _s3(tmp_path / "buckets") as remote:
-        (tmp_path / "rclone.conf").write_text(remote)
-        whole_life(manual, zookeeper, run_zkd)
+    file, client = manual.configuration(zookeeper.data_dir, zookeeper.port), zookeeper.client()
+    for number in range(megabytes):
+        client.create(f"/n{number}", value := os.urandom(1_000_000))
+    client.create("/clock")
+    client.stop()
+    zookeeper.restart()  # flushes the tree file
+    assert run_zkd("backup", file)[0] == 0
+    client, waits, acknowledged = zookeeper.client(), [], {}
+    command = [sys.executable, "-m", "zkd", "backup", file, "--follow", "--new-snapshot"]
+    monkeypatch.setattr("tests.harness.proxy.PIECE_BYTES", 1 << 16)
+    with Proxy(store.address) as line:
+        line.bytes_per_s = 10_000_000
+        (tmp_path / "rclone.conf").write_text(store.remote(line.hosts))
+        with subprocess.Popen(command) as follower:
+            try:
+                until(lambda: any(zookeeper.data_dir.glob("backup/*/scratch/tree")))
+                begun = time.monotonic()
+                while (is_sending := len(stored(SnapshotFile)) < 2) or acknowledged:
+                    assert follower.poll() is None
+                    if is_sending:
+                        last = client.set("/clock", b"")
+                        acknowledged[last.mzxid] = time.monotonic()
+                    time.sleep(0.1)
+                    reached = max((segment.last for segment in stored(SegmentFile)), default=0)
+                    for zxid in [zxid for zxid in acknowledged if zxid <= reached]:
+                        waits.append(time.monotonic() - acknowledged.pop(zxid))
+            finally:
+                follower.kill()
+    took_s = time.monotonic() - begun
+    print(f"\n{megabytes} MB in {took_s:.0f} s; {len(waits)} writes waited", end=" ")
+    print(f"{median(waits):.2f} s (median), {max(waits):.2f} s (longest)")
+    client.stop()
+    zookeeper.stop()
+    shutil.rmtree(zookeeper.data_dir)
+    assert store.mc("rm", f"own/zkd/{min(stored(SnapshotFile)).name}")  # the new one must do
+    (tmp_path / "rclone.conf").write_text(store.remote())
+    status, printed = run_zkd("restore", file, "--from-backup")
+    assert status == 0, printed
+    zookeeper.start()
+    client = zookeeper.client()
+    assert (client.exists("/clock"), client.get(f"/n{megabytes - 1}")[0]) == (last, value)
+    assert took_s >= megabytes / 10
+    assert max(waits) <= 3
 
 
 @pytest.mark.slow("backups")

@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import IO, BinaryIO, Final
 
 from zkd.base.errors import OperatorError
 from zkd.base.system.files import replacing
@@ -19,6 +19,16 @@ SYNC_BYTES: Final = 4 << 20
 """A large file is synced in pieces of this size, so that the log's syncs wait for no more."""
 _PARTIAL: Final = re.compile(r"\..+\.\d+\.part")
 """The name of a file that is being written."""
+
+
+def write_in_pieces(file: IO[bytes], chunks: Iterable[bytes]) -> None:
+    """Write the chunks, and sync the file after every SYNC_BYTES."""
+    unsynced = 0
+    for chunk in chunks:
+        unsynced += file.write(chunk)
+        if unsynced >= SYNC_BYTES:
+            unsynced = 0
+            os.fdatasync(file.fileno())
 
 
 class Missing(OperatorError):
@@ -90,12 +100,7 @@ class FolderStore(Store):
                 self.path / name, sync="content and name", mode=0o600, adopted=True, draft=partial
             ) as file,
         ):
-            unsynced = 0
-            for chunk in chunks:
-                unsynced += file.write(chunk)
-                if unsynced >= SYNC_BYTES:
-                    unsynced = 0
-                    os.fdatasync(file.fileno())
+            write_in_pieces(file, chunks)
 
     def remove(self, name: str) -> None:
         with self._explained("removed", self.path / name):

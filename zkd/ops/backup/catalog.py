@@ -28,8 +28,9 @@ class Catalog(Store):
     """A store that is listed once, and then tracks its own changes. All methods raise
     OperatorError."""
 
-    def __init__(self, destination: Destination) -> None:
-        """List the destination, and finish what an interrupted backup has left there.
+    def __init__(self, destination: Destination, *, is_shared: bool = False) -> None:
+        """List the destination, and finish what an interrupted backup has left there, except
+        for snapshots. `is_shared`: a child process is sending a snapshot, so nothing is cleaned up.
 
         It is refused if it has lost all files. admission.py decides whether the server may write.
         The caller holds the lock of the destination's state."""
@@ -49,11 +50,12 @@ class Catalog(Store):
                 "mount its volume; if it was emptied on purpose, run zkd backup with --start-over",
             )
         if isinstance(self._store, FolderStore):
-            for name in listed:
+            for name in () if is_shared else listed:
                 if name.endswith((".part", ".part.lock")) and name[1:9] in self.own:
                     self._store.remove(name)
         else:
-            self._state.compact()
+            if not is_shared:
+                self._state.compact()
             self._names.update(self._store.resend())
         self.manifests: dict[str, Manifest] = {}
         """The manifests that can be read, by the names of their timelines."""
@@ -75,6 +77,20 @@ class Catalog(Store):
         """Write the manifest of a timeline."""
         put_manifest(self, timeline, manifest)
         self.manifests[timeline] = manifest
+
+    def resend_snapshots(self) -> list[SnapshotFile]:
+        """Send the snapshots that wait in the outbox, and return them."""
+        if isinstance(self._store, FolderStore):
+            return []
+        names = self._store.resend(snapshots=True)
+        files = [file for name in names if isinstance(file := parse(name), SnapshotFile)]
+        self.add_sent(files, sum(self._state.sent()[name] for name in names))
+        return files
+
+    def add_sent(self, files: Iterable[SnapshotFile], size: int) -> None:
+        """Record snapshots of `size` bytes that have reached the destination without `put`."""
+        self._names.update(file.name for file in files)
+        self.bytes_put += size
 
     def claim(self, timeline: str) -> None:
         """Record that a timeline is this server's."""

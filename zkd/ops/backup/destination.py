@@ -12,7 +12,7 @@ from typing import BinaryIO, Final
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config
-from zkd.ops.archive.names import parse
+from zkd.ops.archive.names import SnapshotFile, parse
 from zkd.ops.archive.store import FolderStore, Store
 from zkd.ops.backup.shell_command import NAME, ShellCommand
 from zkd.ops.backup.state import BackupState, name_for
@@ -53,9 +53,17 @@ class Destination:
             )
         return self.store.names()
 
+    def has_unsent_snapshot(self) -> bool:
+        """Whether a snapshot waits in the outbox."""
+        return any(map(_is_snapshot, self.state.unsent()))
+
     def sizes(self) -> dict[str, int]:
         """The bytes of each file by its name; with commands only of those that this server sent."""
         return self.store.sizes() if isinstance(self.store, FolderStore) else self.state.sent()
+
+
+def _is_snapshot(path: Path) -> bool:
+    return isinstance(parse(path.name), SnapshotFile)
 
 
 def is_configured(config: Config) -> bool:
@@ -177,9 +185,10 @@ class CommandStore(Store):
     def place(self, name: str) -> str:
         return f"{name} at {self.where}"
 
-    def resend(self) -> list[str]:
-        """Resend the files whose command failed or was interrupted, and return their names."""
-        paths = self._state.unsent()
+    def resend(self, *, snapshots: bool = False) -> list[str]:
+        """Resend the files whose command failed or was interrupted, and return their names: either
+        the `snapshots`, or all other files."""
+        paths = [path for path in self._state.unsent() if _is_snapshot(path) == snapshots]
         for path in paths:
             self._send(path)
         return [path.name for path in paths]

@@ -30,7 +30,7 @@ _LOOK_S: Final = 0.1
 @dataclass
 class Rounds:
     """The rounds of one command. `warn` gets lines for the operator. The options `snapshot`,
-    `start_over` and `take_over` of `zkd backup` apply until one round is good."""
+    `start_over` and `take_over` of `zkd backup` apply until they have had their effect."""
 
     job: BackupJob
     sender: Sender
@@ -46,16 +46,25 @@ class Rounds:
     @contextmanager
     def locked(self) -> Iterator[None]:
         """Hold the lock of the destination. Errors leave as OperatorError, and are recorded."""
+        destination = self.job.destination
+        with self.recording_errors(), destination.state.locked(destination.store.where):
+            self._edited.adopt_unnamed()
+            if not self._has_warned:
+                for warning in self._edited.warnings():
+                    self.warn(warning)
+                self._has_warned = True
+            try:
+                yield
+            finally:
+                self.sender.cancel_snapshot()
+
+    @contextmanager
+    def recording_errors(self) -> Iterator[None]:
+        """Record the errors of a block, and raise them as OperatorError."""
         job = self.job
         try:
             try:
-                with job.destination.state.locked(job.destination.store.where):
-                    self._edited.adopt_unnamed()
-                    if not self._has_warned:
-                        for warning in self._edited.warnings():
-                            self.warn(warning)
-                        self._has_warned = True
-                    yield
+                yield
             except (OSError, apsw.Error) as error:
                 raise _explained(error, job.config.data_dir) from error
         except OperatorError as error:
@@ -71,12 +80,17 @@ class Rounds:
             self.start_over = False
         snapshot = self.snapshot or self._edited.needs_snapshot()
         done = self.sender.send(last=last, snapshot=snapshot, take_over=self.take_over)
-        self._edited.record_good_round()
-        self.snapshot = self.take_over = False
-        if self.job.is_monitored and done.complete_ms is not None:
-            data_dir = self.job.config.data_dir
-            times = done.complete_ms / 1000, done.seconds, done.shortfall_ms / 1000
-            status.record_success(data_dir, status.BACKUP, *times, bool(done.contenders))
+        self.take_over = False
+        if done.snapshot is not None:
+            self._edited.record_good_round()
+            self.snapshot = False
+        if self.job.is_monitored:
+            data_dir, error = self.job.config.data_dir, str(done.snapshot_error or "")
+            if done.complete_ms is not None and not self._edited.needs_snapshot():
+                times = done.complete_ms / 1000, done.seconds, done.shortfall_ms / 1000
+                status.record_success(data_dir, status.BACKUP, *times, bool(done.contenders), error)
+            elif error:
+                status.record_failure(data_dir, status.BACKUP, error)
         return done
 
 
@@ -135,18 +149,30 @@ class Follower:
             except OperatorError as error:
                 if self._stopping or (self._error is None and isinstance(error, Locked)):
                     raise
-                if error.what != self._error:
-                    self._failed(error)
-                self._error = error.what
-                self._pause_s = min(2 * self._pause_s, RETRY_MAX_S)
-                self._sleep(self._pause_s)
+                self._pause_after(error)
+
+    def _pause_after(self, error: OperatorError) -> None:
+        if error.what != self._error:
+            self._failed(error)
+        self._error = error.what
+        self._pause_s = min(2 * self._pause_s, RETRY_MAX_S)
+        self._sleep(self._pause_s)
 
     def _repeat(self) -> bool:
         """Return True after the last round, False if the lock's file has gone with the dataDir."""
-        warned = 0
+        warned, snapshot_error = 0, None
         while self._rounds.job.destination.state.scratch.is_dir():
             last = self._stopping
-            done = self._rounds.round(last=last)
+            try:
+                with self._rounds.recording_errors():
+                    done = self._rounds.round(last=last)
+            except OperatorError as error:
+                if last or not self._rounds.sender.is_sending_snapshot:
+                    raise
+                self._pause_after(error)  # with the lock, so that the snapshot continues
+                continue
+            if done.snapshot_error and done.snapshot_error is not snapshot_error:
+                self._failed(snapshot_error := done.snapshot_error)
             before, warned = warned, len(warnings_of(done))
             is_new = self._error != "" or done.snapshot is not None or warned != before
             self._report(done, is_new or last)
@@ -176,6 +202,11 @@ def warnings_of(done: Round) -> list[str]:
     if done.shortfall_ms:
         texts.append(
             "the backup has a gap within backup.keep.transactions; `zkd backup list` shows it"
+        )
+    if done.damage:
+        texts.append(
+            f"{done.damage}, so the backup continues from a new snapshot; run `zkd check`, and "
+            "check the disk"
         )
     if done.omitted:
         texts.append(

@@ -26,9 +26,10 @@ from zkd.ops.archive.packing import Damaged
 from zkd.ops.archive.recording import origin_of
 from zkd.ops.archive.replay import write_tree_at
 from zkd.ops.archive.segment import Segment, now_ms
-from zkd.ops.archive.server import CACHE_BYTES, BackupSource, ServerTimeline
+from zkd.ops.archive.server import CACHE_BYTES, BackupSource, ServerTimeline, SnapshotUnavailable
 from zkd.ops.archive.timeline import Timeline, put_segment, shortfall_ms, timelines
 from zkd.ops.backup.admission import Place, admit, continues, contradicts
+from zkd.ops.backup.background import BackgroundSnapshot, SentSnapshots
 from zkd.ops.backup.beginnings import (
     begins_late,
     first_base,
@@ -46,6 +47,7 @@ from zkd.storage.repair.check import Progress
 from zkd.storage.snapshots.renewal import lineage_of, related
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.treefile.schema import EMPTY_NODES
+from zkd.storage.txnlog.damage import LogDamage
 from zkd.storage.txnlog.log import MAX_ZXID, count_between
 
 LIST_EVERY_S: Final = 600
@@ -66,7 +68,8 @@ class Round:
     the server is a member that does not serve, or if the round did not write to the destination.
     `gap`: this round has left out transactions. `size`: bytes sent. `shortfall_ms`: see
     zkd/ops/archive/timeline.py. `contenders`: see `Place`. `omitted`: transactions were not sent,
-    because the server has them only without their values.
+    because the server has them only without their values. `damage`: the damage in the log that has
+    caused the gap. `snapshot_error`: why the last snapshot beside the rounds has failed.
     """
 
     timeline: str = ""
@@ -81,6 +84,8 @@ class Round:
     seconds: float = 0.0
     shortfall_ms: float = 0.0
     contenders: tuple[str, ...] = ()
+    damage: LogDamage | None = None
+    snapshot_error: OperatorError | None = None
 
 
 class Sender:
@@ -93,10 +98,12 @@ class Sender:
         committed: Callable[[], int | None],
         recent_callers: Callable[[], list[Caller]],
         progress: Progress,
+        flush: Callable[[], None],
     ) -> None:
         """`committed` returns up to where a member's log is committed, None if that is unknown.
-        `recent_callers` returns those that the server's history may not have stored yet."""
-        self._recent_callers = recent_callers
+        `recent_callers` returns those that the server's history may not have stored yet. `flush`
+        brings the tree file of a running server up to date."""
+        self._recent_callers, self._flush = recent_callers, flush
         self._config, self._destination = config, destination
         self._committed, self._progress = committed, progress
         self._origin = origin_of(config)
@@ -105,6 +112,8 @@ class Sender:
         self._data = ("", EnsembleIdentity())
         """The name of the server's timeline and its identity when it got the place."""
         self._merger = Merger()
+        self._background = BackgroundSnapshot()
+        self._is_continuous = False
         self._timeline = ""
         self._lost_ms = 0
         """The end of the last earlier timeline of which the destination lacks a part."""
@@ -114,19 +123,26 @@ class Sender:
     def send(self, *, last: bool = True, snapshot: bool = False, take_over: bool = False) -> Round:
         """Do one round. Raises OperatorError and OSError; a later round continues.
 
-        `last`: no round follows soon, so nothing is left for later. `snapshot`: send one in any
-        case. `take_over`: replace the timelines of other ensembles and of copies."""
+        `last`: no round follows soon. After any other round, the caller must keep the lock until
+        `is_sending_snapshot` is false. `snapshot`: send one in any case. `take_over`: replace the
+        timelines of other ensembles and of copies."""
         begun = time.monotonic()
+        self._is_continuous |= not last
         catalog, self._catalog = self._catalog, None  # after an error it is listed again
+        was_sending = self.is_sending_snapshot
+        arrived, size = self._background.collect()
+        if was_sending and not (self.is_sending_snapshot or arrived):
+            self._destination.state.empty_scratch()
+            catalog = catalog if self._destination.spools else None  # removes a partial file
         if catalog is None or begun - catalog.listed_at > LIST_EVERY_S or catalog.is_stale():
-            catalog = Catalog(self._destination)
+            catalog = Catalog(self._destination, is_shared=self.is_sending_snapshot)
             self._place = None
         catalog.bytes_put = 0
+        catalog.add_sent(arrived, size)
         done = Round()
         try:
-            if self._send_from_server(catalog, done, last, snapshot, take_over):
-                # what lies above the new snapshot
-                self._send_from_server(catalog, done, last, False, take_over)
+            while self._send_from_server(catalog, done, last, snapshot, take_over):
+                continue  # with what lies above the new snapshot
         except OperatorError:
             # A destination that is full gets room for the next round in this way only.
             if self._destination.can_remove and done.timeline:
@@ -136,6 +152,11 @@ class Sender:
             raise
         if self._destination.can_remove:
             self._purge(catalog, done, math.inf if last else time.monotonic() + PURGE_WITHIN_S)
+        if self._is_continuous:
+            done.snapshot = done.snapshot or next(reversed(arrived), None)
+            if not (last or done.snapshot or self.is_sending_snapshot):
+                self._start_snapshot_if_due(catalog, done.timeline, snapshot)
+            done.snapshot_error = self._background.error
         own = map(catalog.described, catalog.own & catalog.timeline_names())
         horizon_ms = self._rule().horizon_ms
         done.shortfall_ms = max(shortfall_ms(own, horizon_ms), self._lost_ms - horizon_ms)
@@ -143,10 +164,24 @@ class Sender:
         self._catalog = catalog
         return done
 
+    @property
+    def is_sending_snapshot(self) -> bool:
+        """Whether a snapshot is being written or sent beside the rounds."""
+        return self._background.is_running
+
+    def cancel_snapshot(self) -> None:
+        """Stop sending a snapshot beside the rounds. A later round begins again."""
+        if self.is_sending_snapshot:
+            self._background.cancel()
+            self._catalog = None
+            with suppress(OSError):  # the dataDir may be gone
+                self._destination.state.empty_scratch()
+
     def _send_from_server(
         self, catalog: Catalog, done: Round, last: bool, snapshot: bool, take_over: bool
     ) -> bool:
-        """Send transactions, and then a snapshot or the manifest; True if it was a snapshot."""
+        """Send transactions, and then a snapshot or the manifest; True if it was a snapshot.
+        A continuous backup waits only for a snapshot without which nothing new can be restored."""
         config = self._config
         begun_ms = now_ms()
         with closing(
@@ -158,6 +193,7 @@ class Sender:
             done.contenders = place.contenders
             continuing = is_continuation(server, name, catalog)
             if name != self._timeline:
+                self.cancel_snapshot()
                 self._finish_earlier(server, place, catalog, done)
                 self._timeline, self._merger, self._manifest = name, Merger(), (0, -math.inf)
             is_new = continuing and not catalog.timeline(name).pieces()
@@ -168,11 +204,19 @@ class Sender:
             stored = catalog.timeline(name)
             done.zxid = max((piece.last for piece in stored.pieces()), default=0)
             is_reached = _reaches(stored, server.committed)
-            if not done.snapshot and (snapshot or not is_reached or self._is_snapshot_due(stored)):
-                done.gap |= bool(stored.snapshots) and not is_reached
-                done.snapshot = self._put_snapshot(server, catalog, name)
-                done.gap |= is_new and begins_late(server, base or done.snapshot, catalog)
-                return True
+            if not is_reached:
+                self.cancel_snapshot()
+                done.gap |= bool(stored.snapshots)
+                done.damage = max(server.damage, default=None)
+                if done.damage and server.tree_zxid < done.damage.upto:
+                    self._flush()
+            if not done.snapshot and not (is_reached and self._is_continuous):
+                if catalog.resend_snapshots():
+                    return True
+                if snapshot or not is_reached or self._is_snapshot_due(stored):
+                    done.snapshot = self._put_snapshot(server, catalog, name)
+                    done.gap |= is_new and begins_late(server, base or done.snapshot, catalog)
+                    return True
             if base is not None:
                 done.snapshot = base
                 done.gap |= begins_late(server, base, catalog)
@@ -247,7 +291,7 @@ class Sender:
         """Continue each span of `stored` as far as `source` can, and yield each sent segment. This
         also replaces lost files, but not purged ones."""
         base = base_of(stored, self._rule().horizon_ms)
-        end = max((piece.last for piece in source.pieces()), default=0)
+        end = source.committed if isinstance(source, ServerTimeline) else source.end()
         spans = stored.spans()
         gaps = [(span.last, other.first) for span, other in pairwise(spans)]
         for after, upto in [*gaps, *((span.last, MAX_ZXID) for span in spans[-1:])]:
@@ -333,6 +377,27 @@ class Sender:
         scratch, settings = self._destination.state.scratch, tree_settings(self._config)
         return base and send_base(source, base, stored, scratch, settings)
 
+    def _start_snapshot_if_due(self, catalog: Catalog, name: str, is_ordered: bool) -> None:
+        """Have a child send the snapshots in the outbox, or else a new one if that is due."""
+        config, is_retry = self._config, self._background.error is not None
+        is_waiting = self._destination.has_unsent_snapshot()
+
+        def send() -> SentSnapshots:
+            catalog.bytes_put = 0
+            files = catalog.resend_snapshots()
+            if not files or (is_ordered and not is_retry):
+                with closing(BackupSource(config.data_dir, config.data_log_dir)) as server:
+                    if (server.name, server.ensemble) != self._data:
+                        what = "the server's data changed during the backup"
+                        raise SnapshotUnavailable(what, str(config.data_dir))
+                    files.append(self._put_snapshot(server, catalog, name))
+            return files, catalog.bytes_put
+
+        if is_ordered or is_waiting or self._is_snapshot_due(catalog.timeline(name)):
+            self._background.start(send)
+        else:
+            self._background.error = None
+
     def _is_snapshot_due(self, stored: Timeline) -> bool:
         """Whether the newest snapshot is old or far behind, and the server's tree is newer."""
         config, newest = self._config, stored.snapshots[-1]
@@ -403,6 +468,8 @@ class Sender:
             done.complete_ms = complete_ms
 
     def _purge(self, catalog: Catalog, done: Round, until: float) -> None:
+        if self.is_sending_snapshot:
+            return  # restic cannot remove a file while it stores another one
         for _ in purge(catalog, done.timeline, self._origin, self._rule(), now_ms()):
             done.removed += 1
             if done.removed > 1 and time.monotonic() > until:

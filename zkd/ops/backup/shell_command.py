@@ -38,11 +38,14 @@ class ShellCommand:
     )
 
     @contextlib.contextmanager
-    def output(self, name: str = "", source: BinaryIO | None = None) -> Iterator[BinaryIO]:
+    def output(
+        self, name: str = "", source: BinaryIO | None = None, *, is_data: bool = True
+    ) -> Iterator[BinaryIO]:
         """Start the command for the file `name`, and yield its standard output.
 
         `source`: an open file for its standard input. Reading raises OperatorError if the command
         hangs, and at the end if it has failed. A command that is not read to its end is ended.
+        Unless the output `is_data`, an error quotes it too.
         """
         text = self.text.replace(NAME, shlex.quote(name)) if name else self.text
         with contextlib.ExitStack() as stack:
@@ -50,11 +53,11 @@ class ShellCommand:
                 process = stack.enter_context(shell.detached(text, source))
             except (OSError, ValueError) as error:
                 raise OperatorError(f"the command cannot be started: {error}", self.key) from None
-            yield io.BufferedReader(_Output(self, name, process, source))
+            yield io.BufferedReader(_Output(self, name, process, source, is_data))
 
     def run(self, name: str, source: BinaryIO | None = None) -> None:
-        """Run the command to its end and discard its output. Raises OperatorError."""
-        with self.output(name, source) as printed:
+        """Run the command to its end. Raises OperatorError with the end of its output."""
+        with self.output(name, source, is_data=False) as printed:
             while printed.read(io.DEFAULT_BUFFER_SIZE):
                 continue
 
@@ -68,13 +71,15 @@ class _Output(io.RawIOBase):
         name: str,
         process: subprocess.Popen[bytes],
         source: BinaryIO | None,
+        is_data: bool,
     ) -> None:
         assert process.stdout is not None
         assert process.stderr is not None
         self._command, self._name, self._process, self._source = command, name, process, source
         self._stdout = process.stdout.fileno()
         self._open = [self._stdout, process.stderr.fileno()]
-        self._errors = b""
+        self._errors = self._printed = b""
+        self._is_data = is_data
 
     def readable(self) -> bool:
         return True
@@ -91,6 +96,8 @@ class _Output(io.RawIOBase):
                 if not data:
                     self._open.remove(descriptor)
                 elif descriptor == self._stdout:
+                    if not self._is_data:
+                        self._printed = (self._printed + data)[-_KEPT_BYTES:]
                     buffer[: len(data)] = data
                     return len(data)
                 else:
@@ -125,8 +132,11 @@ class _Output(io.RawIOBase):
 
     def _error(self, what: str, mend: str) -> OperatorError:
         redactor = Redactor({"": self._command.text})
-        errors = redactor.text(self._errors.decode(errors="replace"))
-        lines = errors[-_ERROR_BYTES:].splitlines()
+        lines = []
+        # Some programs print the store's answer, but `tee` prints the file.
+        is_text = "\ufffd" not in self._printed.decode(errors="replace")[3:]
+        for output in (self._printed if is_text else b"", self._errors):
+            lines += redactor.text(output.decode(errors="replace"))[-_ERROR_BYTES:].splitlines()
         said = " / ".join(line.strip() for line in lines if line.strip())
         where = f"{self._command.key} of {self._name}" if self._name else self._command.key
         return OperatorError(f"the command {what}" + (f": {said}" if said else ""), where, mend)

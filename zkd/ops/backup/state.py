@@ -21,6 +21,7 @@ from typing import Final
 from zkd.base.errors import OperatorError
 from zkd.base.system import ownership
 from zkd.base.system.files import open_descriptor, replacing, sync_folder
+from zkd.ops.archive.store import write_in_pieces
 from zkd.ops.backup.status import FOLDER
 from zkd.storage.files import IDENTITY_NAME
 
@@ -68,9 +69,14 @@ class BackupState:
                 ) from None
             os.ftruncate(descriptor, 0)
             os.write(descriptor, b"%d\n" % os.getpid())
-            shutil.rmtree(self.scratch, ignore_errors=True)
-            ownership.make_folder(self.scratch)
+            self.empty_scratch()
             yield
+
+    def empty_scratch(self) -> None:
+        """Remove the temporary files that a killed process has left."""
+        shutil.rmtree(self.scratch, ignore_errors=True)
+        self.scratch.mkdir(mode=0o700, exist_ok=True)
+        ownership.adopt(self.scratch)
 
     def timelines(self) -> set[str]:
         """The names of this server's timelines at the destination, also of removed ones."""
@@ -150,15 +156,17 @@ class BackupState:
 
     def unsent(self) -> list[Path]:
         """The files in the outbox, the oldest first."""
-        with contextlib.suppress(FileNotFoundError):
-            return sorted(self._outbox.iterdir(), key=lambda path: path.stat().st_mtime_ns)
-        return []
+        times = {}
+        for path in self._outbox.glob("*"):
+            with contextlib.suppress(FileNotFoundError):  # a snapshot has just arrived
+                times[path] = path.stat().st_mtime_ns
+        return sorted(times, key=times.__getitem__)
 
     def _write(self, path: Path, chunks: Iterable[bytes]) -> None:
-        draft = self.scratch / "writing"
+        draft = self.scratch / f"writing-{os.getpid()}"
         try:
             with replacing(path, sync="content and name", adopted=True, draft=draft) as file:
-                file.writelines(chunks)
+                write_in_pieces(file, chunks)
         except OSError as error:
             raise OperatorError(
                 f"a backup file cannot be written: {error.strerror}",

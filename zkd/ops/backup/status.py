@@ -74,10 +74,11 @@ def record_success(
     seconds: float,
     shortfall_s: float = 0.0,
     ambiguous: bool = False,
+    error: str = "",
 ) -> None:
-    """Record a good attempt and its duration."""
+    """Record a good attempt and its duration. `error`: why its snapshot is still missing."""
     before = read(data_dir, name) or BackupStatus(good_s)
-    status = BackupStatus(before.first_s, good_s, seconds, "", shortfall_s, ambiguous)
+    status = BackupStatus(before.first_s, good_s, seconds, error, shortfall_s, ambiguous)
     _write(data_dir / FOLDER / name, json.dumps(asdict(status)))
 
 

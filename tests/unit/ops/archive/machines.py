@@ -149,7 +149,7 @@ class Machine:
             return self.version.zxid if serving and self.member else None
 
         destination = destination_of(self.config)
-        return Sender(self.config, destination, committed, list, lambda *_: None)
+        return Sender(self.config, destination, committed, list, lambda *_: None, self.flush)
 
     def backup(
         self, sender: Sender | None = None, *, serving: bool = True, **options: Any

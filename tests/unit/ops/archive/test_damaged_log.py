@@ -1,0 +1,133 @@
+"""The readers of transactions treat each kind of damage in the log as a gap."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+import apsw
+import pytest
+
+from tests.unit.ops.archive.machines import EMPTY, Clock, Machine, named, restored
+from zkd.ops.archive import recording
+from zkd.ops.archive.segment import zxid_of
+from zkd.ops.archive.server import ServerTimeline
+from zkd.server.admin.observers import ObservedLog, RowsDamaged
+from zkd.storage.files import LOG_NAME
+from zkd.storage.repair.check import check, with_harmless_repair
+
+LAST = 400
+CHANGE = "UPDATE txn SET body = CAST(body || 'x' AS BLOB) WHERE zxid"
+DAMAGE = {
+    "body": (f"{CHANGE} = 200", {200}),
+    "first": (f"{CHANGE} = 1", {1}),
+    "last": (f"{CHANGE} = {LAST}", {LAST}),
+    "several": (f"{CHANGE} IN (7, 8, 10, 300)", {7, 8, 10, 300}),
+    "checksum": (f"UPDATE txn SET crc = crc + 1 WHERE zxid = {LAST}", {LAST}),
+    "missing": ("DELETE FROM txn WHERE zxid = 200", {200, 201}),
+    "number": ("UPDATE txn SET body = 5 WHERE zxid = 200", {200}),
+    "text": ("UPDATE txn SET body = CAST(body || x'ff' AS TEXT) WHERE zxid = 200", {200}),
+    "page": ("", None),
+}
+"""A statement that causes the damage, and the zxids that can no longer be verified."""
+
+
+@pytest.fixture(name="clock")
+def _clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    return Clock(monkeypatch)
+
+
+@pytest.fixture(name="machine")
+def _machine(tmp_path: Path, clock: Clock) -> Machine:
+    machine = Machine(tmp_path / "data", tmp_path / "to").install(EMPTY, named(1))
+    machine.backup()
+    version = EMPTY
+    for _ in range(LAST):
+        clock.ms += 10
+        version = version.next(clock.ms)
+    machine.reach(version)
+    return machine
+
+
+def execute(path: Path, statement: str) -> None:
+    with closing(apsw.Connection(str(path))) as db:
+        db.execute(statement)
+        db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_TRUNCATE)
+
+
+def damage(machine: Machine, kind: str) -> None:
+    path = machine.data / LOG_NAME
+    execute(path, DAMAGE[kind][0] or "PRAGMA user_version = 0")
+    if kind == "page":
+        content = bytearray(path.read_bytes())
+        page_bytes = int.from_bytes(content[16:18], "big")
+        content[content.rindex(machine.version.all()[199].body()) // page_bytes * page_bytes] = 99
+        path.write_bytes(content)
+
+
+def observed(machine: Machine) -> list[int]:
+    zxids, after = [], 0
+    with closing(ObservedLog(machine.data)) as log:
+        while after < LAST:
+            try:
+                zxids += [zxid for zxid, _ in log.read(after, 50)]
+                after = zxids[-1]
+            except RowsDamaged as damaged:
+                after = damaged.upto
+    return zxids
+
+
+@pytest.mark.parametrize("kind", DAMAGE)
+def test_the_history_and_observers_get_all_other_transactions(machine: Machine, kind: str) -> None:
+    machine.flush()
+    damage(machine, kind)
+    for _ in ("from the log", "from the files"):
+        with closing(ServerTimeline(machine.data, machine.data)) as timeline:
+            assert timeline.spans()[-1].first > 0
+            zxids = [zxid_of(body) for segment in timeline.segments() for body in segment]
+            spanned = [range(span.first + 1, span.last + 1) for span in timeline.spans()]
+            assert zxids == [zxid for span in spanned for zxid in span] == observed(machine)
+            lost = set(range(1, LAST + 1)).difference(zxids)
+            assert lost == DAMAGE[kind][1] if kind != "page" else 200 in lost and len(lost) < 100
+            recording.seal(timeline, recording.origin_of(machine.config))
+
+
+@pytest.mark.parametrize("kind", DAMAGE)
+def test_a_backup_gets_a_gap_and_one_snapshot(machine: Machine, clock: Clock, kind: str) -> None:
+    machine.flush()
+    damage(machine, kind)
+    done = machine.backup()
+    assert (done.gap, done.damage is not None, done.zxid) == (True, True, LAST)
+    machine.write(clock)
+    done = machine.backup()
+    assert (done.snapshot, done.transactions) == (None, 1)
+    assert restored(machine.to) == machine.version.names()
+
+
+def test_a_damaged_checksum_within_a_segment_costs_nothing(machine: Machine) -> None:
+    execute(machine.data / LOG_NAME, "UPDATE txn SET crc = crc + 1 WHERE zxid = 200")
+    assert machine.backup().transactions == LAST
+
+
+def test_a_damaged_time_does_not_look_like_another_servers_data(machine: Machine) -> None:
+    recording.seal_history(machine.config)
+    name = machine.backup().timeline
+    execute(machine.data / LOG_NAME, f"UPDATE txn SET body = zeroblob(60) WHERE zxid = {LAST}")
+    done = machine.backup()
+    assert (done.timeline, done.gap, done.contenders) == (name, False, ())
+
+
+@pytest.mark.parametrize("file", [LOG_NAME, "tree-1.db"])
+def test_a_later_format_needs_a_later_release(machine: Machine, file: str) -> None:
+    execute(machine.data / file, "UPDATE meta SET value = 99 WHERE key = 'format'")
+    [finding] = check(machine.data, machine.data)
+    assert finding.mend.startswith("use zkd at commit")
+    assert "--replace" not in finding.mend
+
+
+def test_repairs_that_lose_nothing_come_first(machine: Machine) -> None:
+    damage(machine, "body")
+    [finding] = check(machine.data, machine.data)
+    assert with_harmless_repair(finding, is_running=False, is_member=False) == finding
+    mend = with_harmless_repair(finding, is_running=True, is_member=True).mend
+    assert mend.index("stop the") < mend.index("init --empty") < mend.index("--accept-log-end")

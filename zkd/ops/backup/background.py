@@ -1,0 +1,97 @@
+"""Sends a snapshot in a child process, while a continuous backup goes on with transactions.
+
+Unlike a thread, a process can be ended at any point, and does not compete for the interpreter.
+"""
+
+from __future__ import annotations
+
+import multiprocessing
+import os
+import signal
+import time
+from collections.abc import Callable
+from multiprocessing.connection import Connection
+from multiprocessing.process import BaseProcess
+from typing import Final
+
+import apsw
+
+from zkd.base.errors import OperatorError
+from zkd.base.system.parent import die_with_parent
+from zkd.ops.archive.names import SnapshotFile
+
+RETRY_S: Final = 2.0
+RETRY_MAX_S: Final = 600.0
+"""The pause after a failed snapshot doubles from the first value to the second."""
+
+SentSnapshots = tuple[list[SnapshotFile], int]
+"""The snapshots that have reached the destination, and their bytes."""
+
+
+class BackgroundSnapshot:
+    """At most one child process, which ends with this process."""
+
+    def __init__(self) -> None:
+        self.error: OperatorError | None = None
+        """Why the last attempt has failed. The error stays during the next attempt."""
+        self._child: tuple[BaseProcess, Connection] | None = None
+        self._pause_s, self._retry_at = RETRY_S, 0.0
+
+    @property
+    def is_running(self) -> bool:
+        """Whether a child has started, and `collect` has not taken its result."""
+        return self._child is not None
+
+    def start(self, send: Callable[[], SentSnapshots]) -> None:
+        """Call `send` in a child, unless a child runs or has failed recently. The caller must have
+        no SQLite connection open, because a connection does not survive a fork."""
+        if self._child is None and time.monotonic() >= self._retry_at:
+            context = multiprocessing.get_context("fork")
+            results, child_end = context.Pipe(duplex=False)
+            with child_end:
+                process = context.Process(
+                    target=_run, args=(send, child_end, os.getpid()), daemon=True
+                )
+                process.start()
+            self._child = process, results
+
+    def collect(self) -> SentSnapshots:
+        """Return what a child that has ended has sent. If the child has failed, set `error`."""
+        if self._child is None or self._child[0].is_alive():
+            return [], 0
+        process, results = self._child
+        result: SentSnapshots | OperatorError
+        try:
+            result = results.recv()
+        except EOFError:
+            result = OperatorError(
+                f"the process that sends the snapshot ended with status {process.exitcode}",
+                mend="look for its error in this command's output, and in `dmesg`",
+            )
+        self.cancel()
+        if isinstance(result, OperatorError):
+            self.error, self._retry_at = result, time.monotonic() + self._pause_s
+            self._pause_s = min(2 * self._pause_s, RETRY_MAX_S)
+            return [], 0
+        self.error, self._pause_s = None, RETRY_S
+        return result
+
+    def cancel(self) -> None:
+        """End the child and its command. A snapshot in the outbox stays there."""
+        if self._child is not None:
+            (process, results), self._child = self._child, None
+            process.kill()
+            process.join()
+            results.close()
+
+
+def _run(send: Callable[[], SentSnapshots], results: Connection, parent: int) -> None:
+    die_with_parent(parent)
+    for number in (signal.SIGINT, signal.SIGTERM):  # the parent ends this process
+        signal.signal(number, lambda *_: None)  # commands would inherit SIG_IGN
+    try:
+        results.send(send())
+    except OperatorError as error:
+        results.send(OperatorError(error.what, error.where, error.mend))
+    except (OSError, apsw.Error) as error:
+        results.send(OperatorError(f"the snapshot cannot be made: {error}"))
