@@ -221,8 +221,6 @@ def test_no_write_waits_for_a_snapshot_of_a_gigabyte(
             finally:
                 follower.kill()
     took_s = time.monotonic() - begun
-    print(f"\n{megabytes} MB in {took_s:.0f} s; {len(waits)} writes waited", end=" ")
-    print(f"{median(waits):.2f} s (median), {max(waits):.2f} s (longest)")
     client.stop()
     zookeeper.stop()
     shutil.rmtree(zookeeper.data_dir)
@@ -233,6 +231,8 @@ def test_no_write_waits_for_a_snapshot_of_a_gigabyte(
     zookeeper.start()
     client = zookeeper.client()
     assert (client.exists("/clock"), client.get(f"/n{megabytes - 1}")[0]) == (last, value)
+    print(f"\n{megabytes} MB in {took_s:.0f} s; {len(waits)} writes waited", end=" ")
+    print(f"{median(waits):.2f} s (median), {max(waits):.2f} s (longest)")
     assert took_s >= megabytes / 10
     assert max(waits) <= 3
 
