@@ -239,6 +239,15 @@ def test_limits_of_handshakes_and_names_of_clients(tmp_path: Path) -> None:
             connection.close()
 
 
+def test_a_client_on_the_loopback_interface_may_be_named_localhost(tmp_path: Path) -> None:
+    with tls_server(tmp_path, ssl__clientHostnameVerification="true") as server:
+        with closing(server.connect(server.ca.issue("local", ["localhost"]))) as connection:
+            connection.sendall(b"ruok")
+            assert connection.recv(4) == b"imok"
+        with closing(server.connect(server.ca.issue("other", ["other.invalid"]))) as connection:
+            assert is_cut_off(connection)
+
+
 def _word_or_nothing(server: TlsServer, word: bytes) -> str:
     try:
         return server.word(word)

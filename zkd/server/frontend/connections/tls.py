@@ -25,6 +25,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from zkd.base.addresses import parse_ip
 from zkd.base.defects import DEFECTS
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import last_frame
@@ -413,7 +414,7 @@ class TlsTransport(asyncio.Protocol):
             return
         settings = self._port.settings
         named = settings.hostname_verification and settings.client_hostname_verification
-        if not named or self._stands_for(self.address[0]):
+        if not named or self._stands_for_address():
             self._enter()
         elif settings.allow_reverse_dns_lookup:
             self._looked_up = True
@@ -434,6 +435,13 @@ class TlsTransport(asyncio.Protocol):
             self._enter()
         else:
             self._fail(f"its certificate is valid neither for {self.address[0]} nor for {name!r}")
+
+    def _stands_for_address(self) -> bool:
+        """Whether the certificate names the client's address. The name of 127.0.0.1 and ::1 is
+        `localhost`, without a lookup."""
+        address = self.address[0]
+        is_local = str(parse_ip(address)) in ("127.0.0.1", "::1")
+        return self._stands_for(address) or (is_local and self._stands_for("localhost"))
 
     def _stands_for(self, host: str) -> bool:
         certificate = self._tls.getpeercert()
