@@ -341,6 +341,13 @@ groups:
           summary: "a certificate in {{ $labels.file }} expires within two weeks"
           action: "replace the certificate (zkd tls renew); no restart is needed"
           runbook: docs/tls.md#certificate-expiry
+      - alert: ZkdRevocationList
+        expr: zkd_revocation_problems > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "a revocation list in {{ $labels.file }} is missing, expires soon, has expired, or names a certificate in the server's stores"
+          action: "run zkd tls check CONFIG on that host, and install the list that it names; no restart is needed"
+          runbook: docs/tls.md#revocation
       - alert: ZkdFilesExposed
         expr: zkd_exposed_files{right="read"} > 0
         labels: {severity: warning}

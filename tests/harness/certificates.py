@@ -49,17 +49,18 @@ class Authority:
         certificate = _ca_certificate(name, key, self.identity)
         issuing.identity = authority.Identity(key, certificate)
         issuing.trusted.write_bytes(issuing.identity.certificate_pem())
-        issuing.chain = issuing.trusted.read_bytes()
+        issuing.chain = issuing.trusted.read_bytes() + self.chain
         return issuing
 
-    def revoke(self, *certificates: Path) -> bytes:
-        """A revocation list with these in it."""
-        read = [authority.read_identity(path.read_bytes()).certificate for path in certificates]
+    def revoke(self, *certificates: Path, age_days: float = 0) -> bytes:
+        """A revocation list with the first certificate of each file. It lasts ten days."""
+        read = [x509.load_pem_x509_certificates(path.read_bytes())[0] for path in certificates]
         builder = x509.CertificateRevocationListBuilder()
         builder = builder.issuer_name(self.identity.certificate.subject)
-        began = self.now - authority.BEFORE
+        issued = self.now - datetime.timedelta(days=age_days)
+        began = issued - authority.BEFORE
         builder = builder.last_update(began)
-        builder = builder.next_update(self.now + datetime.timedelta(days=10))
+        builder = builder.next_update(issued + datetime.timedelta(days=10))
         for certificate in read:
             entry = x509.RevokedCertificateBuilder().serial_number(certificate.serial_number)
             builder = builder.add_revoked_certificate(entry.revocation_date(began).build())

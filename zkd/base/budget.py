@@ -74,6 +74,9 @@ NOTICES: Final = Bound(1, 4 * MIB)
 
 # -- clients -----------------------------------------------------------------------------------
 
+TLS_PEERS: Final = Bound(1, 4 * MIB)
+"""The digests of the certificates that have passed the revocation lists of one TLS context. The
+context is replaced, so that each peer's next handshake is a full one."""
 CLIENT_REQUESTS: Final = Bound(32, 256 * MIB)
 """Requests from their first byte until their replies, beyond 16 KiB for each connection. Sockets
 are not read, and large requests take turns. A client that stalls in its turn is disconnected."""

@@ -51,6 +51,7 @@ __all__ = [
     "open_log",
     "printable",
     "private_files",
+    "refuse_revoked",
 ]
 
 INTERVAL_S: Final = 10.0
@@ -81,6 +82,14 @@ def metrics_tls(config: Config) -> ssl.SSLContext:
 
     keys = {key: value for key, value in config.items() if key.startswith("metricsProvider.")}
     return server_context(load(None, keys).metrics_tls, "metricsProvider.ssl.")
+
+
+def refuse_revoked(context: ssl.SSLContext, pem: bytes) -> None:
+    """Make a client's context refuse servers whose chain has a certificate that a revocation list
+    in the PEM text names. Raises ValueError if a list is unreadable."""
+    from zkd.config.tls import handshakes
+
+    handshakes.refuse_revoked(context, pem)
 
 
 class CrossSiteGuard:

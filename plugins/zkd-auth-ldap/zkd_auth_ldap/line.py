@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
+from zkd.plugins import support
 from zkd_auth_ldap.errors import ServerDown
 
 _START_TLS: Final = b"\x30\x1d\x02\x01\x01\x77\x18\x80\x161.3.6.1.4.1.1466.20037"
@@ -56,6 +57,8 @@ def _context(pem: bytes) -> ssl.SSLContext:
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an issuing CA needs no root
     # The file may be in UTF-16, or start with a byte order mark.
     context.load_verify_locations(cadata=pem.replace(b"\0", b"").decode("ascii", "ignore"))
+    if hasattr(support, "refuse_revoked"):  # zkd 1.1.0 lacks it
+        support.refuse_revoked(context, pem.replace(b"\0", b""))
     return context
 
 

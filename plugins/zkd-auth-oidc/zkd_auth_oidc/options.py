@@ -7,6 +7,7 @@ import ssl
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from zkd.plugins import support
 from zkd.plugins.api import Config, Setting, SettingError, read_settings
 from zkd_auth_oidc.web import is_safe_url
 
@@ -110,4 +111,6 @@ def _tls(ca_file: Path | None) -> ssl.SSLContext:
         context.load_verify_locations(cadata=data.replace(b"\0", b"").decode("ascii", "ignore"))
     else:
         context.load_verify_locations(ca_file)
+    if ca_file is not None and hasattr(support, "refuse_revoked"):  # zkd 1.1.0 lacks it
+        support.refuse_revoked(context, data.replace(b"\0", b""))
     return context

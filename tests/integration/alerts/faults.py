@@ -625,6 +625,18 @@ def short_certificate(lab: Lab) -> None:
     lab.monitor()
 
 
+@fault("RevocationList")
+def old_revocation_list(lab: Lab) -> None:
+    """a revocation list has one of its ten days left"""
+    authority = Authority(lab.folder, age_days=9)
+    own = authority.issue("server", days=30)
+    own.chmod(0o600)
+    authority.trusted.write_bytes(authority.trusted.read_bytes() + authority.revoke())
+    stores = {"ssl.keyStore.location": own, "ssl.trustStore.location": authority.trusted}
+    lab.server({"secureClientPort": free_port(), "ssl.crl": "true", **stores})
+    lab.monitor()
+
+
 @fault("LoginTrouble")
 def no_provider(lab: Lab) -> None:
     """nothing listens at the address of the OpenID provider"""

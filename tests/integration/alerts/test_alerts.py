@@ -99,6 +99,7 @@ CASES: dict[str, tuple[Series, Series]] = {
     "ZkdHistoryShort": pair("zkd_history_shortfall_seconds", "60xN", "0x54 60xN"),
     "ZkdHistoryFails": pair("zkd_history_errors_total", "0+6xN", "0x48 1xN"),
     "ZkdLoginTrouble": pair('zkd_auth_trouble{scheme="ldap"}', "2xN", "0xN"),
+    "ZkdRevocationList": pair('zkd_revocation_problems{file="/c"}', "1xN", "0xN"),
     "ZkdCertificateEnds": pair('zkd_certificate_expiry_seconds{file="/c"}', "1.2e6xN", "1.3e6xN"),
     "ZkdFilesExposed": (
         {'zkd_exposed_files{right="read"}': "1xN"},

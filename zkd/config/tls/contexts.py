@@ -2,8 +2,8 @@
 
     stores = Stores(config.client_tls, "ssl.", log)
     stores.server       an ssl.SSLContext for a listening side, for as long as the process lives
-    stores.accepting()  one for the next connection that comes: cheaper, and nobody who was trusted
-                        before a change resumes a session after it
+    stores.accepting()  one for the next connection that comes; `server` passes each to this one, so
+                        nobody who was trusted before a change resumes a session after it
     stores.client()     one for the next connection that this side makes
 
 Files that have changed are read again at the next handshake, at most once a second, and by `look`.
@@ -22,7 +22,7 @@ import re
 import ssl
 import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -35,6 +35,7 @@ from zkd.config import Config
 from zkd.config.derived import serves_tls
 from zkd.config.sections.admin import MetricsTlsSettings
 from zkd.config.sections.security import StoreSettings, TlsSettings
+from zkd.config.tls.handshakes import chain_check, refuse_revoked
 from zkd.config.tls.stores import StoreFile, key_store, read_identity, read_trusted, trust_store
 
 LOOK_EVERY_S = 1.0
@@ -48,6 +49,7 @@ _WEAK = {
     "CA_KEY_TOO_SMALL": "a CA's key in it is too short",
     "CA_MD_TOO_WEAK": "a certificate in it is signed with SHA-1 or MD5",
 }
+_EXPORT_AGAIN = "restore the file, or export it again"
 REISSUE = (
     "reissue the certificate with SHA-256 and a key of RSA 2048 or P-256; no setting relaxes this"
 )
@@ -62,13 +64,26 @@ class TlsLog(Protocol):
     def warning(self, event: str, /, **fields: Any) -> None: ...
 
 
-def new_context(protocol: int) -> ssl.SSLContext:
+class _Following(ssl.SSLContext):
+    """A listening context that gives each connection to its newest successor. A switch during the
+    handshake would keep the first context's cache of sessions."""
+
+    newest: Callable[[], ssl.SSLContext]
+
+    def wrap_socket(self, *args: Any, **options: Any) -> ssl.SSLSocket:
+        return ssl.SSLContext.wrap_socket(self.newest(), *args, **options)
+
+    def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
+        return ssl.SSLContext.wrap_bio(self.newest(), *args, **options)
+
+
+def new_context(protocol: int, kind: type[ssl.SSLContext] = ssl.SSLContext) -> ssl.SSLContext:
     """A context in which every trusted certificate is a trust anchor, as in Java.
 
     By default OpenSSL requires a chain to end in a self-signed certificate. A store with only an
     issuing CA, or with single peers, would then admit nobody.
     """
-    context = ssl.SSLContext(protocol)
+    context = kind(protocol)
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
     return context
 
@@ -128,8 +143,10 @@ class Stores:
         """The listening context, always the same object. Its first use may raise OperatorError."""
         if self._server is None:
             self._stamp = self._stamp or self._files()
-            self._server = self._newest = self._make(ssl.PROTOCOL_TLS_SERVER)
-            self._server.sni_callback = self._begin
+            first = self._make(ssl.PROTOCOL_TLS_SERVER, _Following)
+            assert isinstance(first, _Following)
+            first.newest = self.accepting
+            self._server = self._newest = first
         return self._server
 
     def accepting(self) -> ssl.SSLContext:
@@ -138,8 +155,11 @@ class Stores:
         if self._newest is None:
             self._stamp = self._stamp or self._files()
             self._newest = self._make(ssl.PROTOCOL_TLS_SERVER)
-        elif self._tickets and time.monotonic() >= self._forget_at:
-            self.forget_sessions()
+        else:
+            check = chain_check(self._newest)
+            is_old = (self._tickets or check) and time.monotonic() >= self._forget_at
+            if is_old or (check and check.forget_if_full()):
+                self.forget_sessions()
         return self._newest
 
     def forget_sessions(self) -> None:
@@ -186,14 +206,6 @@ class Stores:
             self._log.info("tls.reloaded", keys=f"{self.prefix}*")
         return True
 
-    def _begin(
-        self, connection: ssl.SSLSocket | ssl.SSLObject, _name: str | None, _context: ssl.SSLContext
-    ) -> None:
-        """A handshake begins (also one without a server name): under the newest files."""
-        self.look()
-        if self._newest is not None and self._newest is not self._server:
-            connection.context = self._newest
-
     def _files(self) -> Stamp:
         """What tells one state of the files from another."""
         own = self.settings
@@ -201,8 +213,8 @@ class Stores:
         passwords = (own.key_store_password_path, own.trust_store_password_path)
         return tuple(map(_stamp, stores + passwords))
 
-    def _make(self, protocol: int) -> ssl.SSLContext:
-        context = new_context(protocol)
+    def _make(self, protocol: int, kind: type[ssl.SSLContext] = ssl.SSLContext) -> ssl.SSLContext:
+        context = new_context(protocol, kind)
         listening = protocol == ssl.PROTOCOL_TLS_SERVER
         self._set_versions(context)
         context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE
@@ -268,13 +280,26 @@ class Stores:
                 where=f"{self.prefix}trustStore.location",
                 mend="set it to the CA's certificate, or do not require certificates",
             )
-        with in_memory(read_trusted(trusted)) as path:
+        pem = read_trusted(trusted)
+        with in_memory(pem) as path:
             try:
                 context.load_verify_locations(cafile=path)
             except ssl.SSLError as e:
-                raise _unusable(trusted, e) from None
-        if getattr(self.settings, "crl", False):
+                what = f"{trusted.key}: OpenSSL cannot read a certificate or a revocation list: {e}"
+                raise OperatorError(what, str(trusted.path), _EXPORT_AGAIN) from None
+        if isinstance(self.settings, TlsSettings):  # the metrics port has no key `crl`
+            if not self.settings.crl:
+                return
             context.verify_flags |= ssl.VerifyFlags.VERIFY_CRL_CHECK_LEAF
+        apply_lists(context, pem, str(trusted.path))
+
+
+def apply_lists(context: ssl.SSLContext, pem: bytes, file: str) -> None:
+    """Make a context refuse what the revocation lists of a file name. Raises OperatorError."""
+    try:
+        refuse_revoked(context, pem)
+    except ValueError as error:
+        raise OperatorError(str(error), file, _EXPORT_AGAIN) from None
 
 
 def _client_auth(settings: StoreSettings) -> str:
@@ -325,7 +350,7 @@ def _unusable(store: StoreFile, e: ssl.SSLError) -> OperatorError:
     elif b"ENCRYPTED" in read_identity(store)[0]:
         what, mend = "the password does not decrypt the key", store.password_advice()
     else:
-        what, mend = f"OpenSSL cannot use it: {e}", "restore the file, or export it again"
+        what, mend = f"OpenSSL cannot use it: {e}", _EXPORT_AGAIN
     return OperatorError(what=f"{store.key}: {what}", where=str(store.path), mend=mend)
 
 
@@ -368,13 +393,16 @@ class Set:
     hosts: tuple[str, ...] = ()
     mutual: bool = False
     """Whether those of the set connect to each other."""
+    requires_lists: bool = False
+    """Whether peers are refused unless their CA has a valid revocation list."""
 
 
 def sets_of(config: Config) -> list[Set]:
     """The sets that a server uses: none without TLS."""
     sets = []
     if serves_tls(config):
-        sets.append(Set("ssl.", config.client_tls))
+        required = config.client_tls.crl and config.client_tls.client_auth != "none"
+        sets.append(Set("ssl.", config.client_tls, requires_lists=required))
     between = config.ssl_quorum or config.port_unification
     admin = config.admin_force_https or config.admin_port_unification
     if between or (admin and config.admin_enable_server):
@@ -382,7 +410,10 @@ def sets_of(config: Config) -> list[Set]:
         is_verified = between and config.quorum_tls.hostname_verification
         places = line.addresses if line and is_verified else ()
         hosts = tuple(place.host for place in places if not _is_wildcard(place.host))
-        sets.append(Set("ssl.quorum.", config.quorum_tls, hosts, mutual=between))
+        required = config.quorum_tls.crl and (between or config.admin_need_client_auth)
+        sets.append(
+            Set("ssl.quorum.", config.quorum_tls, hosts, mutual=between, requires_lists=required)
+        )
     if config.metrics_https_port > 0:
         sets.append(Set("metricsProvider.ssl.", config.metrics_tls))
     return sets

@@ -26,7 +26,7 @@ from zkd.config.tls.stores import StoreFile, key_store, read_identity, read_trus
 
 SOON = datetime.timedelta(days=30)
 RSA_BITS_MIN = 2048
-_WEAK_SIGNATURES = (
+WEAK_SIGNATURES = (
     x509.SignatureAlgorithmOID.RSA_WITH_MD5,
     x509.SignatureAlgorithmOID.RSA_WITH_SHA1,
     x509.SignatureAlgorithmOID.DSA_WITH_SHA1,
@@ -184,7 +184,7 @@ def weak_anchors(trusted: Sequence[x509.Certificate], path: Path) -> Iterator[Tl
         what = f"zkd refuses the peers of a CA whose key is too short: {subjects(short)}"
         yield TlsFinding(False, what, str(path), REISSUE)
     # An anchor's own signature is not verified, but it shows how the CA signs.
-    if old := [ca for ca in trusted if ca.signature_algorithm_oid in _WEAK_SIGNATURES]:
+    if old := [ca for ca in trusted if ca.signature_algorithm_oid in WEAK_SIGNATURES]:
         what = f"zkd refuses peers that are signed with SHA-1 or MD5, as is {subjects(old)}"
         yield TlsFinding(False, what, str(path), f"for each such peer, {REISSUE}")
 
@@ -230,6 +230,8 @@ def _tried(stores: Stores, store: StoreFile) -> Iterator[TlsFinding]:
             except ssl.SSLError as e:
                 reason = getattr(e, "verify_message", "") or str(e)
                 mend = "the trust store must contain the CA that signed this certificate"
+                if "CRL" in reason or "revoked" in reason:
+                    mend = "it needs an unrevoked chain, and its CA's current revocation list"
                 what = f"servers with this configuration would reject each other: {reason}"
                 yield TlsFinding(True, what, str(store.path), mend)
                 return

@@ -16,6 +16,7 @@ from zkd.config import Config, ConfigError, Examination, keys, properties
 from zkd.config.jaas_lines import plain_path
 from zkd.config.sections.security import TlsSettings
 from zkd.config.tls.contexts import in_memory, load_identity
+from zkd.config.tls.handshakes import chain_check
 from zkd.config.tls.stores import key_store, read_trusted, trust_store
 from zkd.ops.client.access import Access
 from zkd.ops.client.addresses import ANY_HOST, joined
@@ -26,7 +27,7 @@ from zkd.ops.client.words import ask, values_in
 
 A = TypeVar("A", bound=Access)
 
-_NOT_APPLIED = ("ssl.crl", "ssl.ocsp", "ssl.enabledProtocols", "ssl.ciphersuites")
+_NOT_APPLIED = ("ssl.ocsp", "ssl.enabledProtocols", "ssl.ciphersuites")
 
 
 def read_properties(file: Path) -> dict[str, str]:
@@ -54,7 +55,12 @@ class JavaClient:
             for key in _NOT_APPLIED:
                 if self.values.get(key, "false").lower() not in ("", "false"):
                     access.warn(f"{keys.PREFIX}{key} has no effect on zkd's commands")
-            access = replace(access, tls=self.tls(verifies_host=access.verifies_host))
+            tls = self.tls(verifies_host=access.verifies_host)
+            if self._is_on("ssl.crl", default=False) and chain_check(tls.context) is None:
+                access.warn(
+                    f"{keys.PREFIX}ssl.crl has no effect: the trust store has no revocation list"
+                )
+            access = replace(access, tls=tls)
         if login := self._login(access.warn):
             access = replace(access, auth=(*access.auth, login))
         return access

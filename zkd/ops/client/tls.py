@@ -42,7 +42,7 @@ class Tls:
         config: Config | None = None,
     ) -> None:
         """`config` supplies the files that are not given. Raises OperatorError."""
-        from zkd.config.tls.contexts import new_context
+        from zkd.config.tls.contexts import apply_lists, new_context
 
         self.context = new_context(ssl.PROTOCOL_TLS_CLIENT)
         self.context.check_hostname = False  # `check` does it, and knows the members' names
@@ -51,7 +51,7 @@ class Tls:
         self._own: bytes | None = None
         if ca is not None:
             mend = "specify a PEM file with the CA certificate"
-            _load(self.context.load_verify_locations, ca, mend)
+            apply_lists(self.context, _load(self.context.load_verify_locations, ca, mend), ca)
         elif config is None or cert is not None or not config.client_tls.trust_store_location:
             self.context.load_default_certs()
         if cert is not None:
@@ -61,7 +61,7 @@ class Tls:
             self._take_stores(config, trust=ca is None, identity=cert is None)
 
     def _take_stores(self, config: Config, *, trust: bool, identity: bool) -> None:
-        from zkd.config.tls.contexts import load_identity
+        from zkd.config.tls.contexts import apply_lists, load_identity
         from zkd.config.tls.stores import key_store, read_identity, read_trusted, trust_store
 
         settings = config.client_tls
@@ -74,10 +74,12 @@ class Tls:
         try:
             if trust:
                 trusted = trust_store(settings, "ssl.")
-                for certificate in chain + (
-                    _certificates(read_trusted(trusted)) if trusted else []
-                ):
+                pem = read_trusted(trusted) if trusted else b""
+                for certificate in chain + _certificates(pem):
                     self.context.load_verify_locations(cadata=certificate)
+                if trusted and settings.crl:
+                    own_pem = "".join(map(ssl.DER_cert_to_PEM_cert, chain)).encode()
+                    apply_lists(self.context, own_pem + pem, str(trusted.path))
             if identity and settings.client_auth == "need" and (own := key_store(settings, "ssl.")):
                 load_identity(self.context, own)
         except OperatorError as error:
@@ -119,16 +121,18 @@ class Tls:
         )
 
 
-def _load(load: Callable[[str], None], file: str, mend: str) -> None:
-    """Load a PEM file into OpenSSL, whichever editor saved it. Raises OperatorError."""
+def _load(load: Callable[[str], None], file: str, mend: str) -> bytes:
+    """Load a PEM file of any editor into OpenSSL, and return its text. Raises OperatorError."""
     from zkd.config.tls.contexts import in_memory
 
     try:
-        with in_memory(textfiles.pem(Path(file).read_bytes())) as copy:
+        pem = textfiles.pem(Path(file).read_bytes())
+        with in_memory(pem) as copy:
             load(copy)
     except OSError as error:
         what = f"TLS cannot use these files: {error.strerror or error}"
         raise OperatorError(what, file, mend) from None
+    return pem
 
 
 def _certificates(pem: bytes) -> list[bytes]:

@@ -121,12 +121,23 @@ def _is_loopback(address: str) -> bool:
 
 
 def strictness_findings(config: Config) -> Iterator[Finding]:
-    """The findings about host names in certificates, and about weak or expired CAs."""
+    """The findings about host names in certificates, weak or expired CAs, and revocation lists."""
     for tls_set in sets_of(config):
         with suppress(OperatorError, ValueError):
             yield from _names(config, tls_set)
         with suppress(OperatorError, ValueError):
             yield from _anchors(tls_set)
+        with suppress(OperatorError, ValueError):
+            yield from _lists(tls_set)
+
+
+def _lists(tls_set: Set) -> Iterator[Finding]:
+    """Java downloads revocation lists from the addresses in the certificates."""
+    from zkd.config.tls import authority, coverage
+
+    for fault in coverage.Coverage(tls_set).findings(authority.now()):
+        level = Level.ERROR if fault.wrong else Level.WARNING
+        yield Finding(level, f"{tls_set.prefix}crl", fault.what, fault.where, fault.mend)
 
 
 def _names(config: Config, tls_set: Set) -> Iterator[Finding]:

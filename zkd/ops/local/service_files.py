@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -65,7 +66,7 @@ def _is_draft(config: Config) -> bool:
 def store_findings(config: Config, hosts: tuple[str, ...]) -> dict[str, list[TlsFinding]]:
     """Return the errors of each set of TLS stores, by the prefix of its keys. `hosts`: the names
     that clients use. Raises OperatorError if the server uses no TLS."""
-    from zkd.config.tls import authority, examine  # cryptography is slow to import
+    from zkd.config.tls import authority, coverage, examine  # cryptography is slow to import
 
     findings = {}
     for tls_set in sets_of(config):
@@ -75,6 +76,8 @@ def store_findings(config: Config, hosts: tuple[str, ...]) -> dict[str, list[Tls
         ]
         named = tls_set if tls_set.mutual else Set(tls_set.prefix, tls_set.settings, hosts)
         findings[tls_set.prefix] += examine.examine(named, authority.now())
+        with suppress(OperatorError, ValueError):  # `examine` has reported an unreadable store
+            findings[tls_set.prefix] += coverage.Coverage(tls_set).findings(authority.now())
     if not findings:
         raise OperatorError("this configuration does not use TLS", str(config.source))
     return findings

@@ -1,4 +1,4 @@
-"""Certificate expiry: an early warning in the log, and a metric.
+"""The expiry of certificates and revocation lists: early warnings in the log, and metrics.
 
 Only a server with TLS reads its certificates. It rereads a file when the file has changed.
 """
@@ -6,12 +6,18 @@ Only a server with TLS reads its certificates. It rereads a file when the file h
 from __future__ import annotations
 
 import time
+from datetime import UTC, datetime
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config
-from zkd.config.tls.contexts import sets_of
+from zkd.config.tls.contexts import Stores, sets_of
 from zkd.telemetry.logs import Log
+
+if TYPE_CHECKING:
+    from zkd.config.tls.coverage import Coverage
+    from zkd.config.tls.examine import TlsFinding
 
 LOOK_EVERY_S = 10.0
 DAY_S = 86400
@@ -31,6 +37,26 @@ class Certificates:
         self._warned: dict[Path, int] = {}
         """Days that were left at the last warning."""
         self._next = 0.0
+        self._coverage: dict[str, Coverage] = {}
+        """By the prefix of the keys. Like the ports, it keeps the last files that were usable."""
+        self._reported: dict[TlsFinding, float] = {}
+        """When each present problem of the revocation lists was last logged."""
+
+    def lists_left(self) -> dict[str, float]:
+        """Seconds until a CA has no valid revocation list, by trust store."""
+        left: dict[str, float] = {}
+        for coverage in self._coverage.values():
+            if (seconds := coverage.seconds_left(datetime.now(UTC))) is not None:
+                left[coverage.file] = round(min(seconds, left.get(coverage.file, seconds)))
+        return left
+
+    def list_problems(self) -> dict[str, float]:
+        """The number of findings about revocation lists, by trust store."""
+        counts: dict[str, float] = {}
+        for coverage in self._coverage.values():
+            count = len(list(coverage.findings(datetime.now(UTC))))
+            counts[coverage.file] = max(count, counts.get(coverage.file, 0))
+        return counts
 
     def left(self) -> dict[str, float]:
         """Seconds until the first certificate in each file ends; negative: since."""
@@ -49,18 +75,46 @@ class Certificates:
             if days < WARN_DAYS and self._warned.get(path) != days:
                 self._warned[path] = days
                 self._warn(path, days)
+        self._report_lists(now)
+
+    def _report_lists(self, now: float) -> None:
+        """Log each problem when it arises, and then once a day."""
+        recent = {finding: at for finding, at in self._reported.items() if now - at < DAY_S}
+        self._reported = {
+            finding: recent.get(finding, now)
+            for coverage in self._coverage.values()
+            for finding in coverage.findings(datetime.now(UTC))
+        }
+        for finding in self._reported:
+            if finding in recent:
+                continue
+            what, file, mend = finding.what, finding.where, finding.mend
+            if finding.wrong:
+                self._log.error("revocation.refuses_peers", what=what, file=file, mend=mend)
+            else:
+                self._log.warning("revocation.needs_update", what=what, file=file, mend=mend)
 
     def _read(self) -> None:
+        from zkd.config.tls.coverage import Coverage
         from zkd.config.tls.examine import ends  # with all of `cryptography`
 
+        # Noted before the reading, and also for unusable files, so that no change is missed.
+        self._seen = {
+            path: _changed(path)
+            for tls_set in self._sets
+            for path in (tls_set.settings.key_store_location, tls_set.settings.trust_store_location)
+            if path is not None
+        }
         expiries = {}
         for tls_set in self._sets:
             try:
                 expiries.update(ends(tls_set))
+                if tls_set.requires_lists:
+                    Stores(tls_set.settings, tls_set.prefix, client_auth="need").accepting()
+                    self._coverage = self._coverage | {tls_set.prefix: Coverage(tls_set)}
             except (OperatorError, ValueError) as e:
                 self._log.warning("certificate.unreadable", keys=f"{tls_set.prefix}*", error=str(e))
         self._ends = {path: end.timestamp() for path, end in expiries.items()}
-        self._seen = {path: _changed(path) for path in expiries}
 
     def _warn(self, path: Path, days: int) -> None:
         mend = "replace the file (`zkd tls renew`); the server reloads it without a restart"

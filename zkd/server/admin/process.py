@@ -89,6 +89,8 @@ class Admin:
         registry = self.metrics.registry
         registry.gauge_set("zkd_observer_lag_txns", self._observer_lags)
         registry.gauge_set("zkd_certificate_expiry_seconds", self.certificates.left)
+        registry.gauge_set("zkd_revocation_list_expiry_seconds", self.certificates.lists_left)
+        registry.gauge_set("zkd_revocation_problems", self.certificates.list_problems)
         child.plugins.metrics.register(registry.read_set)
         self.sums = CounterTotals()
         self.questions = questions = ThreadQuestions(self.bus, self._reply)

@@ -320,6 +320,10 @@ def _of_resources(seen: Symptoms) -> Iterator[Problem]:
         severity = CRITICAL if left_s <= 0 else WARNING
         action = "Renew it; `zkd tls check` shows the file."
         yield Problem(severity, "certificate", f"A certificate {when}.", action, "clients-refused")
+    if any(_by_label(seen, "zkd_revocation_problems").values()):
+        text = "A revocation list is missing or due for renewal, or names a stored certificate."
+        action = "Run `zkd tls check`, which names the CA and the file."
+        yield Problem(WARNING, "revocation", text, action, "clients-refused")
     used, limit = (metrics.get(f"{which}_file_descriptor_count", 0) for which in ("open", "max"))
     if used > FILES_SHARE * limit > 0:
         text = f"{used:.0f} of {limit:.0f} file descriptors are in use."
