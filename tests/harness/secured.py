@@ -110,11 +110,11 @@ class Secured:
 
 
 @contextmanager
-def secured(parent: Path) -> Iterator[Secured]:
-    """Three serving members, and the user `app`."""
+def secured(parent: Path, *users: str) -> Iterator[Secured]:
+    """Three serving members, the user `app`, and further users."""
     ensemble = Secured(parent / "main")
     try:
-        ensemble.create("--user", "app")
+        ensemble.create(*(f"--user={user}" for user in ("app", *users)))
         for number in (1, 2, 3):
             ensemble.install(number)
         yield ensemble

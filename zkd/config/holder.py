@@ -102,6 +102,16 @@ def holds(sockets: Path, data_dir: Path) -> bool:
         return False
 
 
+def supervisor_at(sockets: Path) -> int | None:
+    """The process ID of the supervisor whose storage process listens there. Raises OSError."""
+    for pid in map(_process_at, Path(reach(sockets)).glob("storage.*")):
+        if pid > 0:
+            parent = int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1])
+            if Path(f"/proc/{parent}/cmdline").read_bytes().startswith(b"zkd: supervisor"):
+                return parent
+    return None
+
+
 def _inode_of(directory: Path) -> bytes:
     found = directory.stat()
     return b"%d %d\n" % (found.st_dev, found.st_ino)

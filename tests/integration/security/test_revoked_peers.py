@@ -12,10 +12,10 @@ from cryptography import x509
 from tests.harness.certificates import Authority, by_openssl, root
 from tests.harness.commands import zkd_process
 from tests.harness.ensemble import Ensemble
-from tests.harness.secured import zkd
+from tests.harness.secured import SCRAPE, zkd
 from tests.harness.servers import Server, free_port
+from tests.harness.stranger import exchange
 from tests.harness.waiting import until
-from tests.harness.words import four_letters
 from zkd.config.tls import authority
 
 
@@ -24,14 +24,18 @@ def stores(own, trusted, *prefixes):
     return {prefix + key: str(path) for prefix in prefixes for key, path in files.items()}
 
 
-def answers(port, peer, request=b"srvr"):
+def presenting(peer):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.load_cert_chain(peer)
+    return context
+
+
+def answers(port, peer, request=b"srvr"):
     try:
         with (
             socket.create_connection(("127.0.0.1", port), 30) as plain,
-            context.wrap_socket(plain) as connection,
+            presenting(peer).wrap_socket(plain) as connection,
         ):
             connection.sendall(request)
             return bool(connection.recv(100))
@@ -60,7 +64,6 @@ def test_a_new_list_closes_the_client_admin_and_metrics_ports(tmp_path):
         "metrics.exporters": "prometheus",
         "metricsProvider.httpPort": -1,
         "metricsProvider.httpsPort": metrics,
-        "4lw.commands.whitelist": "*",
     }
 
     def served(peer):
@@ -70,8 +73,9 @@ def test_a_new_list_closes_the_client_admin_and_metrics_ports(tmp_path):
     with Server(keys) as server:
         until(lambda: all(served(revoked)))
         until(lambda: "revocation.needs_update" in server.log.read_text())
-        until(lambda: "zk_zkd_revocation_problems\t1" in four_letters(server.port, "mntr"))
-        assert "revocation list" in zkd("status", server.hosts)
+        sample = f'zkd_revocation_problems{{file="{top.trusted}"}} 1'.encode()
+        until(lambda: sample in exchange(metrics, presenting(own), SCRAPE))
+        assert "revocation list" in zkd("status", server.config)
         append(top.trusted, top.revoke(stolen.trusted))
         until(lambda: not any(served(revoked)))
         assert all(served(own))
@@ -82,6 +86,7 @@ def test_a_new_list_closes_the_client_admin_and_metrics_ports(tmp_path):
         assert "certificate revoked: CN=Good" in zkd(*status, status=1)
 
 
+@pytest.mark.slow("ensembles")
 def test_members_refuse_a_revoked_anchor_on_both_ports(tmp_path):
     top, trusted = root(tmp_path), tmp_path / "trusted.pem"
     good, stolen = top.below("Good"), top.below("Stolen")
@@ -110,7 +115,7 @@ def test_the_checks_report_a_missing_and_an_expiring_list(tmp_path, command):
     assert "list of CN=Test CA expires" in zkd(command, "check", file)
 
 
-@pytest.mark.unforked
+@pytest.mark.slow("repetitions")
 @pytest.mark.filterwarnings("ignore::UserWarning")
 def test_flaws_that_java_accepts_cause_no_python_warning(tmp_path):
     ca, own, port = Authority(tmp_path), tmp_path / "own.pem", free_port()

@@ -9,9 +9,13 @@ import socket
 import ssl
 import subprocess
 import urllib.request
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from kazoo.client import KazooClient
+from kazoo.exceptions import NoAuthError
+from kazoo.security import OPEN_ACL_UNSAFE, make_acl
 
 from tests.harness import apache, monitoring, stranger
 from tests.harness.admin import ask
@@ -25,7 +29,7 @@ SERVERS = "zk1:2281,zk2:2281,zk3:2281"
 
 @pytest.fixture(scope="module")
 def ensemble(tmp_path_factory):
-    with secured(tmp_path_factory.mktemp("secured")) as running:
+    with secured(tmp_path_factory.mktemp("secured"), "solr", "clickhouse") as running:
         yield running
 
 
@@ -87,9 +91,6 @@ def test_the_certificate_of_an_application_is_refused_between_servers(ensemble):
 
 
 def test_kazoo_works_below_its_znode_and_nowhere_else(ensemble, monkeypatch):
-    from kazoo.exceptions import NoAuthError
-    from kazoo.security import OPEN_ACL_UNSAFE
-
     monkeypatch.chdir(ensemble.directory / "users" / "app")
     names = {}
     try:
@@ -109,6 +110,53 @@ def test_kazoo_works_below_its_znode_and_nowhere_else(ensemble, monkeypatch):
         names["client"].close()
     logs = [ensemble.data(number) / "zookeeper_audit.json" for number in (1, 2, 3)]
     until(lambda: any("/app/from-python" in log.read_text() for log in logs if log.exists()))
+
+
+@pytest.fixture
+def log_in(ensemble):
+    def log_in(user):
+        files = ensemble.directory / ("" if user == "operator" else f"users/{user}")
+        own, password = str(files / f"{user}.pem"), (files / f"{user}.password").read_text().strip()
+        sasl = {"mechanism": "DIGEST-MD5", "username": user, "password": password}
+        tls = {"use_ssl": True, "ca": str(files / "ca.pem"), "certfile": own, "keyfile": own}
+        client = KazooClient(ensemble.address(1), sasl_options=sasl, **tls)
+        stack.callback(client.close)
+        stack.callback(client.stop)
+        client.start(60)
+        return client
+
+    with ExitStack() as stack:
+        yield log_in
+
+
+@pytest.mark.parametrize(("name", "other_name"), [("solr", "clickhouse"), ("clickhouse", "solr")])
+def test_applications_that_set_no_acl_are_separated(log_in, name, other_name):
+    owner, other, operator = map(log_in, (name, other_name, "operator"))
+    operator.create(f"/for-{name}", acl=[make_acl("world", "anyone", create=True)])
+    multi = owner.transaction()
+    multi.create(f"/{name}/multi")
+    paths = [
+        *multi.commit(),
+        owner.create(f"/{name}/a/b", makepath=True),
+        owner.create(f"/for-{name}/a"),
+        operator.create(f"/{name}/given"),
+    ]
+    owner.set_acls(f"/{name}", OPEN_ACL_UNSAFE)
+    for path in (f"/{name}", *paths):
+        for client in (owner, operator):
+            client.set(path, client.get(path)[0])
+        for attempt, *arguments in (
+            (other.get, path),
+            (other.get_children, path),
+            (other.set, path, b""),
+            (other.set_acls, path, OPEN_ACL_UNSAFE),
+            (other.create, f"{path}/child"),
+            (other.delete, path),
+        ):
+            with pytest.raises(NoAuthError):
+                attempt(*arguments)
+    with pytest.raises(NoAuthError):
+        owner.create("/top-level")
 
 
 @pytest.mark.slow("repetitions")
@@ -172,7 +220,9 @@ def test_a_repeated_installation_adds_users_and_renews_certificates(ensemble):
     zkd("ensemble", "create", ensemble.directory, "--user", "billing")
     zkd("tls", "renew", ensemble.directory, "--within", "400", "--days", "500")
     assert re.search("created /billing .*user billing", ensemble.install(1))
-    assert (ensemble.pid(1), ensemble.config(1).read_text()) == (pid, config)
+    before, config = config, ensemble.config(1).read_text()
+    assert (ensemble.pid(1), re.sub(r"acl.default.user-billing.*\n", "", config)) == (pid, before)
+    until(lambda: "reload.done" in (ensemble.data(1) / "zkd.log").read_text())
     assert "dynamicConfigFile" in config
     assert "kept" not in ensemble.said[1]
     ensemble.config(1).write_text(f"{config}snapCount=5000\n")
@@ -181,6 +231,9 @@ def test_a_repeated_installation_adds_users_and_renews_certificates(ensemble):
     assert ensemble.config(1).with_name("server.pem").read_text() == renewed
     at_one = ("shell", "-s", ensemble.address(1))
     assert "Created" in ensemble.run(*at_one, "create", "/billing/a", user="billing")
+    ensemble.run(*at_one, "create", "/billing/given", "value")
+    assert "value" in ensemble.run(*at_one, "get", "/billing/given", user="billing")
+    assert "Insufficient" in ensemble.run(*at_one, "get", "/billing/a", user="app", status=1)
     assert "Insufficient" in ensemble.run(*at_one, "ls", "/app", user="billing", status=1)
 
 

@@ -19,7 +19,8 @@ from zkd.config import load
 from zkd.config.tls import authority
 from zkd.config.tls.examine import names_of
 from zkd.ops.diagnosis.config_check import loopback_findings
-from zkd.ops.ensemble.secured import installation, old_data, texts
+from zkd.ops.ensemble.secured import installation, old_data, separation, texts
+from zkd.tree import acl
 
 
 @pytest.fixture
@@ -55,6 +56,39 @@ def test_secrets_are_private_and_not_printed(run):
     assert [name for name, data in files.items() if files["main/ca.key"] in data] == ["main/ca.key"]
     password = files["main/operator.password"].strip()
     assert not any(password in data for data in contents("main/users").values())
+
+
+def default_acls(path="main/installed/1/conf/zoo.cfg"):
+    return {one.path: acl.parse(one.acl)[0][1:] for one in load(Path(path)).default_acls}
+
+
+def test_default_acls_follow_the_users_and_yield_to_the_operators_own(run):
+    install = ("install", "main/127.0.0.1", "--start", "no")
+    first = ["a.b", "a_b", "A_b", "n" * 64]
+    run("create", "main", "127.0.0.1", *(f"--user={user}" for user in first))
+    run(*install)
+    run("create", "main", "--user", "later")
+    assert "kept" not in run(*install)
+    expected = {"/": ("auth", "")} | {f"/{user}": ("sasl", user) for user in (*first, "later")}
+    assert default_acls() == expected
+    for settings, changed in (
+        ("acl.default.own.path=/later\nacl.default.own.acl=sasl:x:r", {"/later": ("sasl", "x")}),
+        ("acl.default.creator.acl=world:anyone:cdrwa", {"/": ("world", "anyone")}),
+    ):
+        Path("more.cfg").write_text(settings)
+        run("create", "main", "--settings", "more.cfg")
+        run(*install, "--replace-settings")
+        assert default_acls() == expected | changed
+
+
+def test_an_older_ensemble_gets_no_default_acls(run, monkeypatch):
+    with monkeypatch.context() as older:
+        older.setattr(separation, "EMPTY_BLOCK", "")
+        run("create", "main", "127.0.0.1", "--user", "app")
+        run("install", "main/127.0.0.1", "--start", "no")
+    run("create", "main", "127.0.0.2", "--user", "later")
+    run("install", "main/127.0.0.1", "--start", "no")
+    assert not any(b"acl.default" in data for data in contents("main").values())
 
 
 def test_addresses_observers_and_letter_case(run):

@@ -19,7 +19,7 @@ from zkd.config.resolve import JAVA_PROVIDERS
 from zkd.config.risks import grade, risks
 from zkd.config.servers import OBSERVER, PARTICIPANT, Membership, PeerAddress, ServerLine
 from zkd.ops.ensemble.secured import directory as files_in
-from zkd.ops.ensemble.secured import names, texts
+from zkd.ops.ensemble.secured import names, separation, texts
 from zkd.ops.ensemble.secured.contents import EnsembleFiles, Files, below, new_secrets
 from zkd.ops.ensemble.secured.texts import Choices
 from zkd.ops.local.units import STATE
@@ -85,14 +85,14 @@ def begin(
         config_dir=_path("--config-dir", choices.config_dir or str(conf), several=several),
         data_dir=_path("--data-dir", choices.data_dir or str(data), several=several),
     )
-    template = texts.template(choices, loopback=shared)
+    template = texts.template(choices, loopback=shared) + separation.EMPTY_BLOCK
     more = read(settings_file, template) if settings_file else None
     if more is not None:
         if twice_set := [key for key in choices.settings if key in more.values]:
             mend = f"put the setting into {settings_file}"
             raise OperatorError(f"--settings also determines {twice_set[0]}", "--set", mend)
         template = applied(template, more.values)
-    template = texts.with_lines(template, lines)
+    template = texts.with_lines(separation.for_users(template, users), lines)
     name = directory.resolve().name
     contents = EnsembleFiles(name, template, new_secrets(name), days, more.files if more else {})
     members = texts.membership(template)
@@ -118,7 +118,7 @@ def extend(
 
     `settings_file` replaces the further settings of all members."""
     source = directory / names.TEMPLATE
-    before = files_in.read_text(source)
+    before = stored = files_in.read_text(source)
     members = _members_in(before, source)
     known = {line.addresses[0].host: line for line in members.servers.values()}
     present = [line for host, line in known.items() if (directory / host).exists()]
@@ -131,8 +131,10 @@ def extend(
     new = {host: role for host, role in roles.items() if host not in known}
     joiners = _new_lines(members, new, next(iter(known.values())).addresses[0])
     again = [known[host] for host in roles if host in known and not (directory / host).exists()]
-    template = texts.with_lines(before, joiners)
     secrets = files_in.read_secrets(directory)
+    clients = {*users, *map(str, secrets.users.get("clients") or {})}
+    template = texts.with_lines(separation.for_users(before, clients), joiners)
+    configs = _with_users(directory, present, configs, clients)
     contents = EnsembleFiles(directory.resolve().name, template, secrets, days, named)
     written = Written(False, [*again, *joiners], joiners, has_new_settings=bool(settings_file))
     if settings_file is not None:
@@ -147,11 +149,11 @@ def extend(
         files |= contents.member(members, first)
         targets = contents.target(line).items()
         files |= {name: data for name, data in targets if not (directory / name).exists()}
-    if checked := [*written.members, *(present if configs else ())]:
+    if checked := [*written.members, *(present if settings_file else ())]:
         after, where = _members_in(template, source), str(settings_file or source)
         written.warnings += _warnings(files | configs, checked, after, where)
     files_in.add(directory, files)
-    if joiners or settings_file:
+    if settings_file or template.strip() != stored.strip():
         files_in.update(directory, {names.TEMPLATE: template.encode()} | contents.named_files())
     for line in present:
         configs |= below(line.addresses[0].host, contents.named_files())
@@ -191,6 +193,22 @@ def _with_settings(
         own = {key: texts.for_member(value, line) for key, value in values.items()}
         configs[name] = applied(files_in.read_text(directory / name), own).encode()
     return configs
+
+
+def _with_users(
+    directory: Path, lines: Sequence[ServerLine], configs: Files, users: set[str]
+) -> Files:
+    """Return the changed zoo.cfg files of these members, with the default ACLs of `users`.
+    `configs`: the files that have changed so far."""
+    changed = dict(configs)
+    for name in (f"{line.addresses[0].host}/{names.CONFIG}" for line in lines):
+        if (directory / name).exists():
+            text = (
+                configs[name].decode() if name in configs else files_in.read_text(directory / name)
+            )
+            if (separated := separation.for_users(text, users)) != text:
+                changed[name] = separated.encode()
+    return changed
 
 
 def _path(option: str, path: str, *, several: bool) -> str:

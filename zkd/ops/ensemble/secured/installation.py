@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import pwd
 import shlex
+import signal
 import subprocess
 import sys
 import time
@@ -29,6 +30,7 @@ from zkd.base.system.files import make_durable
 from zkd.base.system.ownership import ROOT, adopt, give_to_owner
 from zkd.base.system.service_user import SERVICE_NAME
 from zkd.config import Config
+from zkd.config.holder import supervisor_at
 from zkd.config.risks import grade, risks
 from zkd.config.servers import ServerLine
 from zkd.config.tls.examine import share_a_ca
@@ -44,6 +46,7 @@ from zkd.ops.ensemble.secured.member_files import MemberFiles
 from zkd.ops.ensemble.secured.names import OPERATOR
 from zkd.ops.local import listeners, units
 from zkd.ops.local.first_directories import put_data_aside
+from zkd.ops.local.processes import folder_of_server
 from zkd.plugins.checking import check_plugins, with_contradictions
 from zkd.storage.files import is_locked
 from zkd.zab.quorum import verifier_of
@@ -93,6 +96,11 @@ def install(
         user = None if own_user else service_user(create=by_systemd)
         is_update = member_files.is_installed(member)
         _prepare_data(member, user)
+        if is_update:  # first, so that a new user has its ACL when it can log in
+            for text in member_files.update_default_acls(member):
+                say(text)
+                if is_locked(member.data_dir):
+                    say(_reload(member))
         for text in member_files.put(
             member, user, is_update=is_update, replace_settings=replace_settings
         ):
@@ -118,6 +126,15 @@ def install(
     return InstalledMember(
         member.id, str(member.config), serving, mark, process.pid if process else None
     )
+
+
+def _reload(member: MemberFiles) -> str:
+    """Ask the running server to reload its zoo.cfg, and return what the operator should know."""
+    with suppress(OperatorError, OSError):
+        if pid := supervisor_at(folder_of_server(configuration.load(member.config))):
+            os.kill(pid, signal.SIGHUP)
+            return "asked the server to reload its settings"
+    return "reload the server to apply them: run `systemctl reload zkd`, or send it SIGHUP"
 
 
 def _refuse_unwritable(member: MemberFiles) -> None:

@@ -21,7 +21,7 @@ from zkd.config.resolve import JAVA_PROVIDERS
 from zkd.config.servers import Membership
 from zkd.config.tls import authority
 from zkd.config.tls.examine import certificates, dates
-from zkd.ops.ensemble.secured import names, texts
+from zkd.ops.ensemble.secured import names, separation, texts
 from zkd.ops.ensemble.secured.directory import checked, read_text, reporting, shared_files
 from zkd.ops.ensemble.secured.handover import make_directory, set_access
 from zkd.plugins import loader
@@ -187,6 +187,16 @@ def put(
                 yield f"kept {path}, which differs from {member.source / name}"
         else:
             yield from _replace(path, data, group)
+
+
+def update_default_acls(member: MemberFiles) -> Iterator[str]:
+    """Bring the default ACLs of an installed zoo.cfg in line with the member's users, and say so if
+    they have changed. Raises OSError."""
+    installed = read_text(member.config)
+    text = separation.for_users(installed, _clients(member.source / names.USERS_FILE))
+    if texts.values(text) != texts.values(installed):
+        dynamic_files.replace_file(member.config, text.encode(), member.config)
+        yield f"updated the users' default ACLs in {member.config}"
 
 
 def _replace_settings(path: Path, data: bytes, group: int) -> Iterator[str]:
