@@ -86,7 +86,7 @@ def test_a_new_list_closes_the_client_admin_and_metrics_ports(tmp_path):
         assert "certificate revoked: CN=Good" in zkd(*status, status=1)
 
 
-@pytest.mark.slow("ensembles")
+@pytest.mark.slow("repetitions")
 def test_members_refuse_a_revoked_anchor_on_both_ports(tmp_path):
     top, trusted = root(tmp_path), tmp_path / "trusted.pem"
     good, stolen = top.below("Good"), top.below("Stolen")
