@@ -83,6 +83,12 @@ are not read, and large requests take turns. A client that stalls in its turn is
 CLIENT_REPLIES: Final = Bound(16, 256 * MIB)
 """Unsent replies and events, beyond 16 KiB for each connection. From half of the bound on, large
 reads take turns. At the bound, the clients that have made no progress are disconnected first."""
+LONG_REQUEST: Final = Bound(1, 32 * MIB)
+"""One multiRead of ClickHouse, which must also fit into a front-end's part of CLIENT_REQUESTS. A
+longer request is discarded as it arrives, and fails with BADARGUMENTS."""
+STREAMS: Final = Bound(16, 256 * MIB)
+"""The replies to ClickHouse's long multiReads, and the unflushed changes that those reads keep.
+Further reads wait. A longer reply is read from the tree a second time while it is sent."""
 RECEIVE_BUFFERS: Final = Bound(32, 1024 * MIB)
 """The growth of the kernel's receive buffers for clients. Beyond this bound, only the buffers of
 distant clients keep growing."""

@@ -12,7 +12,7 @@ FILTERED_LIST, CHECK_NOT_EXISTS, CREATE_IF_NOT_EXISTS, REMOVE_RECURSIVE = range(
 ALL, PERSISTENT, EPHEMERAL = range(3)
 ON = {"clickhouse.extensions": True}
 FLAGS = "/keeper/feature_flags"
-MARSHALLING, INCONSISTENCY, BAD_ARGUMENTS = -5, -2, -8
+SYSTEM_ERROR, MARSHALLING, INCONSISTENCY, BAD_ARGUMENTS = -1, -5, -2, -8
 NO_NODE, NO_AUTH, BAD_VERSION, NODE_EXISTS, NOT_EMPTY, QUOTA = -101, -102, -103, -110, -111, -125
 
 _FIELDS = {
@@ -59,8 +59,8 @@ class Client(wire.Client):
     made: ClassVar[list[Client]] = []
     """Keeps each client until the end of its test, which closes all connections."""
 
-    def __init__(self, port):
-        super().__init__(port)
+    def __init__(self, port, timeout_s=10.0):
+        super().__init__(port, timeout_s)
         self.made.append(self)
 
     def do(self, op, body):

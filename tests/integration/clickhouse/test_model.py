@@ -66,6 +66,7 @@ class Model:
 
     def __init__(self, port):
         self.client, self.reader = keeper.Client(port), keeper.Client(port)
+        assert not self.client.is_offered()  # from now on, it gets ClickHouse's codes
         self.reader.ask(wire.AUTH, wire.auth(*READER))
         self.removals = set()
         """The sizes of the subtrees that were asked for, up to 3, with their errors."""
@@ -241,6 +242,6 @@ def test_a_follower_agrees_with_the_model_through_elections(seed):
     assert model.removals >= {(0,), (1,), (3,), (1, NO_AUTH), (3, NO_AUTH), (3, NOT_EMPTY)}
     assert seen >= {
         *product([CHECK_NOT_EXISTS], ["done", 0, INCONSISTENCY, NO_AUTH, NODE_EXISTS]),
-        *product([CREATE_IF_NOT_EXISTS], ["done", 0, NO_NODE, NO_AUTH, keeper.QUOTA]),
+        *product([CREATE_IF_NOT_EXISTS], ["done", 0, NO_NODE, NO_AUTH, keeper.SYSTEM_ERROR]),
         *product([REMOVE_RECURSIVE], ["done", 0, INCONSISTENCY, NO_AUTH, NOT_EMPTY]),
     }

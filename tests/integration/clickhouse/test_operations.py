@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import json
+import select
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -22,10 +26,10 @@ from tests.integration.clickhouse.keeper import (
     MARSHALLING,
     NOT_EMPTY,
     ON,
-    QUOTA,
     REMOVE_RECURSIVE,
     create,
 )
+from zkd.storage.treefile.reader import open_tree
 from zkd.storage.txnlog.log import LogReader
 
 LIMIT = 200_000
@@ -34,6 +38,9 @@ SETTINGS = {
     **AUDIT,
     "audit.sinks": "json",
     "jute.maxbuffer": LIMIT,
+    "memory.budget": "512MB",
+    "frontends": 1,
+    "flush.interval": "1s",
     "tenant.small.paths": "/small",
     "tenant.small.znodes": 2,
     "acl.default.fenced.path": "/fenced",
@@ -63,7 +70,7 @@ def test_the_announcement_is_not_in_the_tree(server, client):
     for name, data in (
         ("feature_flags", b"\xf8\x02"),
         ("api_version", b"2"),
-        ("max_request_size", b"%d" % LIMIT),
+        ("max_request_size", b"%d" % (16 << 20)),
     ):
         body = wire.watched(f"/keeper/{name}")
         assert client.ask(wire.GET_DATA, body).data[:-68] == wire.buffer(data)
@@ -125,14 +132,49 @@ def test_a_long_filtered_listing_shows_one_moment(server, client):
 def test_a_small_request_cannot_cause_unbounded_work(server, client):
     client.make("/wide", *(f"/wide/{number}" for number in range(3000)))
     listings = [(FILTERED_LIST, keeper.filtered("/wide", keeper.EPHEMERAL))] * 30
-    assert client.do(wire.MULTI_READ, wire.multi(listings)) == BAD_ARGUMENTS
-    assert len(client.do(wire.MULTI_READ, wire.multi(listings[:2]))) == 2
+    other = keeper.Client(server.port)
+    assert other.do(wire.MULTI_READ, wire.multi(listings)) == BAD_ARGUMENTS
+    two = other.do(wire.MULTI_READ, wire.multi(listings[:2]))
+    assert client.do(wire.MULTI_READ, wire.multi(listings)) == two * 15, "in steps for ClickHouse"
     again = [removal("/wide"), *((CREATE_IF_NOT_EXISTS, create(p)) for p in ("/wide", "/wide/0"))]
     assert (wire.ERROR, NOT_EMPTY) in client.do(wire.MULTI, wire.multi(again * 100))
     client.make("/wide/last")
     with closing(LogReader(server.data_dir / "transactions.db")) as log:
         ((_, failed),) = log.read(log.last() - 2, log.last() - 1)
     assert len(failed) < 20 * len(again) * 100, "the undone deletes are not logged"
+
+
+def test_long_reads_beyond_the_room_for_requests_take_turns(server):
+    request = wire.multi([(wire.EXISTS, wire.watched("/" + "x" * 4000))] * 3500)
+    clients = [keeper.offered(server.port) for _ in range(3)]
+    with ThreadPoolExecutor(3) as pool:
+        results = list(pool.map(lambda client: client.do(wire.MULTI_READ, request), clients))
+    assert results == [[(wire.EXISTS, keeper.NO_NODE)] * 3500] * 3
+
+
+def test_a_stream_outlasts_its_version_of_the_tree_file(server, client):
+    def flush():
+        with closing(LogReader(server.data_dir / "transactions.db")) as log:
+            last = log.last()
+        until(lambda: flushed() >= last)
+
+    def flushed():
+        with closing(open_tree(server.data_dir, server.data_dir, cache_bytes=1 << 20)) as tree:
+            return tree.zxid
+
+    other = keeper.Client(server.port)
+    other.ask(wire.CREATE, wire.create("/old", b"v" * 100_000, wire.OPEN, 0))
+    other.make("/old/a", "/old/b")
+    flush()
+    other.ask(wire.DELETE, wire.versioned("/old/a", -1))
+    other.make("/old/c")
+    reads = [(wire.GET_DATA, wire.watched("/old")), (FILTERED_LIST, keeper.filtered("/old", 1))]
+    expected = client.do(wire.MULTI_READ, wire.multi(reads))
+    client.begin(wire.MULTI_READ, wire.multi(reads * 200))
+    assert select.select([client.socket], [], [], 30)[0]
+    other.ask(*removal("/old"))
+    flush()
+    assert keeper.decode(wire.MULTI_READ, 0, client.next().body) == expected * 200
 
 
 def test_a_write_outside_a_multi_is_one_operation(client):
@@ -163,12 +205,19 @@ def test_a_filtered_listing_sets_a_watch(client):
 def test_tenants_and_default_acls_apply(client):
     paths = ["/small", "/small/a", "/small/a", "/small/b"]
     results = [client.do(CREATE_IF_NOT_EXISTS, create(path)) for path in paths]
-    assert results == [*((path,) for path in paths[:3]), QUOTA]
+    assert results == [*((path,) for path in paths[:3]), keeper.SYSTEM_ERROR]
     parts = [removal("/small/a"), (CREATE_IF_NOT_EXISTS, create("/fenced"))]
     client.ask(wire.MULTI, wire.multi([*parts, (CREATE_IF_NOT_EXISTS, create("/small/b"))]))
     assert client.has("/small/b")
     acl = client.ask(wire.GET_ACL, wire.text("/fenced")).data
     assert acl.startswith(wire.acls([(31, "ip", "127.0.0.1")]))
+
+
+def test_the_shell_is_not_taken_for_clickhouse(server):
+    script = "deleteall /none\ncreate /small\n" + "".join(f"create /small/{n}\n" for n in "xy")
+    command = [sys.executable, "-m", "zkd", "shell", "--server", server.hosts]
+    done = subprocess.run(command, input=script, capture_output=True, text=True, check=False)
+    assert "Quota has exceeded : /small/y" in done.stdout + done.stderr
 
 
 def test_the_audit_log_and_the_history_have_plain_changes(server, client, run_zkd):

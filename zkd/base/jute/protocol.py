@@ -95,8 +95,8 @@ class Err:
 
 
 NO_SPACE: Final = Err.SYSTEM_ERROR
-"""The error of a write that would grow a tree that fills its volume. A server sends this code for
-no other reason. Every client knows the code, keeps its session, and does not retry."""
+"""The error of a write that would grow a tree that fills its volume. Only ClickHouse gets this code
+for other reasons too. Every client knows the code, keeps its session, and does not retry."""
 
 
 class Perm:

@@ -139,7 +139,8 @@ class LimitSettings:
         BYTES,
         64 * MIB,
         "Maximum size of a multiRead response; 0 means no limit.",
-        note="A request that exceeds it fails with BADARGUMENTS.",
+        note="A request that exceeds it fails with BADARGUMENTS. Responses that are streamed to "
+        "ClickHouse are exempt.",
         reloadable=True,
     )
     connection_throttle_tokens: int = setting(

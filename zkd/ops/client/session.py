@@ -352,11 +352,14 @@ class Client:
         return max(1, min(most, REQUEST_MAX // (longest + PART_BYTES) - 1))
 
     def deletes_subtrees(self) -> bool:
-        """Return whether the server announces ClickHouse Keeper's recursive removal."""
+        """Return whether the server announces ClickHouse Keeper's recursive removal. After a plain
+        getData of the flags, the server would send this session ClickHouse's error codes."""
         with ignoring(Err.NO_NODE, Err.NO_AUTH):
-            flags = self.call(rq.read(Op.GET_DATA, KEEPER_FLAGS), None)
-            is_virtual = flags.stat.czxid == 0  # a stored copy says nothing about this server
-            return bool(is_virtual and flags.data and flags.data[0] & REMOVAL_FLAG)
+            stat = self.call(rq.read(Op.EXISTS, KEEPER_FLAGS), None).stat
+            if stat.czxid == 0:  # a stored copy says nothing about this server
+                (flags,) = self.call(rq.multi_read(Op.GET_DATA, [KEEPER_FLAGS]), None)
+                data = None if isinstance(flags, int) else flags.data
+                return bool(data and data[0] & REMOVAL_FLAG)
         return False
 
     def delete_subtree(self, path: str, limit: int) -> bool:

@@ -12,6 +12,7 @@ sends writes to the peer, and applies the transactions that the peer sends back.
                          words, pipeline. client.py has the connection that all parts refer to
     reading/             reads.py answers from replica.py, which has tree_view.py and cache.py;
                          clickhouse.py has the virtual /keeper and filtered listings
+                         streams.py sends its long multiReads from a frozen_tree.py
     writing/             write_queue.py -> to_peer.py -> (peer) -> from_peer.py -> commits.py;
                          on a member also renewals.py (leases) and resumption.py (elections)
     logins/              auth packets and SASL; the renewal and the end of each login

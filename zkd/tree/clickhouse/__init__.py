@@ -1,5 +1,6 @@
 """ClickHouse Keeper's operations, translated into ZooKeeper's (`clickhouse.extensions`). Pure.
 
+    codes.py      the error codes that ClickHouse gets, also without the key
     requests.py   a front-end marks a write as an *extended multi*, and reads the outcome back
     writes.py     the leader turns each of Keeper's writes into ordinary parts of a multi
 

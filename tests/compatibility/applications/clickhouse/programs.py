@@ -48,21 +48,21 @@ def _xml(settings: Mapping[str, object]) -> str:
     )
 
 
-def _zookeeper(hosts: str) -> dict[str, object]:
+def _zookeeper(hosts: str, session_ms: int = 10_000) -> dict[str, object]:
     addresses = (address.split(":") for address in hosts.split(","))
     nodes = [{"host": host, "port": port} for host, port in addresses]
-    return {"node": nodes, "session_timeout_ms": 10_000}
+    return {"node": nodes, "session_timeout_ms": session_ms}
 
 
 class Embedded:
     """A process with the embedded ClickHouse."""
 
-    def __init__(self, stage: Stage, hosts: str) -> None:
+    def __init__(self, stage: Stage, hosts: str, session_ms: int = 10_000) -> None:
         file = stage.place("embedded") / "config.xml"
         settings = {
             "logger": {"level": "information", "console": 1},
             "send_crash_reports": {"enabled": "false"},
-            "zookeeper": _zookeeper(hosts),
+            "zookeeper": _zookeeper(hosts, session_ms),
             "keeper_map_path_prefix": "/maps",
         }
         file.write_text(_xml({"clickhouse": settings}))

@@ -27,6 +27,7 @@ from zkd.server.frontend.grant import AppliedZxid, Grant
 from zkd.server.frontend.reporting.counters import Counters
 from zkd.server.frontend.reporting.metrics import FrontEndMetrics
 from zkd.telemetry.logs import Log
+from zkd.tree.clickhouse.codes import known_code
 
 monotonic: Final = time.monotonic
 NO_OP: Final = 1 << 20
@@ -73,12 +74,13 @@ class ClientConnection:
     __slots__ = (
         "_context", "_pause_reasons", "address", "admitted", "answered_at", "asked_session",
         "asked_timeout_ms", "backlog", "buffer", "delayed_bytes", "drains", "established",
-        "excess_bytes", "has_read_only", "heard_at", "identities", "last_latency", "last_op",
-        "last_xid", "last_zxid", "latency_max", "latency_min", "latency_sum", "leased", "login",
-        "login_ends", "missing_bytes", "muted", "number", "out", "password", "pending",
-        "pending_bytes", "read_only", "received", "reported", "resume_at", "secure", "seen_zxid",
-        "sent", "session", "session_state", "started", "state", "timed", "timeout_ms", "transport",
-        "trusted", "waited_ms", "watching", "withheld", "write_paused", "yielded",
+        "excess_bytes", "has_read_only", "heard_at", "identities", "is_clickhouse", "last_latency",
+        "last_op", "last_xid", "last_zxid", "latency_max", "latency_min", "latency_sum", "leased",
+        "login", "login_ends", "missing_bytes", "multi_read_max", "muted", "number", "out",
+        "password", "pending", "pending_bytes", "read_only", "received", "reported", "resume_at",
+        "secure", "seen_zxid", "sent", "session", "session_state", "skipped_bytes", "started",
+        "state", "timed", "timeout_ms", "transport", "trusted", "waited_ms", "watching", "withheld",
+        "write_paused", "yielded",
     )  # fmt: skip
 
     def __init__(self, context: ClientContext) -> None:
@@ -95,6 +97,10 @@ class ClientConnection:
         """Whether the client came to the secure client port."""
         self.trusted = False
         """Whether the client is the server's admin process or `zkd restore` (acceptor.py)."""
+        self.is_clickhouse = False
+        """Whether the client has asked for Keeper's features, as ClickHouse does first."""
+        self.multi_read_max = 0
+        """The longest multiRead of a ClickHouse that was offered Keeper's operations; else 0."""
 
         # The ConnectRequest, and the session.
         self.started = False
@@ -133,6 +139,8 @@ class ClientConnection:
         """The bytes that the rate limit per address holds back. They follow those in `buffer`."""
         self.missing_bytes = 0
         """The number of bytes still needed to complete the frame that begins in `buffer`."""
+        self.skipped_bytes = 0
+        """The bytes of a refused request that still have to be discarded."""
         self.backlog: Backlog | None = None
         """The requests delayed by a tenant's rate limit. They precede the bytes in `buffer`."""
         self.pending: list[PendingRequest] = []
@@ -255,6 +263,10 @@ class ClientConnection:
 
     # -- replies -------------------------------------------------------------------------------
 
+    def code_for(self, err: int) -> int:
+        """Return the code with which this client is told of the error `err`."""
+        return known_code(err) if self.is_clickhouse else err
+
     def reply(self, xid: int, err: int, body: bytes = b"") -> None:
         """Queue a reply with the last applied zxid. The caller must call `flush`."""
         context = self._context
@@ -262,7 +274,7 @@ class ClientConnection:
         self.sent += 1
         self.record_reply(xid, zxid, self.waited_ms)
         context.counters.reply_sizes.append(16 + len(body))
-        self.out += (replies.header(len(body), xid, zxid, err), body)
+        self.out += (replies.header(len(body), xid, zxid, err and self.code_for(err)), body)
 
     def flush(self) -> None:
         """Write the queued replies and events to the transport in one call."""
@@ -282,6 +294,16 @@ class ClientConnection:
         if not self.withheld:
             self.answered_at = now
         self.send(data)
+
+    def send_ahead(self, data: bytes) -> None:
+        """Send a piece of a long reply on a muted connection. The queued events keep waiting."""
+        if self.state == states.CLOSED:
+            return
+        events, self.out, self.muted = self.out, [data], False
+        self.flush()
+        unsent, self.out, self.muted = self.out, events, True
+        if unsent:
+            self.close("the login has expired")
 
     def send(self, data: bytes) -> None:
         """Write bytes to the transport, or store them until the socket can take them."""

@@ -34,6 +34,12 @@ def frame_end(data: bytes, start: int, frame_max: int) -> int:
     return start + 4 + length if 8 <= length <= frame_max else INVALID
 
 
+def limit_at(data: bytes, start: int, frame_max: int, multi_read_max: int) -> int:
+    """Return the greatest length that the frame at `start` may have, given its opcode."""
+    is_read = len(data) - start >= PING_BYTES and read_i32_be(data, start + 8) == Op.MULTI_READ
+    return max(frame_max, multi_read_max) if is_read else frame_max
+
+
 def pieces_of(arrived: list[bytes], piece_bytes: int) -> list[bytes]:
     """Return `arrived` cut into pieces of at most `piece_bytes`. Many small pieces are joined."""
     size = sum([len(data) for data in arrived])
@@ -78,11 +84,12 @@ def picked_frames(data: bytes, count: int, picks: int, offset: float) -> list[in
 class Backlog:
     """The requests of one connection that a tenant's rate limit delays. Pings are not delayed."""
 
-    def __init__(self, frame_max: int) -> None:
+    def __init__(self, frame_max: int, multi_read_max: int = 0) -> None:
         self.requests: deque[bytes] = deque()
         """The complete requests without their length prefixes, the oldest first."""
         self._requests_bytes = 0
         self._frame_max = frame_max
+        self._multi_read_max = multi_read_max
         self._rest = bytearray()
         self._missing = 0
         """The number of bytes still needed to complete the partial frame in `_rest`."""
@@ -103,7 +110,7 @@ class Backlog:
             return 0
         data = bytes(self._rest)
         pings = start = 0
-        while 0 <= (end := frame_end(data, start, self._frame_max)) <= len(data):
+        while 0 <= (end := self._frame_end(data, start)) <= len(data):
             if read_i32_be(data, start + 8) == Op.PING:
                 pings += 1
             else:
@@ -114,6 +121,9 @@ class Backlog:
         self._missing = end - len(data)
         self._rest = bytearray(data[start:])
         return pings
+
+    def _frame_end(self, data: bytes, start: int) -> int:
+        return frame_end(data, start, limit_at(data, start, self._frame_max, self._multi_read_max))
 
     def pop(self) -> bytes:
         request = self.requests.popleft()

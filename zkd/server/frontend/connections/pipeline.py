@@ -30,6 +30,7 @@ from zkd.server.frontend.connections.frames import (
     PING_BYTES,
     Backlog,
     frame_end,
+    limit_at,
     pieces_of,
 )
 from zkd.server.frontend.connections.states import Deferred, Forwarded, Running
@@ -40,12 +41,13 @@ from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.logins.authenticator import Authenticator
 from zkd.server.frontend.other_frontends import OtherFrontEnds
 from zkd.server.frontend.reading.cache import may_be_prepared
-from zkd.server.frontend.reading.reads import WRITES, Reads
+from zkd.server.frontend.reading.reads import ESTIMATE_MAX, WRITES, Reads
 from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.server.frontend.reporting.request_metrics import path_of
 from zkd.server.frontend.writing.resumption import PING_AFTER_S
 from zkd.server.frontend.writing.write_queue import WriteQueue
+from zkd.tree.clickhouse.codes import PROBES
 
 monotonic: Final = time.monotonic
 TURN_BYTES: Final = 1 << 20
@@ -150,12 +152,14 @@ class Pipeline:
         pieces = pieces_of(arrived, SCARCE_BYTES if is_scarce else PIECE_BYTES)
         until = monotonic() + TURN_S
         limit = SCARCE_PENDING if is_scarce else self._writes.in_flight_max
-        done = 0
+        done, received = 0, client.received
         while done < len(pieces) and client.state == states.OPEN:
-            if done and len(client.pending) > limit:
+            # `resume` begins a partial frame again, so a turn must get beyond its first frame.
+            may_stop = done > 0 and (client.received != received or not client.missing_bytes)
+            if may_stop and len(client.pending) > limit:
                 client.resume_at = limit // 2
                 client.hold_until_drained()
-            elif done and not client.pending and monotonic() > until:
+            elif may_stop and not client.pending and monotonic() > until:
                 self._end_turn(client)
             else:
                 self._feed(client, pieces[done])
@@ -179,6 +183,10 @@ class Pipeline:
 
     def _handle(self, client: ClientConnection, data: bytes) -> None:
         """Handle the requests in `data`, once the highest zxid on the board is applied here."""
+        if client.skipped_bytes:
+            skipped = min(client.skipped_bytes, len(data))
+            client.skipped_bytes -= skipped
+            data = data[skipped:]
         others = self._other_frontends
         is_behind = others.are_ahead()
         if client.state != states.OPEN:  # `are_ahead` has handled messages of the peer
@@ -214,7 +222,9 @@ class Pipeline:
             length: int = read_i32_be(data, pos)
             xid = read_i32_be(data, pos + 4)
             stop = pos + 4 + length
-            if length > frame_max or length < 8 or stop > end:
+            if length < 8 or stop > end:
+                break
+            if length > frame_max and length > self._limit_at(client, data, pos):
                 break
             frame = data[pos + 8 : stop]
             if metered and not self._tenants.admits(client, frame):
@@ -268,7 +278,7 @@ class Pipeline:
         if client.state == states.CLOSED:
             return
         if beyond_rate:
-            client.backlog = Backlog(frame_max)
+            client.backlog = Backlog(frame_max, client.multi_read_max)
             self._postpone(client, client.backlog, data[pos:])
         elif pos < end:
             if client.state == states.OPEN:
@@ -299,15 +309,22 @@ class Pipeline:
         if counters.traces:
             self._reporters.traces.choose(client, data)
 
+    def _limit_at(self, client: ClientConnection, data: bytes, start: int) -> int:
+        return limit_at(data, start, self._frame_max, client.multi_read_max)
+
     def _keep_incomplete(self, client: ClientConnection, data: bytes, start: int) -> None:
         """Buffer the incomplete frame at `start`. Its length is checked as soon as it is known."""
         have = len(data) - start
-        if have < 4:
+        head = PING_BYTES if client.is_clickhouse else 4  # its limit depends on the opcode
+        if have < head:
             client.buffer = [data[start:]]
-            client.missing_bytes = 4 - have
+            client.missing_bytes = head - have
             return
         length: int = read_i32_be(data, start)
-        if length < 0 or length > self._frame_max:
+        limit = self._limit_at(client, data, start)
+        if length > limit and client.is_clickhouse:
+            self._skip(client, data[start:], limit)
+        elif length < 0 or length > limit:
             self._refuse_length(client, data, start)
         elif not self._writes.could_admit(length):
             client.refuse("request.large", bytes=length)
@@ -317,6 +334,21 @@ class Pipeline:
             client.buffer = [data[start:]]
             client.missing_bytes = length + 4 - have
             self._reporters.metrics.queued_buffer.add(length + 4)
+
+    def _skip(self, client: ClientConnection, data: bytes, limit: int) -> None:
+        """Fail the overlong request at the start of `data`, after the earlier requests, and discard
+        it. A closed connection would cost ClickHouse its session."""
+        client.buffer = [data]
+        if client.pending:
+            client.hold_until_drained()
+            return
+        length: int = read_i32_be(data, 0)
+        client.skipped_bytes = 4 + length
+        client.count_received(1, 4 + length)
+        key = "jute.maxbuffer" if limit == self._frame_max else "memory.budget"
+        refusal = self._reads.over_limit(client, read_i32_be(data, 8), key, limit)
+        client.reply(read_i32_be(data, 4), refusal.code)
+        self._end_turn(client)
 
     def _refuse_length(self, client: ClientConnection, data: bytes, start: int) -> None:
         """Close a connection for an illegal frame length at `start`, and log what was asked."""
@@ -356,6 +388,8 @@ class Pipeline:
             if op in (Op.AUTH, Op.SASL):  # both hold the connection until the provider answers
                 self._reads.run(client, xid, op, data[start + 8 : end])
             else:
+                if op == Op.GET_DATA and path_of(op, data[start + 8 : end]).endswith(PROBES):
+                    client.is_clickhouse = True
                 self._authenticator.answer_unproven(client, xid, op)
             start = end
         if client.state < states.CLOSING:
@@ -416,6 +450,7 @@ class Pipeline:
         may_lack_room = size > SCARCE_BYTES and room.promised + size > room.write_max // 2
         if (
             may_lack_room
+            or (size > ESTIMATE_MAX and client.multi_read_max > 0)
             or op in (Op.AUTH, Op.SASL)
             or (
                 self._reads.takes_long(op, frame)
@@ -552,6 +587,9 @@ class Pipeline:
         login or earlier replies. The caller must send the replies with `client.flush`."""
         client.resume_at = 0
         if client.is_blocked():  # `continue_reads` tries again
+            client.hold_until_drained()
+            return
+        if client.pending and isinstance(client.pending[0], Running):  # so does its end
             client.hold_until_drained()
             return
         client.missing_bytes = 0

@@ -13,6 +13,7 @@ from zkd.base.jute.codec import int_, utf8
 from zkd.base.jute.names import OP_LABELS
 from zkd.base.jute.protocol import Op
 from zkd.tree.clickhouse import requests as clickhouse
+from zkd.tree.clickhouse.codes import known_code
 from zkd.tree.effects import CHANGED, CREATED, DATA, KIND, NEW_STAT, PATH, Effect
 from zkd.tree.settings import TreeSettings
 from zkd.tree.stat import client_stat
@@ -86,16 +87,18 @@ def event(kind: int, path: str, zxid: int) -> bytes:
     return _EVENT.pack(28 + len(raw), -1, zxid, 0, kind, SYNC_CONNECTED, len(raw)) + raw
 
 
-def of_write(op: int, xid: int, txn: Txn, settings: TreeSettings) -> bytes:
+def of_write(
+    op: int, xid: int, txn: Txn, settings: TreeSettings, is_clickhouse: bool = False
+) -> bytes:
     """Return the framed reply to a write whose transaction has been applied."""
     zxid: int = txn[ZXID]
     err: int = txn[ERR]
     effects: list[Effect] = txn[EFFECTS]
     results = txn[RESULTS]
     if results is not None and op == Op.MULTI:
-        body = _multi(results, effects, settings)
+        body = _multi(_known(results) if is_clickhouse else results, effects, settings)
     elif err:
-        return header(0, xid, zxid, err)
+        return header(0, xid, zxid, known_code(err) if is_clickhouse else err)
     elif op == Op.SET_DATA or op == Op.SET_ACL:
         body = client_stat(effects[0][NEW_STAT], settings)
     elif op == Op.CREATE:
@@ -112,14 +115,23 @@ def of_write(op: int, xid: int, txn: Txn, settings: TreeSettings) -> bytes:
     return out.getvalue()
 
 
-def of_extended(request: bytes, xid: int, txn: Txn, settings: TreeSettings) -> bytes:
+def of_extended(
+    request: bytes, xid: int, txn: Txn, settings: TreeSettings, is_clickhouse: bool = False
+) -> bytes:
     """Return the framed reply to ClickHouse Keeper's writes, which went as the multi `request`."""
     results, effects = clickhouse.outcome(request, txn[RESULTS], txn[EFFECTS])
+    if is_clickhouse:
+        results = _known(results)
     body, err = _multi(results, effects, settings), 0
     if clickhouse.asked(request) != Op.MULTI:  # the client has sent the only part alone
         err = min([0, *results])
         body = b"" if err else body[_MULTI.size : -_MULTI.size]
     return header(len(body), xid, txn[ZXID], err) + body
+
+
+def _known(results: list[int]) -> list[int]:
+    """Return the results of a multi with only the error codes that ClickHouse knows."""
+    return results if results and results[0] > 0 else [known_code(code) for code in results]
 
 
 def _multi(results: list[int], effects: list[Effect], settings: TreeSettings) -> bytes:

@@ -129,7 +129,10 @@ class Intake:
         unhandled = client.unhandled_bytes()
         held = unhandled + client.pending_bytes
         self._charge(client, max(held - OWN_BYTES, 0))
-        if (self.is_scarce and not self._has_room(client, held)) or unhandled > self._unhandled_max:
+        is_long = unhandled > self._unhandled_max and not (
+            client.missing_bytes and unhandled <= client.multi_read_max + 4
+        )
+        if (self.is_scarce and not self._has_room(client, held)) or is_long:
             self.paused.add(client)
             client.pause_reading(states.NO_ROOM)
         elif client.is_paused(states.NO_ROOM):

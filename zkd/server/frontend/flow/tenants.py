@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from librt.strings import read_i32_be
@@ -223,7 +223,7 @@ class Tenants:
         if own is not None:
             if not self._has_room(client, own):
                 return False
-            own.meter.take(max(len(_operations(op, frame)), 1))
+            own.meter.take(max(_count(_operations(op, frame)), 1))
             return True
         claimed = self._by_claim.get(client)
         if claimed is None and not any(path in frame for path in self._by_path):
@@ -429,19 +429,26 @@ def _members(tenants: tuple[Tenant, ...]) -> list[object]:
     return [(tenant.name, tenant.paths, tenant.identities) for tenant in tenants]
 
 
-def _operations(op: int, frame: bytes) -> list[bytes]:
+def _count(operations: Iterable[bytes]) -> int:
+    return len(operations) if isinstance(operations, list) else sum(1 for _ in operations)
+
+
+def _operations(op: int, frame: bytes) -> Iterable[bytes]:
     """Return the operations of a multi or multiRead, each from its path on; [] if malformed."""
     if op == Op.MULTI:
         try:
             return [request for _, request in multi.split(frame[4:], extended=True)]
         except Malformed:
             return []
-    requests: list[bytes] = []
+    return _reads(frame)
+
+
+def _reads(frame: bytes) -> Iterator[bytes]:
+    """Yield the operations of a multiRead. A list would take several times the request's size."""
     pos = 4
     while pos + 13 <= len(frame) and not frame[pos + 4]:
         size: int = read_i32_be(frame, pos + 9)
         if size < 0:
             break
-        requests.append(frame[pos + 9 : pos + 13 + size])
+        yield frame[pos + 9 : pos + 13 + size]
         pos += 14 + size + (read_i32_be(frame, pos) == Op.FILTERED_LIST)
-    return requests

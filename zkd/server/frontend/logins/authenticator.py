@@ -252,7 +252,7 @@ class Authenticator:
     ) -> None:
         """Reply to a login, and close the connection."""
         if client.state == states.HELD:
-            client.out += (replies.header(len(body), xid, 0, err), body)
+            client.out += (replies.header(len(body), xid, 0, client.code_for(err)), body)
             client.flush()
             client.close(reason)
 
@@ -267,7 +267,8 @@ class Authenticator:
         if client in self.undecided:  # clients give up after -124, and it may have the identity
             client.refuse("auth.undecided")
         elif client not in self._logins.expired:
-            client.out.append(replies.header(0, xid, 0, Err.SESSION_CLOSED_REQUIRE_SASL_AUTH))
+            code = client.code_for(Err.SESSION_CLOSED_REQUIRE_SASL_AUTH)
+            client.out.append(replies.header(0, xid, 0, code))
             client.flush()
             client.refuse("login.required", schemes=",".join(sorted(self.required)))
         elif op == Op.PING:

@@ -5,17 +5,21 @@ A client reads the feature flags once in a session. It is therefore disconnected
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
+from zkd.base import budget
 from zkd.base.jute.codec import Malformed, int_
 from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.base.jute.records import Stat
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.connections.replies import data_reply
 from zkd.server.frontend.reading.cache import EXISTS, GET_DATA, path_record
+from zkd.server.frontend.reading.frozen_tree import FrozenTree
 from zkd.server.frontend.reading.replica import Replica
+from zkd.server.frontend.reading.tree_view import TreeView
 from zkd.tree import ephemeral
+from zkd.tree.clickhouse.codes import PROBES
 from zkd.tree.clickhouse.requests import extended
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.paths import KEEPER, KEEPER_FLAGS
@@ -25,18 +29,14 @@ FLAGS: Final = bytes((0xF8, 0x02))
 """Flags 0 to 4 for the operations, and flag 14, without which no client reads the request limit."""
 API_VERSION: Final = b"2"
 """Flags 0 and 1, for clients that are older than the feature flags."""
-LIMIT_MIN: Final = 1024
-"""The lowest request limit that ClickHouse accepts."""
 CHILD_BYTES: Final = 1024
-"""What each child of a filtered listing counts toward `multiRead.maxResponseBytes`. The reply may
-be empty, but every child is read."""
+"""What each child of a filtered listing counts toward the size of a multiRead that is answered at
+once. The reply may be empty, but every child is read."""
 
 # The kinds of children that a filtered listing can ask for.
 ALL: Final = 0
 PERSISTENT: Final = 1
 EPHEMERAL: Final = 2
-
-StatAndAcl = tuple[bytes, bytes | None]
 
 
 class ClickHouseOffer:
@@ -49,10 +49,13 @@ class ClickHouseOffer:
         self._replica = replica
         self._relying: set[ClientConnection] = set()
         """The connections that have read the announcement."""
+        share = budget.CLIENT_REQUESTS.of(config.memory_budget) // config.frontends
+        longest = min(share, budget.LONG_REQUEST.of(config.memory_budget))
+        self._request_max = max(longest, config.jute_maxbuffer)
         self._znodes = {
             KEEPER_FLAGS: FLAGS,
             f"{KEEPER}/api_version": API_VERSION,
-            f"{KEEPER}/max_request_size": b"%d" % max(config.jute_maxbuffer, LIMIT_MIN),
+            f"{KEEPER}/max_request_size": b"%d" % self._request_max,
         }
         for op in (GET_DATA, EXISTS):  # the cache would answer with a stored znode
             replica.cache.excluded |= {op + path_record(path) for path in self._znodes}
@@ -62,6 +65,11 @@ class ClickHouseOffer:
         self.stands = stands
         for client in [] if stands else list(self._relying):
             client.refuse("clickhouse.extensions")
+
+    def recognize(self, client: ClientConnection, path: str) -> None:
+        """Allow a client ClickHouse's sizes if its getData of `path` has read the announcement."""
+        if self.stands and path in PROBES:
+            client.multi_read_max = self._request_max
 
     def is_known_to(self, client: ClientConnection) -> bool:
         return client in self._relying
@@ -90,40 +98,37 @@ class ClickHouseOffer:
         self, client: ClientConnection, path: str, kind: int, slice_names: int, *, in_steps: bool
     ) -> Iterator[list[str]]:
         """Yield in slices the names of the PERSISTENT or the EPHEMERAL children of `path`. With
-        `in_steps`, the tree may change between the slices, as in `TreeView.listing`. Raise
+        `in_steps`, the tree may change between the slices, as in `TreeView.listing`."""
+        view = self._replica.view
+        tree = FrozenTree(view, path.rstrip("/") + "/") if in_steps else view
+        yield from self.children(client, tree, path, kind, slice_names)
+
+    def children(
+        self,
+        client: ClientConnection,
+        tree: TreeView | FrozenTree,
+        path: str,
+        kind: int,
+        slice_names: int,
+    ) -> Iterator[list[str]]:
+        """Yield in slices the names of the children of one `kind`. Unless the kind is ALL, raise
         ClientRefusal if the client may not read one of the children."""
         replica, prefix = self._replica, path.rstrip("/") + "/"
-        look_up = self._frozen(prefix) if in_steps else self._present
-        for names in replica.view.listing(path, slice_names):
+        for names in tree.listing(path, slice_names):
+            if kind == ALL:
+                yield names
+                continue
             wanted = []
             for name in names:
-                stat, acl = look_up(prefix + name)
+                node = tree.get(prefix + name)
+                assert node is not None
+                stat, acl = node.stat, node.acl
                 if acl is not None and not replica.may(client, acl, Perm.READ, prefix + name):
                     raise ClientRefusal(Err.NO_AUTH)
                 is_ephemeral = ephemeral.kind(owner(stat), replica.settings) == ephemeral.NORMAL
                 if is_ephemeral == (kind == EPHEMERAL):
                     wanted.append(name)
             yield wanted
-
-    def _present(self, path: str) -> StatAndAcl:
-        node = self._replica.view.get(path)
-        assert node is not None
-        return node.stat, node.acl
-
-    def _frozen(self, prefix: str) -> Callable[[str], StatAndAcl]:
-        """Return a function that finds the children at `prefix` as they are now."""
-        view = self._replica.view
-        reader = view.reader
-        changed = {path: self._present(path) for path in view.changed_children(prefix)}
-
-        def look_up(path: str) -> StatAndAcl:
-            if path in changed:
-                return changed[path]
-            row = reader.node(path)
-            assert row is not None
-            return row[1:]
-
-        return look_up
 
 
 def list_kind(frame: bytes, pos: int) -> int:

@@ -50,6 +50,12 @@ class LongRead:
         self.zxid = 0
         self.reply_bytes = 0
         """The expected size of the reply, which is reserved while the read runs."""
+        self.is_stream = False
+        """Whether `steps` sends the reply itself (streams.py)."""
+        self.streamed_bytes = 0
+        """The size of a stream's body, once the stream has begun to send."""
+        self.pause_s = 0.0
+        """The time until the next step."""
         self.began = 0.0
         self.is_over = False
         self.has_held = False
@@ -97,9 +103,14 @@ class LongReads:
     def _continue(self, read: LongRead) -> None:
         if not read.is_over and self._step(read):
             self._clients.touch(read.client, monotonic())  # its pings are not handled meanwhile
-            self._loop.call_soon(self._continue, read)
+            if read.pause_s:
+                self._loop.call_later(read.pause_s, self._continue, read)
+            else:
+                self._loop.call_soon(self._continue, read)
 
     def _finish(self, read: LongRead) -> None:
+        if read.is_stream:  # no write is behind a stream, so the peer has ended the connection
+            read.client.close("a long reply was interrupted")
         while self._step(read):
             pass
 
@@ -120,6 +131,7 @@ class LongReads:
             if took_ms > self._counters.slow_ms:
                 self._slow_requests.add(client, read.op, read.path, took_ms)
         read.is_over = True
+        read.steps = iter(())  # ends an unfinished generator, which frees what it holds
         self._replica.view.holds -= 1
         self._ended(client, read.has_held)
         self._unread.reserve(-read.reply_bytes)
@@ -128,11 +140,14 @@ class LongReads:
     def _reply(self, read: LongRead, err: int, body: bytes) -> None:
         """Queue the read's reply ahead of the watch events that fired while the read ran."""
         client = read.client
+        size = 16 + len(body) + read.streamed_bytes
         client.sent += 1
         client.record_reply(read.xid, read.zxid, (monotonic() - read.began) * 1000)
-        self._counters.reply_sizes.append(16 + len(body))
+        self._counters.reply_sizes.append(size)
         if self._counters.tracing:
-            reply = (read.zxid, err, 16 + len(body))
+            reply = (read.zxid, err, size)
             self._traces.answered(client, read.xid, read.op, read.path, read.began, reply)
-        client.out[:0] = (replies.header(len(body), read.xid, read.zxid, err), body)
-        client.muted = False
+        if not read.streamed_bytes:
+            header = replies.header(len(body), read.xid, read.zxid, client.code_for(err))
+            client.out[:0] = (header, body)
+        client.muted = client.state == states.CLOSED

@@ -7,6 +7,7 @@ malformed request is answered with MARSHALLINGERROR, and its connection stays op
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from struct import Struct
 from typing import Final
 
@@ -27,15 +28,18 @@ from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.logins.authenticator import Authenticator
 from zkd.server.frontend.reading.cache import Node
 from zkd.server.frontend.reading.clickhouse import ALL, CHILD_BYTES, ClickHouseOffer, list_kind
+from zkd.server.frontend.reading.frozen_tree import FrozenTree
 from zkd.server.frontend.reading.long_reads import LongRead, LongReads
 from zkd.server.frontend.reading.replica import Replica
-from zkd.server.frontend.reading.tree_view import is_leaf
+from zkd.server.frontend.reading.streams import Streams
+from zkd.server.frontend.reading.tree_view import NAME_BYTES, is_leaf
 from zkd.server.frontend.reporting.audit import Audit
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.telemetry.audit.events import READS
 from zkd.telemetry.logs import Log
 from zkd.tree import acl as acls
 from zkd.tree import watches
+from zkd.tree.clickhouse.codes import PROBES
 from zkd.tree.errors import ClientRefusal
 from zkd.tree.paths import KEEPER
 from zkd.tree.stat import num_children
@@ -46,6 +50,9 @@ SLICE_NAMES: Final = 2000
 STAT_BYTES: Final = 68
 ESTIMATE_MAX: Final = 1 << 20
 """The size at which the estimate of a multiRead stops looking up znodes."""
+STREAMED_REQUEST: Final = 128 << 10
+STREAMED_REPLY: Final = 2 << 20
+"""The sizes of a request and of a reply above which a multiRead of ClickHouse is streamed."""
 LISTINGS: Final = (Op.GET_CHILDREN, Op.GET_CHILDREN2, Op.FILTERED_LIST, Op.GET_CHILDREN_PAGE)
 PAGE_MAX: Final = 10_000
 """The maximum number of names that a client may ask for in one paginated getChildren."""
@@ -98,6 +105,7 @@ class Reads:
         self._tenants = tenants
         self._authenticator = authenticator
         self._long_reads = long_reads
+        self._streams = Streams(replica, long_reads)
         self._reporters = reporters
         self._counters = reporters.counters
         self._audit = reporters.audit
@@ -197,9 +205,12 @@ class Reads:
     def _get_data(self, client: ClientConnection, xid: int, frame: bytes) -> None:
         path, stop = _path(frame)
         watch = _watch_flag(frame, stop)
-        if virtual := self._virtual(client, Op.GET_DATA, path):
-            client.reply(xid, 0, virtual)
-            return
+        if self.clickhouse is not None and path.startswith(KEEPER):
+            client.is_clickhouse |= path in PROBES
+            self.clickhouse.recognize(client, path)
+            if virtual := self.clickhouse.virtual(client, Op.GET_DATA, path):
+                client.reply(xid, 0, virtual)
+                return
         replica = self._replica
         request = frame if not watch and len(frame) == stop + 1 and path else b""
         entry = replica.view.find(path or "/", request)
@@ -207,6 +218,7 @@ class Reads:
             body = entry
         else:
             if not entry.stat:
+                client.is_clickhouse |= path.endswith(PROBES)
                 raise ClientRefusal(Err.NO_NODE)
             if entry.acl is not None:
                 self._check_acl(client, entry, Perm.READ, path)
@@ -335,6 +347,8 @@ class Reads:
         size = 0
         try:
             if op == Op.MULTI_READ:
+                if self.clickhouse is not None and len(frame) > STREAMED_REQUEST:
+                    return STREAMED_REPLY
                 for part, path, _ in _reads_of(frame, CLICKHOUSE_READS):
                     size += STAT_BYTES + self._result_bytes(part, path, may_wait)
                     if size > ESTIMATE_MAX:
@@ -507,11 +521,11 @@ class Reads:
 
     # -- multiRead -----------------------------------------------------------------------------
 
-    def _over_limit(self, client: ClientConnection, key: str, limit: int) -> ClientRefusal:
-        """Log that a multiRead exceeds the configuration key `key`; return the error to raise."""
+    def over_limit(self, client: ClientConnection, op: int, key: str, limit: int) -> ClientRefusal:
+        """Log that a request exceeds the configuration key `key`; return the error to raise."""
         self._log.warning(
             "request.refused",
-            op=OP_LABELS[Op.MULTI_READ],
+            op=OP_LABELS.get(op, "NA"),
             client=client.host_port,
             session=hexadecimal(client.session),
             key=key,
@@ -521,40 +535,124 @@ class Reads:
 
     def _multi_read(self, client: ClientConnection, xid: int, frame: bytes) -> None:
         """Answer a multiRead, in which each read has its own result or error."""
+        may_stream = client.multi_read_max > 0 and not client.forwarded()
+        bytes_max: int = (
+            STREAMED_REPLY if may_stream else self._config.multi_read_max_response_bytes
+        )
+        if not may_stream or len(frame) <= STREAMED_REQUEST:
+            results: list[tuple[int, str, int]] = []
+            body = self._read_at_once(client, frame, bytes_max, may_stream, results)
+            if body or not may_stream:  # a stream reports its own results
+                for op, path, code in results:
+                    self._report_part(client, op, path, code)
+                if not body:
+                    key = "multiRead.maxResponseBytes"
+                    raise self.over_limit(client, Op.MULTI_READ, key, bytes_max)
+                client.reply(xid, 0, body)
+                return
+        self._streams.start(client, xid, len(frame), partial(self._streamed, client, frame))
+
+    def _read_at_once(
+        self,
+        client: ClientConnection,
+        frame: bytes,
+        bytes_max: int,
+        may_stream: bool,
+        results: list[tuple[int, str, int]],
+    ) -> bytes:
+        """Return the reply to a multiRead; b"" if it exceeds `bytes_max`. Add the opcode, path and
+        code of each read that may have to be reported to `results`."""
         is_extended = self.clickhouse is not None and self.clickhouse.stands
-        reads = _reads_of(frame, CLICKHOUSE_READS if is_extended else MULTI_READ_OPS)
-        ops_max: int = self._config.multi_read_max_ops
-        bytes_max: int = self._config.multi_read_max_response_bytes
-        if 0 < ops_max < len(reads):
-            raise self._over_limit(client, "multiRead.maxOps", ops_max)
+        reads = list(_reads_of(frame, CLICKHOUSE_READS if is_extended else MULTI_READ_OPS))
+        self._check_count(client, len(reads))
         size = 0
         parts = []
-        audit = self._audit
         for op, path, kind in reads:
-            if kind != ALL and (listed := self._replica.view.get(path or "/")) is not None:
-                size += num_children(listed.stat) * CHILD_BYTES
+            is_weighed = kind != ALL or (may_stream and op in LISTINGS)
+            if is_weighed and (listed := self._replica.view.get(path or "/")) is not None:
+                size += num_children(listed.stat) * (NAME_BYTES if kind == ALL else CHILD_BYTES)
                 if 0 < bytes_max < size:
-                    raise self._over_limit(client, "multiRead.maxResponseBytes", bytes_max)
+                    return b""
             try:
                 parts.append(_MULTI.pack(op, False, 0) + self._read_part(client, op, path, kind))
                 code = 0
             except ClientRefusal as refusal:
                 code = refusal.code
-                if code == Err.OPERATION_TIMEOUT:
-                    raise  # clients retry a request, not one of its results
-                if self.clickhouse is not None and self.clickhouse.is_known_to(client):
-                    parts.append(_MULTI.pack(op, False, code))  # ClickHouse needs Keeper's form
-                else:
-                    parts.append(_MULTI.pack(-1, False, code) + int_(code))
-            if code == Err.NO_AUTH:
-                self._report_denied(client, op, path)
-            elif audit is not None and audit.reads:
-                audit.read(client, op, path, code)
+                parts.append(self._failed_part(client, op, refusal))
+            if code or self._audit is not None:
+                results.append((op, path, code))
             size += len(parts[-1])
             if 0 < bytes_max < size:
-                raise self._over_limit(client, "multiRead.maxResponseBytes", bytes_max)
+                return b""
         parts.append(replies.MULTI_END)
-        client.reply(xid, 0, b"".join(parts))
+        return b"".join(parts)
+
+    def _streamed(
+        self, client: ClientConnection, frame: bytes, tree: FrozenTree, reports: bool
+    ) -> Iterator[bytes]:
+        """Yield the reply to a multiRead in pieces. With `reports`, count and audit its reads."""
+        try:
+            for count, (op, path, kind) in enumerate(_reads_of(frame, CLICKHOUSE_READS), 1):
+                self._check_count(client, count)
+                code, failed = 0, b""
+                try:
+                    yield from self._streamed_part(client, tree, op, path or "/", kind)
+                except ClientRefusal as refusal:
+                    code, failed = refusal.code, self._failed_part(client, op, refusal)
+                if reports:
+                    self._report_part(client, op, path, code)
+                if failed:
+                    yield failed
+        except (Malformed, UnicodeError) as error:
+            malformed = self._reporters.malformed
+            malformed.report(client.session, Op.MULTI_READ, str(error), client.host_port)
+            raise ClientRefusal(Err.MARSHALLING_ERROR) from None
+        yield replies.MULTI_END
+
+    def _streamed_part(
+        self, client: ClientConnection, tree: FrozenTree, op: int, path: str, kind: int
+    ) -> Iterator[bytes]:
+        """Yield the result of one read. Only empty pieces precede a ClientRefusal."""
+        assert self.clickhouse is not None
+        header: bytes = _MULTI.pack(op, False, 0)
+        if op not in LISTINGS and (virtual := self._virtual(client, op, path)):
+            yield header + virtual
+            return
+        node = tree.get(path)
+        if node is None:
+            raise ClientRefusal(Err.NO_NODE)
+        if node.acl is not None:
+            self._check_acl(client, node, Perm.READ, path)
+        stat = b"" if op == Op.GET_CHILDREN else self._replica.client_stat(node.stat)
+        if op not in LISTINGS:
+            yield header + (data_reply(node.data, stat) if op == Op.GET_DATA else stat)
+            return
+        total, slices = 0, []
+        for names in self.clickhouse.children(client, tree, path, kind, SLICE_NAMES):
+            total += len(names)
+            slices.append(strings(names)[4:])
+            yield b""
+        yield from [header + int_(total), *slices, stat]
+
+    def _check_count(self, client: ClientConnection, count: int) -> None:
+        ops_max: int = self._config.multi_read_max_ops
+        if 0 < ops_max < count:
+            raise self.over_limit(client, Op.MULTI_READ, "multiRead.maxOps", ops_max)
+
+    def _failed_part(self, client: ClientConnection, op: int, refusal: ClientRefusal) -> bytes:
+        """Return the result of a refused read in a multiRead."""
+        if refusal.code == Err.OPERATION_TIMEOUT:
+            raise ClientRefusal(refusal.code)  # clients retry a request, not one of its results
+        code = client.code_for(refusal.code)
+        if self.clickhouse is not None and self.clickhouse.is_known_to(client):
+            return _MULTI.pack(op, False, code)  # ClickHouse needs Keeper's form
+        return _MULTI.pack(-1, False, code) + int_(code)
+
+    def _report_part(self, client: ClientConnection, op: int, path: str, code: int) -> None:
+        if code == Err.NO_AUTH:
+            self._report_denied(client, op, path)
+        elif self._audit is not None and self._audit.reads:
+            self._audit.read(client, op, path, code)
 
     def _read_part(self, client: ClientConnection, op: int, path: str, kind: int) -> bytes:
         """Return the result of one read in a multiRead. `kind` filters a listing."""
@@ -634,17 +732,16 @@ def _before_a_null(lists: list[list[str | None] | None]) -> tuple[list[list[str]
     return paths, True
 
 
-def _reads_of(frame: bytes, allowed: frozenset[int]) -> list[tuple[int, str, int]]:
+def _reads_of(frame: bytes, allowed: frozenset[int]) -> Iterator[tuple[int, str, int]]:
     """Parse a multiRead into the opcode, path and kind of listing of each read, or raise Malformed.
     A filtered listing gets the opcode of its reply, getChildren2."""
     pos = 4
-    reads: list[tuple[int, str, int]] = []
     while True:
         op = int_at(frame, pos)
         int_at(frame, pos + 5)
         pos += 9
         if frame[pos - 5] != 0:  # the end
-            return reads
+            return
         if op not in allowed:
             raise Malformed(f"operation {op} is not allowed in a multiRead")
         path, stop = _path(frame, pos)
@@ -653,7 +750,7 @@ def _reads_of(frame: bytes, allowed: frozenset[int]) -> list[tuple[int, str, int
         if op == Op.FILTERED_LIST:
             op, kind = Op.GET_CHILDREN2, list_kind(frame, pos)
             pos += 1
-        reads.append((op, path, kind))
+        yield op, path, kind
 
 
 def _audited(audit: Audit, op: int, handler: Handler) -> Handler:

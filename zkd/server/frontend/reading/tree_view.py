@@ -73,6 +73,9 @@ CACHE_SHARE: Final = 8
 SETTLED_SHARE: Final = 16
 """Changed znodes that are already in the tree file may use 1/SETTLED_SHARE of the cache memory."""
 
+Row = tuple[bytes | None, bytes, bytes | None]
+"""A znode's data, stat and ACL."""
+
 
 class TreeOnDisk(Protocol):
     """The interface of the tree file's `TreeReader`, as far as `TreeView` uses it."""
@@ -319,14 +322,19 @@ class TreeView:
                 del current[name]
         yield [name for name, zxid in changed.items() if zxid > 0]
 
-    def changed_children(self, prefix: str) -> list[str]:
-        """Return the paths of the existing children that may differ from their rows in the tree
-        file. `prefix` is the parent's path with a final slash."""
-        return [
-            path
-            for path, node in self._changed.items()
-            if path.startswith(prefix) and node.stat and path.find("/", len(prefix)) < 0
-        ]
+    def unflushed(self, prefix: str) -> dict[str, dict[str, Row]]:
+        """Return the znodes that may differ from the tree file and whose paths begin with `prefix`,
+        by the parts of the path around its last slash. A deleted znode has an empty stat."""
+        found: dict[str, dict[str, Row]] = {}
+        flushed = self.reader.zxid
+        for path, node in self._changed.items():
+            if node.zxid > flushed and path.startswith(prefix):
+                parent, _, name = path.rpartition("/")
+                found.setdefault(parent, {})[name] = (node.data, node.stat, node.acl)
+        if CONFIG.startswith(prefix) and (config := self.get(CONFIG)) is not None:
+            parent, _, name = CONFIG.rpartition("/")
+            found.setdefault(parent, {})[name] = (config.data, config.stat, config.acl)
+        return found
 
     def page(self, path: str, after: str, limit: int) -> tuple[list[str], bool]:
         """Return up to `limit` child names past `after` in UTF-8 order, and whether more exist."""

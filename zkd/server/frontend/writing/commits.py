@@ -249,9 +249,9 @@ class Commits:
         sent, settings = request.body, self._replica.settings
         may_be_extended = op == Op.MULTI and not err and settings.clickhouse_extensions
         if may_be_extended and sent is not None and is_extended(sent):
-            reply = replies.of_extended(sent, request.xid, txn, settings)
+            reply = replies.of_extended(sent, request.xid, txn, settings, client.is_clickhouse)
         else:
-            reply = replies.of_write(op, request.xid, txn, settings)
+            reply = replies.of_write(op, request.xid, txn, settings, client.is_clickhouse)
         client.out.append(reply)
         counters.reply_sizes.append(len(reply) - 4)
         if err == Err.NO_AUTH:
