@@ -23,8 +23,8 @@ from tests.integration.clickhouse import keeper
 
 pytestmark = pytest.mark.slow("clients")
 SESSION_MS = 30_000
-ON = keeper.ON | {"maxSessionTimeout": SESSION_MS}
-"""Allows ClickHouse's default timeout, as a server with the default tickTime does."""
+ON = keeper.ON | {"tickTime": 2000, "minSessionTimeout": SESSION_MS}
+"""With a short minimum, a busy machine's pause in a long multi would close all connections."""
 MAP = "CREATE TABLE map (k UInt64, v String) ENGINE = KeeperMap('/map') PRIMARY KEY k"
 
 
@@ -56,7 +56,7 @@ def memory(server, field):
     return sum(int(re.search(rf"{field}:\s+(\d+)", text)[1]) << 10 for text in texts)
 
 
-def test_a_map_of_200000_rows_is_counted_and_dropped(stack, connect):
+def test_a_map_of_200000_rows_is_counted(stack, connect):
     server = stack.enter_context(Server(ON))
     query = connect(server).query
     query(MAP)
@@ -72,8 +72,19 @@ def test_a_map_of_200000_rows_is_counted_and_dropped(stack, connect):
     assert [len(names) for _, (names, _) in results] == [200_000, 0]
     assert query("SELECT count() FROM map") == ["200000"]
     assert query("SELECT sum(k) FROM map SETTINGS max_threads = 1") == [str(sum(range(200_000)))]
+    later = metric(server.port, "connection_request_count") - connections
+    assert later == 1, server.log.read_text()
+
+
+def test_a_map_that_exceeds_one_transaction_is_dropped(stack, connect):
+    server = stack.enter_context(Server(ON))
+    query = connect(server).query
+    query(MAP.replace("UInt64", "String"))
+    for first in range(0, 2000, 200):
+        query(
+            f"INSERT INTO map SELECT leftPad(toString(number), 1000), '' FROM numbers({first}, 200)"
+        )
     query("DROP TABLE map SYNC")
-    assert metric(server.port, "connection_request_count") == connections + 1
     assert server.client().get_children("/maps") == []
 
 
