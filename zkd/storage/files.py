@@ -38,6 +38,7 @@ SAVED = ".saved"
 """The suffix of the copy that is being written to replace a removed database file."""
 MEMBERS_NAME = "members.json"
 IDENTITY_NAME = "identity.json"
+PROGRESS_NAME = "progress.json"
 PERMIT_NAME = "initialize"
 """A file in dataDir that lets a server with db.autocreate=false start without data, once."""
 END_SESSIONS_NAME = "end-sessions"
@@ -46,7 +47,7 @@ SMALL_FILES: tuple[str, ...] = ("myid", "session.key", MEMBERS_NAME, IDENTITY_NA
 """The names of the small files in dataDir that the next start needs."""
 LIVE_FILES = (
     *(f"{LOG_NAME}*", MARK_NAME, f"{TREES}*", LOCK_NAME, RESERVE_NAME, *SMALL_FILES),
-    *("process-starts.json", "observers/*"),
+    *("process-starts.json", PROGRESS_NAME, "observers/*"),
     *(SOCKETS_RECORD, f"{SOCKETS_NAME}/*"),
 )
 """Glob patterns of the files that a running server uses, or needs at its next start."""

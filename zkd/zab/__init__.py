@@ -8,6 +8,7 @@
     sessions/             pure rules for the expiry, leases and resumption of client sessions
     state.py history.py   the epochs, log positions and configurations that all roles share
     quorum.py reconfiguration.py identities.py   majorities, changes of members, ensemble IDs
+    progress.py           how far each voter's disk has got, which reveals an old copy
     heartbeats.py failure_detection.py           early detection of silent servers
 
 Nothing here reads a clock, a file, a socket or a random number, so the same code runs in a server

@@ -9,13 +9,14 @@ servers agree on a provisional ID through their notifications.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.zab.electing.votes import Notification, ServerState
 from zkd.zab.faults import PeerFault
+from zkd.zab.progress import DiskMarks
 from zkd.zab.quorum import Verifier
 from zkd.zab.zxid import LOWEST, epoch_of, is_new_epoch
 
@@ -29,6 +30,8 @@ _MARK: Final = "#ensemble "
 _ROLL_CALL: Final = "roll_call"
 _COMMITTED: Final = "committed"
 _CLICKHOUSE: Final = "clickhouse"
+_REACHED: Final = "reached"
+_ROLLED_BACK: Final = "rolled_back"
 _NONE: Final = EnsembleIdentity()
 
 
@@ -106,6 +109,15 @@ class StatedIdentities:
         self._outnumbered = has_led or (self._outnumbered and bool(strangers))
         return self._outnumbered or self.successor(own) is not None
 
+    def heard(self) -> frozenset[int]:
+        """The servers that have sent a notification."""
+        return frozenset(self._said)
+
+    def latest_round(self) -> int:
+        """The highest round in which another server was last heard to look for a leader."""
+        rounds = [one.round for one in self._said.values() if one.state is ServerState.LOOKING]
+        return max(rounds, default=0)
+
     def has_heard(self, sids: frozenset[int]) -> bool:
         return sids <= self._said.keys()
 
@@ -166,19 +178,33 @@ class Abstention:
 # ---- on the wire
 
 
-def statement(identity: EnsembleIdentity, committed: int, last: int) -> bytes:
+def statement(
+    identity: EnsembleIdentity, committed: int, last: int, progress: DiskMarks | None = None
+) -> bytes:
     """Encode a learner's identity for FOLLOWERINFO. It names the last committed zxid if the log
     ends in a later epoch. An old volume can let two leaders use that epoch, so a zxid of it in
     the leader's log does not prove that the leader has the committed transactions."""
     fields = identity.fields()
     if epoch_of(committed) < epoch_of(last) and not is_new_epoch(committed):
         fields[_COMMITTED] = committed
+    if progress is not None and (progress.rolled_back or progress.loss_accepted):
+        fields[_ROLLED_BACK] = progress.rolled_back
     return json.dumps(fields, separators=(",", ":")).encode()
 
 
 def read_committed(stated: bytes) -> int:
     """Return the committed zxid in a statement that `read_identity` has accepted; 0 if none."""
-    zxid = json.loads(stated).get(_COMMITTED)
+    return _zxid(json.loads(stated).get(_COMMITTED))
+
+
+def read_rolled_back(stated: bytes) -> bool | None:
+    """Return what a statement that `read_identity` has accepted says about the learner's disk: True
+    if it is old, False if an operator has accepted its loss, and otherwise None."""
+    verdict = json.loads(stated).get(_ROLLED_BACK)
+    return verdict if isinstance(verdict, bool) else None
+
+
+def _zxid(zxid: object) -> int:
     return zxid if isinstance(zxid, int) and 0 < zxid < 1 << 63 else 0
 
 
@@ -196,31 +222,41 @@ def before(
     *,
     roll_call: bool = False,
     clickhouse: bool = False,
+    marks: Mapping[int, int] | None = None,
 ) -> str:
     """Prefix a notification's configuration text with a comment that states the ensemble ID.
     `roll_call` adds that the sender answers liveness queries (CALL), and `clickhouse` that it
-    serves ClickHouse Keeper's writes as a leader. Other software skips the comment."""
+    serves ClickHouse Keeper's writes as a leader. `marks` says how far the disks of servers have
+    got. Other software skips the comment."""
     if identity is None:
         return config
     abilities = {_ROLL_CALL: roll_call, _CLICKHOUSE: clickhouse}
     fields = identity.fields() | {name: True for name, has in abilities.items() if has}
+    if marks:
+        fields[_REACHED] = marks
     return f"{_MARK}{json.dumps(fields, separators=(',', ':'))}\n{config}"
 
 
 def announces_roll_call(text: str) -> bool:
     """Whether the sender of a notification with the valid configuration `text` answers CALL, the
     query by which a leader and a learner check that the other is alive ("roll call")."""
-    return _announces(text, _ROLL_CALL)
+    return _field(text, _ROLL_CALL) is True
 
 
 def announces_clickhouse(text: str) -> bool:
     """Whether the sender of a notification with this text has `clickhouse.extensions`."""
-    return _announces(text, _CLICKHOUSE)
+    return _field(text, _CLICKHOUSE) is True
 
 
-def _announces(text: str, ability: str) -> bool:
+def read_mark(text: str, sid: int) -> int:
+    """Return the mark of server `sid` in a notification's valid configuration text; 0 if none."""
+    marks = _field(text, _REACHED)
+    return _zxid(marks.get(str(sid))) if isinstance(marks, dict) else 0
+
+
+def _field(text: str, name: str) -> object:
     line = text.partition("\n")[0]
-    return is_stated(line) and json.loads(line.removeprefix(_MARK)).get(ability) is True
+    return json.loads(line.removeprefix(_MARK)).get(name) if is_stated(line) else None
 
 
 def is_stated(text: str) -> bool:

@@ -19,6 +19,7 @@ from zkd.config.servers import Membership, ServerLine
 from zkd.zab.electing.lists import Served
 from zkd.zab.electing.votes import Notification, ServerState
 from zkd.zab.inputs import Txn
+from zkd.zab.progress import DiskMarks
 
 # ---- the disk
 
@@ -94,6 +95,24 @@ class SaveIdentity:
     """Store this server's ensemble identity, durably before the next output."""
 
     identity: EnsembleIdentity
+
+
+@dataclass(frozen=True, slots=True)
+class SaveProgress:
+    """Store the marks of the voters' disks: before the next output if `durable`, else soon."""
+
+    progress: DiskMarks
+    durable: bool
+
+
+@dataclass(frozen=True, slots=True)
+class RolledBack:
+    """Log that the disk of `sid` is at `position`, although `witness` has seen it at `mark`."""
+
+    sid: int
+    position: int
+    mark: int
+    witness: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -470,6 +489,8 @@ Output = (
     | InstallSnapshot
     | SaveLists
     | SaveIdentity
+    | SaveProgress
+    | RolledBack
     | PutAside
     | Notify
     | SendDoubt

@@ -25,7 +25,7 @@ from zkd.zab.electing import election as electing
 from zkd.zab.electing.election import Election
 from zkd.zab.electing.fast_leader_election import MUST_NOT_VOTE, Decided
 from zkd.zab.electing.lists import Served
-from zkd.zab.electing.votes import Notification, ServerState, Vote
+from zkd.zab.electing.votes import Notification, ServerState, Vote, awaited_voters
 from zkd.zab.failure_detection import RollCall, Suspicion
 from zkd.zab.faults import DriverFault
 from zkd.zab.history import LoggedHistory
@@ -42,9 +42,11 @@ from zkd.zab.outputs import (
     Notify,
     Output,
     RoleChanged,
+    RolledBack,
     Stranger,
     Warned,
 )
+from zkd.zab.progress import position
 from zkd.zab.settings import StoredState, ZabSettings
 from zkd.zab.state import DISK_STALLED, DiskWatch, PeerState
 
@@ -88,6 +90,9 @@ class QuorumPeer:
         """The value of `state.configured` when the election was last given the configurations."""
         self._was_serving = False
         """This server was serving at the end of the last step."""
+        self._has_served = False
+        self._witnesses_until_ms: int | None = None
+        """Until this time, the disk counts as old, because members that know may not be heard."""
 
         # Between two roles.
         self._lost_leader: int | None = None
@@ -153,6 +158,15 @@ class QuorumPeer:
             return False
         excluded = self.election.identities.exclude(state.identity, state.committed_verifier)
         return excluded or state.abstention.holds(state.now_ms)
+
+    def awaited_by_old_disk(self) -> frozenset[int]:
+        """The absent voters without which this server does not vote, as its disk may be old."""
+        state = self.state
+        is_early = bool(state.marks) and state.now_ms < (self._witnesses_until_ms or 0)
+        if self._has_served or not (state.rolled_back or is_early):
+            return frozenset()
+        present = self.election.identities.heard() | {state.sid}
+        return awaited_voters(state.verifiers, present, {state.sid})
 
     def step(self, event: i.Input, now_ms: int) -> list[Output]:
         """Process one input, and return the outputs. A `now_ms` that runs backward is ignored."""
@@ -355,6 +369,8 @@ class QuorumPeer:
                 if theirs.state is ServerState.LOOKING:
                     self._notify(sid)
                 return
+            if theirs.identity is not None and own.known in ("", theirs.identity.id):
+                self._check_disk(sid, theirs.mark, own.floor)
         vote = self._own_appointment()  # from a reconfiguration it has round 0, below any search
         if vote is not None and vote.round > 0 and election.has_left(sid, theirs, vote):
             self._appointed = None  # the disk took too long: the others elect a leader
@@ -363,6 +379,22 @@ class QuorumPeer:
             self._agree_among_learners()
         elif sid not in election.electorate.voters and election.takes_shortcuts(sid):
             self._asked_ms[sid] = state.now_ms
+
+    def _check_disk(self, witness: int, mark: int, floor: int) -> None:
+        """Withdraw this server's vote if its disk is behind the `mark` that `witness` has for it.
+        `floor`: the epoch up to which a restore or a recovery has given up the history."""
+        state = self.state
+        if state.progress is None or state.progress.loss_accepted or state.rolled_back:
+            return
+        reached = position(max(state.current, floor), state.positions.received)
+        if self._has_served or not (state.trusted and state.current) or reached >= mark:
+            return
+        state.keep_progress(state.marks, rolled_back=True)
+        state.out.append(RolledBack(state.sid, reached, mark, witness))
+        if self.role is not None:
+            self.role.abandon("this server's data is older than what it has acknowledged")
+        elif self.election.searching and self._withholds_vote() != self._abstained:
+            self._search()
 
     def _own_appointment(self) -> Vote | None:
         """The vote by which the last leader has named this server its successor, if any."""
@@ -400,7 +432,10 @@ class QuorumPeer:
             if isinstance(output, Notify):
                 identity = state.identity
                 calls = identity is not None and state.settings.heartbeat_timeout_ms > 0
-                own = dataclasses.replace(output.notification, identity=identity, roll_call=calls)
+                mark = state.marks.get(output.to_sid, 0)
+                own = dataclasses.replace(
+                    output.notification, identity=identity, roll_call=calls, mark=mark
+                )
                 out.append(Notify(output.to_sid, own))
             elif isinstance(output, ConnectAll):
                 out.append(output)
@@ -442,7 +477,7 @@ class QuorumPeer:
             self._leave_outvoted(self._outvoted)
             return
         if self.election.searching:
-            if self.abstains() != self._abstained:
+            if self._withholds_vote() != self._abstained:
                 self._search()
         elif self.role is None and state.settled and state.now_ms >= self._search_at_ms:
             self._find_leader()
@@ -515,9 +550,17 @@ class QuorumPeer:
         self.election.fle.settle(vote, server_state)
         self._begin_role(vote.leader, server_state, appointed=True)
 
+    def _withholds_vote(self) -> bool:
+        return self.abstains() or bool(self.awaited_by_old_disk())
+
     def _search(self) -> None:
-        state = self.state
-        self._abstained = self.abstains()
+        state, fle = self.state, self.election.fle
+        if self._witnesses_until_ms is None:
+            self._witnesses_until_ms = state.now_ms + state.settings.election.witness_ms
+        if self._abstained and fle.searching and state.progress is not None:
+            # This server has ignored the votes of the others. A later round makes them vote again.
+            fle.round = max(fle.round, self.election.identities.latest_round())
+        self._abstained = self._withholds_vote()
         outputs = self.election.start(
             MUST_NOT_VOTE if self._abstained else state.last_zxid,
             state.current,
@@ -544,6 +587,8 @@ class QuorumPeer:
 
     def _began_to_serve(self) -> None:
         assert self.role is not None
+        self._has_served = True
+        self.state.keep_progress(self.state.marks, rolled_back=False)
         self.state.doubts = None
         self.state.abstention.end()
         self._suspicion.begin()

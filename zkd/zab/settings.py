@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from zkd.base.budget import AFTER_SNAPSHOT
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.zab.leading.synchronize import DiffLimits
+from zkd.zab.progress import DiskMarks
 
 BEAT_MS = 200
 """The interval between heartbeats in ms, unless a quarter of tickTime is shorter."""
@@ -28,6 +29,8 @@ class ElectionSettings:
     """Take a newer configuration also from a non-voter that belongs to this ensemble."""
     authenticated: bool = False
     """The election port admits only servers with a certificate or a SASL login."""
+    witness_ms: int = 0
+    """How long after its start a voter waits for members that may know that its disk is old."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,3 +111,5 @@ class StoredState:
     which knows no identities and lets empty servers vote."""
     new_id: str = ""
     """A random ID that this server proposes as the ensemble ID if the ensemble has none."""
+    progress: DiskMarks | None = None
+    """The marks of the voters' disks. With None the server behaves like release 1.1.0."""

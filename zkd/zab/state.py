@@ -6,7 +6,7 @@ name durable data. The durable epochs never decrease, and currentEpoch <= accept
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.config.servers import Membership
@@ -17,6 +17,7 @@ from zkd.zab.history import LoggedHistory, Positions
 from zkd.zab.identities import Abstention
 from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.learning.freshness import Freshness
+from zkd.zab.progress import DiskMarks
 from zkd.zab.quorum import Verifier, counts_alike, tracked, verifier_of
 from zkd.zab.reconfiguration import last_configuration
 from zkd.zab.settings import StoredState, ZabSettings
@@ -52,6 +53,9 @@ class PeerState:
         self.doubts = stored.doubts
         self.identity = stored.identity
         self.new_id = stored.new_id
+        self.progress = stored.progress
+        if self.progress is not None and self.progress.ensemble != self._ensemble_id():
+            self.progress = DiskMarks()
         self.abstention = Abstention(settings.init_ms, settings.sync_ms)
         self.freshness = Freshness()
         self.now_ms = 0
@@ -144,11 +148,33 @@ class PeerState:
         """Drop the ensemble identity, because another ensemble's data will replace this data."""
         self.identity = EnsembleIdentity()
         self.out.append(outputs.SaveIdentity(self.identity))
+        self.keep_progress({}, rolled_back=False)
+
+    def _ensemble_id(self) -> str:
+        return "" if self.identity is None else self.identity.id
 
     @property
     def highest_epoch(self) -> int:
         """The highest epoch that may have been used. A new leader must choose a higher one."""
         return self.accepted if self.identity is None else max(self.accepted, self.identity.floor)
+
+    # ---- the marks of the voters' disks (`progress.py`)
+
+    @property
+    def marks(self) -> Mapping[int, int]:
+        return {} if self.progress is None else self.progress.marks
+
+    @property
+    def rolled_back(self) -> bool:
+        """Whether this server's disk is known to be old, and has not been synchronized since."""
+        return self.progress is not None and self.progress.rolled_back
+
+    def keep_progress(self, marks: Mapping[int, int], *, rolled_back: bool) -> None:
+        """Store the voters' marks, and whether this server's disk is old."""
+        before, progress = self.progress, DiskMarks(self._ensemble_id(), marks, rolled_back)
+        if before is not None and progress != before:
+            self.progress = progress
+            self.out.append(outputs.SaveProgress(progress, rolled_back != before.rolled_back))
 
     # ---- the kept lists (`electing/lists.py`)
 

@@ -31,7 +31,7 @@ LONG_SESSION_S = 10.0
 _NOTICED_WITHIN_S = 1.0
 """The longest time between a line in a member's log and the loss that belongs to it."""
 _CLOSING_KINDS = frozenset({
-    "kill", "kill-some", "kill-all", "vanish", "power", "power-all", "wipe", "foreign",
+    "kill", "kill-some", "kill-all", "vanish", "power", "power-all", "wipe", "foreign", "roll-back",
     "rolling-restart", "disk-fails", "disk-full", "cut-clients", "reset-clients", "remove",
 })  # fmt: skip
 _CLOSES_ALL = re.compile(r" member\.disk_stalled | member\.synchronising by=SNAP ")

@@ -6,7 +6,9 @@ A function may wait for as long as it likes: the run limits the whole episode.
 from __future__ import annotations
 
 import asyncio
+import json
 import math
+import re
 import shutil
 import signal
 from dataclasses import replace
@@ -16,12 +18,14 @@ from pathlib import Path
 from tests.faults.nemesis.plan import Fault
 from tests.faults.nemesis.site import Site, last_release
 from tests.harness import process_tree, wire
+from tests.harness.ensemble import copy_data
 from tests.harness.servers import ROOT, Server, free_port
 from tests.harness.waiting import until_async
 from tests.harness.words import four_letters_async
 
 FOREVER = float("inf")
 _RESETS_EVERY_S = 0.7
+_ELECTS_WITHIN_S = 3.0
 _FILLS_WITHIN_S = 0.4
 """The clients of a member have writes in flight after this time."""
 
@@ -229,6 +233,43 @@ async def wipe(site: Site, fault: Fault) -> None:
             others = [other for other in site.places if other != sid]
             await site.leader(*others, within_s=FOREVER)
             await site.healthy(*others)
+
+
+async def roll_back(site: Site, fault: Fault) -> None:
+    """One voter misses writes, and then all members stop. That voter starts first, together with a
+    voter whose volume is older than their last contact."""
+    old, behind, *others = fault.members
+    copy = site.member_folder(old) / "copy"
+    async with site.held(old):
+        await site.crash(old)
+        await asyncio.to_thread(copy_data, site.data(old), copy)
+    await _witnessed(site, old, behind)
+    async with site.held(*others):
+        async with site.held(old, behind):
+            await site.crash(behind)
+            await asyncio.sleep(fault.lasts_s)
+            await site.crash(old, *others)
+            await asyncio.to_thread(copy_data, copy, site.data(old))
+            await asyncio.to_thread(site.sync, old)
+        for sid in (old, behind):
+            await until_async(partial(four_letters_async, site.address(sid), "srvr"), FOREVER)
+        await asyncio.sleep(_ELECTS_WITHIN_S)
+    await asyncio.to_thread(shutil.rmtree, copy)
+
+
+async def _witnessed(site: Site, sid: int, witness: int) -> None:
+    """Wait until `witness` has stored that member `sid` has got further than it is now."""
+
+    async def serves() -> re.Match[str] | None:
+        return re.search(r"Zxid: (\w+)", await four_letters_async(site.address(sid), "srvr"))
+
+    def mark() -> int:
+        file = site.data(witness) / "progress.json"
+        marks = json.loads(file.read_text())["marks"] if file.exists() else {}
+        return int(marks.get(str(sid), "0"), 16)
+
+    zxid = int((await until_async(serves, FOREVER))[1], 16)
+    await until_async(lambda: mark() > zxid, FOREVER)
 
 
 async def foreign(site: Site, fault: Fault) -> None:

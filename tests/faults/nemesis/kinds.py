@@ -149,6 +149,14 @@ _ALL = (
     _of_modes("reset", "Connections between members are reset", Aim.ONE),
     _of_modes("reset-clients", "Connections of clients are reset", Aim.ONE),
     Kind(
+        "roll-back",
+        "A volume is rolled back",
+        Aim.ALL,
+        (*_VOLUME, MEMBERSHIP),
+        Needs.MODES,
+        weight=30,
+    ),
+    Kind(
         "bypass",
         "An observer's upstream member is frozen",
         Aim.ALL,

@@ -16,6 +16,8 @@ from tests.faults.nemesis.topology import APACHE, ZKD, Topology, choose, choose_
 
 MODES_FROM = 100
 """Lower seeds mix releases. From this seed on, ensembles have modes such as relays."""
+ROLLBACKS_FROM = 200
+"""From this seed on, volumes are also rolled back."""
 EPISODES = 15
 FAULTS_AT_ONCE = (1, 1, 1, 2, 3, 4, 4, 5)
 BEGINS_S = (0.0, 1.5)
@@ -104,12 +106,14 @@ def plan(seed: int, *, small: bool = False) -> Plan:
     if small and not topology.has_modes:
         topology = replace(topology, releases=3 * ZKD, voters=3)
     topology = replace(topology, small=small)
-    episodes = (Episode(number, _faults(rng, topology)) for number in range(1, EPISODES + 1))
+    kinds = [kind for kind in KINDS.values() if kind.needs.met_by(topology)]
+    if seed < ROLLBACKS_FROM:
+        kinds = [kind for kind in kinds if kind.name != "roll-back"]
+    episodes = (Episode(number, _faults(rng, topology, kinds)) for number in range(1, EPISODES + 1))
     return Plan(seed, topology, tuple(episodes))
 
 
-def _faults(rng: random.Random, topology: Topology) -> tuple[Fault, ...]:
-    kinds = [kind for kind in KINDS.values() if kind.needs.met_by(topology)]
+def _faults(rng: random.Random, topology: Topology, kinds: Sequence[Kind]) -> tuple[Fault, ...]:
     wanted = rng.choice(FAULTS_AT_ONCE)
     faults: list[Fault] = []
     while len(faults) < wanted:

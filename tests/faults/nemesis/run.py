@@ -84,6 +84,7 @@ def strikes(operator: Operator) -> dict[str, Strike]:
         **dict.fromkeys(("power", "power-all"), faults.power),
         "clock": faults.clock,
         "wipe": faults.wipe,
+        "roll-back": faults.roll_back,
         "foreign": faults.foreign,
         "change-role": operator.change_role,
         "remove": operator.remove,

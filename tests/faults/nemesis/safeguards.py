@@ -91,6 +91,15 @@ SAFEGUARDS = {
             ),
         ),
     ),
+    "old-disks": Safeguard(
+        202,
+        (10,),
+        r"member\.(halted|data_put_aside)",
+        (
+            Substitution("zkd/zab/peer.py", "reached >= mark:", "True:"),
+            Substitution("zkd/zab/leading/learner_handler.py", "reached < mark:", "False:"),
+        ),
+    ),
     "ensemble-id": Safeguard(
         108,
         (4,),

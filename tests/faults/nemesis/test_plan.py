@@ -12,14 +12,14 @@ import pytest
 from tests.faults.nemesis import errors
 from tests.faults.nemesis.__main__ import main
 from tests.faults.nemesis.kinds import KINDS, NOT_FOR_APACHE
-from tests.faults.nemesis.plan import MODES_FROM, Fault, plan
+from tests.faults.nemesis.plan import MODES_FROM, ROLLBACKS_FROM, Fault, plan
 from tests.faults.nemesis.topology import APACHE, PREVIOUS, ZKD, Layout, Modes
 from tests.harness.servers import ROOT
 from tests.runner import CannotRun, CommandLine
 
 MIXED = [plan(seed) for seed in range(1, 61)]
 WITH_MODES = [plan(seed) for seed in range(MODES_FROM, MODES_FROM + 12)]
-PLANS = MIXED + WITH_MODES
+PLANS = MIXED + WITH_MODES + [plan(ROLLBACKS_FROM + turn) for turn in range(4)]
 EPISODES = [(one.topology, episode) for one in PLANS for episode in one.episodes]
 
 
@@ -85,7 +85,7 @@ def test_no_volume_is_lost_beyond_what_the_protocol_survives() -> None:
     for one in (*PLANS, *(one.for_apache() for one in PLANS)):
         for episode in one.episodes:
             kinds = [fault.kind for fault in episode.faults]
-            assert kinds.count("wipe") + kinds.count("foreign") <= 1
+            assert sum(map(kinds.count, ("wipe", "foreign", "roll-back"))) <= 1
             if APACHE in one.topology.releases:
                 assert "foreign" not in kinds
                 assert "wipe" not in kinds or len(kinds) == 1

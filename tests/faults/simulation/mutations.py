@@ -243,6 +243,17 @@ def _forget_the_old_list_when_an_epoch_begins() -> list[Patch]:
     return [(states, "begun", established)]
 
 
+def _count_old_disks() -> list[Patch]:
+    return [
+        (QuorumPeer, "_check_disk", lambda *_: None),
+        (LearnerHandler, "check_disk", lambda *_: None),
+    ]
+
+
+def _mark_what_is_only_sent() -> list[Patch]:
+    return [(LearnerHandler, "durable", lambda self: self.sent)]
+
+
 def _count_empty_voters() -> list[Patch]:
     return [
         (where, "awaited_voters", lambda verifiers, present, empty: frozenset())
@@ -461,6 +472,8 @@ MUTATIONS: dict[str, Callable[[], list[Patch]]] = {
         _lead_by_the_edited_list_alone,
         _forget_the_old_list_when_an_epoch_begins,
         _count_empty_voters,
+        _count_old_disks,
+        _mark_what_is_only_sent,
         _admit_strangers,
         _settle_an_id_without_a_quorum,
         _put_nothing_aside,

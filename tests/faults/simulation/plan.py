@@ -44,6 +44,9 @@ RELAYED = 90_000
 STALE = 100_000
 """From this seed on the connections of those lives outlast a role, observers serve old data, and
 some clients own locks. These lives are the shortest."""
+MARKED = 120_000
+"""From this seed on some servers or all detect old disks, and volumes are often rolled back. These
+lives are short, and have no trial."""
 
 TIMEOUTS_MS = (400, 600, 1000, 2000, 4000)
 """Session timeouts, from 2 ticks to 20: below syncLimit and above it."""
@@ -125,6 +128,7 @@ class Plan:
     strand: int = 0
     restart_peer: int = 0
     fall_behind: int = 0
+    marking: tuple[bool, ...] = ()  # whether each server in turn detects old disks
 
     def group(self) -> Group:
         members = membership(self.voters, self.observers)
@@ -149,6 +153,7 @@ class Plan:
         group.guarantees.checked = self.seed >= OPERATED
         if self.identities:
             group.identifying = set(group.nodes)
+        group.marking = set(itertools.compress(group.nodes, itertools.cycle(self.marking)))
         timeouts = zip(group.nodes, itertools.cycle(self.beating))
         group.beating = {sid: timeout_ms for sid, timeout_ms in timeouts if timeout_ms}
         group.snapshot_ms = self.snapshot_ms
@@ -168,7 +173,9 @@ class Plan:
             side_connections=self.side_connections,
             observer_master=bool(self.by_master),
             reconfig_enabled=self.versions,
-            election=dataclasses.replace(SETTINGS.election, reconfig_enabled=self.versions),
+            election=dataclasses.replace(
+                SETTINGS.election, reconfig_enabled=self.versions, witness_ms=250
+            ),
         )
 
     def __str__(self) -> str:
@@ -188,6 +195,8 @@ def grouped(members: Membership) -> Membership:
 
 
 def plan(seed: int) -> Plan:
+    if seed >= MARKED:
+        return _with_marks(seed)
     the_plan = _with_operations(seed)
     if seed < RESUMED:
         return the_plan
@@ -205,6 +214,22 @@ def seeds_with(trial: str, count: int) -> list[int]:
     """The first seeds from STALE on that end with this trial."""
     seeds = (seed for seed in itertools.count(STALE) if plan(seed).trial == trial)
     return list(itertools.islice(seeds, count))
+
+
+def _with_marks(seed: int) -> Plan:
+    dice = random.Random(f"marks {seed}")
+    like = dice.randrange(BEATING, RELAYED) if seed % 10 else dice.randrange(RELAYED, STALE)
+    the_plan = plan(like)
+    return dataclasses.replace(
+        the_plan,
+        seed=seed,
+        marking=tuple(bool(seed % 4) or dice.random() < 0.7 for _ in range(7)),
+        old_volume=0 if the_plan.oracle or the_plan.upgrade else dice.choice((0, 20, 60, 60)),
+        clients=1,
+        holders=the_plan.holders[:1] if seed % 5 == 0 else (),
+        rounds=the_plan.rounds // 6,
+        trial="",
+    )
 
 
 def _with_heartbeats(the_plan: Plan, seed: int) -> Plan:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 import pytest
 
 from tests.faults.simulation.mutations import MUTATIONS, mutated
-from tests.faults.simulation.plan import EDITED, RELAYED, seeds_with
+from tests.faults.simulation.plan import EDITED, MARKED, RELAYED, seeds_with
 from tests.faults.simulation.run import Result, run
 from tests.harness.variants import slow
 
@@ -43,6 +43,7 @@ def case(
 
 
 EDITING = range(EDITED, EDITED + 20)
+MARKING = range(MARKED, MARKED + 100)
 SPLIT = range(RELAYED, RELAYED + 30, 3)
 
 CASES = [
@@ -70,6 +71,8 @@ CASES = [
     case("lead by the edited list alone", "leaders", seeds=EDITING),
     case("forget the old list when an epoch begins", "leaders", "future", seeds=EDITING),
     case("count empty voters", "acknowledged", "history", "leaders", seeds=(40011, 40033, 40075)),
+    case("count old disks", "acknowledged", "history", "leaders", seeds=MARKING),
+    case("mark what is only sent", "accused", seeds=MARKING),
     case("admit strangers", "strangers", seeds=(40007, 40020, 40026)),
     case("admit strangers", "foreign", seeds=(40007, 40020, 40026), blind=TAKING_PART),
     case("settle an id without a quorum", "identity", seeds=(40024, 40039)),

@@ -14,6 +14,7 @@ from tests.faults.simulation.plan import (
     EDITED,
     FLUSHED,
     GENTLE,
+    MARKED,
     OPERATED,
     RECONFIGURED,
     RELAYED,
@@ -159,6 +160,13 @@ def test_observers_serve_old_data() -> None:
         *("withheld replies sent", "relays joined"),
     )
     assert [what for what in met if not counts[what]] == []
+
+
+def test_old_volumes_are_found() -> None:
+    results = [run(seed) for seed in range(MARKED, MARKED + 20)]
+    assert {one.plan.seed: one.failure for one in results if one.failure} == {}
+    for what in ("old volumes with witnesses", "old disks found"):
+        assert any(one.counts[what] for one in results)
 
 
 def test_the_plans_are_of_every_kind() -> None:

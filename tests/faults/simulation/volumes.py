@@ -1,7 +1,7 @@
 """What operators do with the servers' volumes: wipe them, mix them up, recover and restore.
 
     one volume at a time is wiped or foreign: the next one waits until every voter has data again
-    an old volume of the same ensemble cannot be detected, so it ends the rules of `ONE_HISTORY`
+    an old volume counts as a wiped one, or ends the rules of `ONE_HISTORY` if it lacks witnesses
     a recovery or a restore begins a timeline; the volumes of the timeline before are strangers
 
 The configuration files are not on the volume.
@@ -15,7 +15,7 @@ from functools import partial
 
 from tests.faults.simulation.clients import Client
 from tests.faults.zab import ledger
-from tests.faults.zab.checks import Checks
+from tests.faults.zab.checks import Checks, is_quorum
 from tests.faults.zab.disk import Disk
 from tests.faults.zab.group import Group, membership_of
 from tests.faults.zab.guarantees import FOREIGN
@@ -29,7 +29,7 @@ from zkd.zab.zxid import epoch_of
 ONE_HISTORY = frozenset(
     {
         *("history", "leaders", "future", "promises", "sessions", "syncs", "configurations"),
-        *("acknowledged", "locks"),
+        *("acknowledged", "locks", "accused"),
         *ledger.RULES,
     }
 )
@@ -42,7 +42,7 @@ class Volumes:
         self.dice = group.random
         self.clients = clients
         self.rolled_back = False
-        """A server has got an old volume of the present timeline."""
+        """A server has got an old volume of the present timeline, which may go unnoticed."""
         self.before_recovery: Membership | None = None
         """The members to which the ensemble is to grow again."""
         self._without = group.without
@@ -56,18 +56,42 @@ class Volumes:
         return node.disk.timeline != self.group.timeline
 
     def without_history(self) -> set[int]:
-        """The servers that have taken part in no epoch of the present timeline."""
+        """The servers that have taken part in no epoch of the present timeline, or are known to
+        have forgotten a part of it."""
         nodes = self.group.nodes.values()
-        return {node.sid for node in nodes if self._is_stranger(node) or not node.disk.current}
+        old = {node.sid for node in nodes if node.disk.is_old}
+        return old | {one.sid for one in nodes if self._is_stranger(one) or not one.disk.current}
 
-    def _voters(self) -> list[set[int]]:
-        """The voters of each list by which a server counts, now or after its next start."""
+    def _lists(self) -> list[Membership]:
+        """Each list by which a server counts, now or after its next start."""
         lists = [*self.group.files.values()]
         for node in self.group.nodes.values():
             disk = node.disk
             lists += [node.members, *(one.membership for one in disk.lists)]
             lists += [one for one in (disk.committed, disk.seen) if one is not None]
-        return [{line.id for line in one.voters()} for one in lists]
+        return lists
+
+    def _voters(self) -> list[set[int]]:
+        return [{line.id for line in one.voters()} for one in self._lists()]
+
+    def _is_detectable(self, node: Node, old: Disk) -> bool:
+        """Whether every quorum has a server that has seen `node` get further than `old`. If `node`
+        does not detect old disks, its leader must, so every server must be such a witness."""
+        group, reached = self.group, max(old.current << 32, old.end())
+        if not group.marking >= group.nodes.keys() - {node.sid}:
+            return False
+        unaware = {node.sid} | {
+            sid
+            for sid, other in group.nodes.items()
+            if other.disk.progress.marks.get(node.sid, 0) <= reached
+            or other.disk.progress.ensemble != other.disk.identity.id
+            or self._is_stranger(other)
+        }
+        if node.sid not in group.marking:
+            others = [other.disk for other in group.nodes.values() if other is not node]
+            return unaware == {node.sid} and all(disk.end() > reached for disk in others)
+        lists = [*self._lists(), *(one.membership for one in old.lists)]
+        return not any(is_quorum(members, unaware) for members in lists)
 
     def at_risk(self) -> bool:
         """Whether a loss of data would be one too many. A voter that has never served counts as
@@ -215,15 +239,21 @@ class Volumes:
             node = self._victim()
             if node.disk.current and node.disk.trusted and not self._is_stranger(node):
                 self._copy = (node, node.disk.copy())
-            if self.dice.random() < 0.5:
+            if group.marking and group.write(b"witnessed"):
+                group.run(self.dice.randint(100, 800))
+            elif self.dice.random() < 0.5:
                 return
         if self._copy and not self._copy[1].identity.id and self._copy[1].identity.floor:
             self._copy = None  # from before the timeline had an ID: it could found a second one
         if self._copy and self._copy[1].timeline == group.timeline and self._can_bear_a_loss():
             (node, disk), self._copy = self._copy, None
             behind = self._leave_some_behind(node)
-            self.rolled_back = True
-            group.without |= ONE_HISTORY
+            disk.is_old = self._is_detectable(node, disk)
+            if disk.is_old:
+                group.count("old volumes with witnesses")
+            else:
+                self.rolled_back = True
+                group.without |= ONE_HISTORY
             disk.committed = node.disk.committed
             self._exchange(node, disk, behind, "old volumes")
 

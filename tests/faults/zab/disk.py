@@ -22,6 +22,7 @@ from zkd.zab import inputs as i
 from zkd.zab import outputs as o
 from zkd.zab.electing.lists import Served
 from zkd.zab.inputs import Txn
+from zkd.zab.progress import DiskMarks
 
 
 @dataclass
@@ -51,6 +52,9 @@ class Disk:
         """Whose data these really are, whatever `identity` says. Each recovery and each restore
         begins the next timeline; another ensemble has a negative one."""
         self.identity = EnsembleIdentity()
+        self.progress = DiskMarks()
+        self.is_old = False
+        """This volume is a copy that was mounted later, and its server has not served since."""
         self.accepted = self.current = 0
         self.rows: list[Txn] = []
         self.tree: list[Txn] = []

@@ -121,6 +121,8 @@ class Group:
         self.identifying: set[int] = set()
         """The servers that know identities from their next start on. The others behave as earlier
         releases do."""
+        self.marking: set[int] = set()
+        """The servers that keep the marks of the voters' disks, while they know identities."""
         self.beating: dict[int, int] = {}
         """The servers that use heartbeats and short elections from their next start on, each with
         its least timeout. The others behave as earlier releases do."""

@@ -1,7 +1,8 @@
 """What is promised to users, also when operators wipe, exchange, recover and restore volumes.
 
-    acknowledged  every leader has all that was acknowledged to clients, with one wiped or foreign
-                  volume at a time
+    acknowledged  every leader has all that was acknowledged to clients, with one volume at a time
+                  that is wiped, foreign, or older than a member of every quorum knows
+    accused       no intact disk is taken for an old one
     foreign       no transaction of another ensemble is delivered, and no server serves such data
     strangers     a server does not write to the volume of another ensemble or of an ended timeline
     aside         a server gives up what it knows to be committed only after `PutAside`, unless a
@@ -111,6 +112,12 @@ class Guarantees:
         self._demand(upgraded, "history", what)
         self.group.count("put aside")
         self._put_aside.add((node.sid, node.delivered))
+
+    def accuses(self, node: Node, sid: int) -> None:
+        """A server takes the disk of `sid` for an old one."""
+        self.group.count("old disks found")
+        is_old = any(disk.is_old for owner, disk in self.group.volumes() if owner == sid)
+        self._demand(is_old, "accused", f"{node.sid} takes the intact disk of {sid} for old")
 
     def servers_with_data_aside(self) -> set[int]:
         return {sid for sid, _ in self._put_aside}

@@ -131,6 +131,7 @@ class Node:
             disk.doubts,
             identity=disk.identity if self.sid in group.identifying else None,
             new_id=f"{self.sid:08x}{self.life:08x}",
+            progress=disk.progress if self.sid in group.marking & group.identifying else None,
         )
         self.members = disk.committed or group.files.get(self.sid, group.membership)
         settings = group.settings
@@ -288,7 +289,7 @@ class Node:
             self._turn(output)
         elif isinstance(output, o.Serving):
             self.serving, self.epoch = True, output.epoch
-            self.disk.doubts = None
+            self.disk.doubts, self.disk.is_old = None, False
             self.front.serves(output)
             group.served(self, output)
         elif isinstance(output, o.Committed):
@@ -310,6 +311,12 @@ class Node:
             group.log(self.sid, "keeps the identity", output.identity.text())
             group.guarantees.identified(self, output.identity)
             self.disk.identity = output.identity
+        elif isinstance(output, o.SaveProgress):
+            if output.durable or group.random.random() < 0.8:
+                self.disk.progress = output.progress
+        elif isinstance(output, o.RolledBack):
+            group.log(self.sid, "finds an old disk", output)
+            group.guarantees.accuses(self, output.sid)
         elif isinstance(output, o.PutAside):
             group.log(self.sid, "puts its data aside:", output.reason)
             group.guarantees.puts_aside(self, output.reason)

@@ -13,6 +13,7 @@ from tests.harness import wire
 from tests.harness.commands import zkd_process
 from tests.harness.ensemble import Ensemble, copy_data, go_back, lines, member, seen, wipe
 from tests.harness.servers import write_config
+from tests.harness.variants import slow
 from tests.harness.waiting import until
 from tests.harness.words import four_letters, last_zxid, metric, mode
 from zkd.ops.archive.store import FolderStore
@@ -46,6 +47,65 @@ def says(server, words):
 
 def ids(ensemble):
     return {identity.read(server.data_dir).known for server in ensemble.servers.values()}
+
+
+def mark_of(witness, sid):
+    file = witness.data_dir / "progress.json"
+    return int(json.loads(file.read_text())["marks"].get(str(sid), "0"), 16) if file.exists() else 0
+
+
+def witnessed_write(sid, witness):
+    zxid = create(witness, "/witnessed")
+    until(lambda: mark_of(witness, sid) >= zxid)
+
+
+@pytest.mark.parametrize("kinds", [3, slow("ZAZ", suite="ensembles")])
+def test_a_rolled_back_voter_costs_no_write(kinds, tmp_path):
+    with Ensemble(kinds) as ensemble:
+        one, two, three = ensemble.servers.values()
+        create(two, "/old")
+        two.stop()
+        copy_data(two.data_dir, tmp_path / "copy")
+        ensemble.all_serve()
+        ensemble.start(2)
+        ensemble.all_serve()
+        witnessed_write(2, three)
+        three.stop()
+        ensemble.all_serve()
+        create(one, "/new")
+        one.stop(), two.stop()
+        copy_data(tmp_path / "copy", two.data_dir)
+        ensemble.start(2, 3)
+        finder = two if kinds == 3 else three
+        says(finder, "Start server 1.")
+        assert "member.rolled_back sid=2" in finder.log.read_text()
+        ensemble.start(1)
+        ensemble.all_serve()
+        assert all("/new" in seen(server.port) for server in (one, two, three))
+        one.stop(), two.stop()
+        ensemble.start(2)
+        ensemble.all_serve()
+
+
+@pytest.mark.slow("ensembles")
+def test_a_voter_whose_loss_was_accepted_votes():
+    with Ensemble(3) as ensemble:
+        _, two, three = ensemble.servers.values()
+        create(two, "/old")
+        two.stop()  # a member whose tree file is empty would not vote
+        ensemble.start(2)
+        ensemble.all_serve()
+        witnessed_write(2, three)
+        ensemble.kill(2, 1, 3)
+        for file in two.data_dir.glob("transactions.db*"):
+            file.unlink()
+        ensemble.start(2)
+        until(lambda: "member.must_synchronise" in two.log.read_text())
+        two.stop()
+        zkd("check", "--data", two.data_dir, "--accept-log-end")
+        ensemble.start(2, 3)
+        ensemble.all_serve()
+        assert "/witnessed" in seen(two.port)
 
 
 def test_neither_a_wiped_nor_a_foreign_voter_costs_a_write():

@@ -66,6 +66,7 @@ class Kind:
     MOVED: Final = 0x7A42
     ROOM: Final = 0x7A50
     FULL: Final = 0x7A51
+    MARKS: Final = 0x7A60
 
 
 NAMES: Final[dict[int, str]] = {
@@ -81,6 +82,7 @@ ENCODED_IDS: Final = 256
 
 _LEARNER_INFO = Struct(">qiq")
 _TOUCH = Struct(">qi")
+_MARK: Final = Struct(">qq")
 _VALID = Struct(">q?")
 _BEAT = Struct(">q?")
 _VOTE = Struct(">qqqq")
@@ -371,6 +373,18 @@ def read_request(data: bytes | None) -> tuple[int, int, int, bytes]:
     if data is None or len(data) < _REQUEST_HEAD:
         raise Malformed("a REQUEST without its header")
     return read_i64_be(data, 0), read_i32_be(data, 8), read_i32_be(data, 12), data[_REQUEST_HEAD:]
+
+
+def marks(by_server: Mapping[int, int]) -> bytes:
+    """Encode the data of MARKS: the zxid that each voter's disk has reached."""
+    return b"".join([_MARK.pack(sid, zxid) for sid, zxid in by_server.items()])
+
+
+def read_marks(data: bytes | None) -> dict[int, int]:
+    """Decode the data of MARKS. Raises Malformed."""
+    if data is None or len(data) % _MARK.size:
+        raise Malformed("MARKS does not consist of pairs of a server ID and a zxid")
+    return dict(_MARK.iter_unpack(data))
 
 
 def revalidate(session: int, timeout_ms: int) -> bytes:

@@ -25,6 +25,7 @@ from zkd.storage.files import (
     MEMBERS_NAME,
     OLD_LOG_NAME,
     PERMIT_NAME,
+    PROGRESS_NAME,
     TREES,
 )
 from zkd.storage.repair.aside import Folders, put_aside, roll_back
@@ -34,7 +35,7 @@ from zkd.zab.quorum import verifier_of
 
 MYID = "myid"
 _DATA = (LOG_NAME, OLD_LOG_NAME, TREES, APACHE)
-_KNOWN = (IDENTITY_NAME, MEMBERS_NAME, "diverged.json")
+_KNOWN = (IDENTITY_NAME, MEMBERS_NAME, PROGRESS_NAME, "diverged.json")
 """The files in which a member remembers its ensemble."""
 _HAS_DATA = "this directory already contains server data"
 _GROWING = 'docs/ensembles.md, "From one server to three, and back"'

@@ -17,6 +17,7 @@ from typing import Final
 import apsw
 
 from zkd.base.errors import OperatorError
+from zkd.base.system.files import replace_bytes
 from zkd.base.system.ownership import give_to_owner
 from zkd.config import Config
 from zkd.config.derived import storage_settings, tree_settings
@@ -32,7 +33,7 @@ from zkd.ops.snapshots.reading import native_file
 from zkd.storage import identity
 from zkd.storage.database import leaving_no_trace
 from zkd.storage.engine import Engine
-from zkd.storage.files import END_SESSIONS_NAME, PENDING_RESTORES, find_log
+from zkd.storage.files import END_SESSIONS_NAME, PENDING_RESTORES, PROGRESS_NAME, find_log
 from zkd.storage.repair.aside import Folders, put_aside
 from zkd.storage.repair.check import Progress, check, check_tree_readable
 from zkd.storage.repair.recovery import GivenUp
@@ -54,6 +55,7 @@ from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.replay import replayer
 from zkd.tree.paths import ROOT
+from zkd.zab.progress import DiskMarks
 
 WHILE_RUNNING: Final = (
     "add --path or --live to restore while it is running, or stop it and add --replace"
@@ -270,6 +272,8 @@ def accept_log_end(server: Config) -> GivenUp:
                 order_end_of_sessions(folders.data / END_SESSIONS_NAME)
                 renewed = identity.read_or_empty(folders.data).renewed(max(reached, promised))
                 identity.write(folders.data, renewed)
+            if not standalone:
+                _accept_members_loss(folders.data)
             moved.extend(put_aside(folders, later_snapshots(folders.data, end)))
 
     settings = replace(storage_settings(server), accept_log_end=True, before_giving_up=prepare)
@@ -284,6 +288,12 @@ def accept_log_end(server: Config) -> GivenUp:
             give_to_owner(folder)
     renewed = renews(given_up.end, given_up.promised)
     return replace(given_up, snapshots=tuple(moved), renewed=renewed)
+
+
+def _accept_members_loss(data_dir: Path) -> None:
+    """Let a member vote although the other members have seen its log get further."""
+    accepted = DiskMarks(identity.read_or_empty(data_dir).id, loss_accepted=True)
+    replace_bytes(data_dir / PROGRESS_NAME, accepted.encode(), sync="content and name")
 
 
 def _was_member(server: Config) -> bool:

@@ -24,7 +24,7 @@ KINDS: Final[Mapping[str, str]] = {
         "member": "member.joined member.left member.cannot_follow member.diverged "
         "member.divergence_over member.halted member.must_synchronise member.read_only "
         "member.slow_sync member.without_vote election.duplicate_id "
-        "member.other_ensemble member.waits member.data_put_aside",
+        "member.other_ensemble member.waits member.rolled_back member.data_put_aside",
         "lag": "quorum.learner_lags quorum.learner_keeps_up",
         "config": "config.activated reconfig.committed reconfig.refused reload.done "
         "reload.needs_restart reload.refused",

@@ -54,6 +54,7 @@ _TEXTS: Final = {
     "member.left": "server {sid} is gone or has left this leader",
     "member.cannot_follow": "cannot follow the leader: {reason}",
     "member.other_ensemble": "server {sid} belongs to ensemble {theirs}, this server to {ours}",
+    "member.rolled_back": "server {sid} has data up to {zxid}, but acknowledged {acknowledged}",
     "member.waits": "waits: {reason}",
     "member.data_put_aside": "saved its data in {kept} before replacing it: {reason}",
     "member.diverged": "its tree differs from the ensemble's; details in {kept}",

@@ -69,6 +69,8 @@ class Notification:
     """The identity of the sender's ensemble; None if the sender has no such feature."""
     roll_call: bool = False
     """The sender answers queries (CALL) whether it is alive and has the caller's leader."""
+    mark: int = 0
+    """How far the sender knows the recipient's disk to have got (`progress.py`)."""
 
     def vote(self) -> Vote:
         return Vote(self.leader, self.zxid, self.round, self.peer_epoch, self.state, self.version)

@@ -334,6 +334,7 @@ class Broadcast:
             if handler.phase in FORWARDING:
                 self._ping(handler)
         fresh_ms = state.freshness.fresh_ms(state.positions.delivered)
+        self._learners.mark_disks(self.committed)
         self._learners.announce_commit(self.committed, 0 if fresh_ms is None else now_ms - fresh_ms)
 
     def _ping(self, handler: LearnerHandler) -> None:

@@ -149,6 +149,11 @@ class Leader:
         """Whether no quorum has acknowledged the epoch yet."""
         return self.phase in (LeaderPhase.DISCOVERY, LeaderPhase.PROMISING, LeaderPhase.EPOCH_ACK)
 
+    @property
+    def rolled_back(self) -> set[int]:
+        """The voters with old disks that have answered this leader before it served."""
+        return self._quorum.rolled_back
+
     # ---- the phases
 
     def advance(self) -> None:
@@ -389,10 +394,12 @@ class Leader:
         this epoch. `zxid` is -1 if the learner cannot trust its log."""
         handler.last_zxid = zxid
         handler.empty = handler.empty or current == 0
+        handler.check_disk(current)
         if self.phase is LeaderPhase.EPOCH_ACK and current != -1:
             if self._is_behind(current, zxid):
-                if any(other.empty for other in self.handlers.values()):
-                    self._end(f"server {handler.sid} is ahead, and an empty server has voted")
+                if self.rolled_back or any(other.empty for other in self.handlers.values()):
+                    voter = "a rolled-back" if self.rolled_back else "an empty"
+                    self._end(f"server {handler.sid} is ahead, and {voter} server has voted")
                     return
                 raise PeerFault(
                     f"follower is ahead of the leader: epoch {current}, {text(zxid)} against"

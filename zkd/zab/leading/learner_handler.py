@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import enum
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from zkd.base.ensemble_identity import EnsembleIdentity
@@ -21,10 +21,11 @@ from zkd.base.jute.quorum import PROTOCOL_VERSION, Kind, Packet
 from zkd.zab.faults import PeerFault
 from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.history import LoggedHistory
-from zkd.zab.identities import NO_SHARED_ZXID, read_committed, read_identity
+from zkd.zab.identities import NO_SHARED_ZXID, read_committed, read_identity, read_rolled_back
 from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.leading.synchronize import Decision, decide
-from zkd.zab.outputs import SendHistory, SendPackets, SendSnapshot, Stranger, Warned
+from zkd.zab.outputs import RolledBack, SendHistory, SendPackets, SendSnapshot, Stranger, Warned
+from zkd.zab.progress import position
 from zkd.zab.state import PeerState
 from zkd.zab.zxid import start_of, text
 
@@ -81,6 +82,8 @@ class LearnerHandler:
         """The learner is an observer to which this server relays the leader's stream."""
         self.empty = False
         """The learner has never taken part in an epoch."""
+        self.rolled_back: bool | None = None
+        """Whether the learner's disk counts as old; None if nothing is known against it."""
         self.identity: EnsembleIdentity | None = None
         """The learner's ensemble identity; None unless both servers use ensemble IDs."""
         self.last_zxid = 0
@@ -94,6 +97,8 @@ class LearnerHandler:
         self._sending = False
         """A history or a snapshot is being written, so the learner's answer has no deadline."""
         self.has_read_up_to_date = False
+        self._history_end = 0
+        """The last zxid that was sent before NEWLEADER."""
 
         # Broadcast.
         self.sent = 0
@@ -114,6 +119,8 @@ class LearnerHandler:
         """The observers to which the learner relays the leader's stream."""
         self.room: tuple[int, int] | None = None
         """The zxid and the bytes in the learner's last ROOM."""
+        self.marks: Mapping[int, int] = {}
+        """The content of the last MARKS that the learner was sent."""
 
         # Deadlines.
         reply_ms = state.now_ms + state.settings.init_ms
@@ -157,6 +164,7 @@ class LearnerHandler:
         if self._state.identity is not None and stated:
             self.identity = read_identity(stated)
             self._committed = read_committed(stated)
+            self.rolled_back = self._state.progress is not None and read_rolled_back(stated)
             self.check_identity(sid, named=named)
 
     def check_identity(self, sid: int, *, named: bool) -> None:
@@ -170,6 +178,17 @@ class LearnerHandler:
             raise PeerFault(
                 f"its data belongs to ensemble {theirs}, but this server's data belongs to {own}"
             )
+
+    def check_disk(self, current: int) -> None:
+        """Compare the learner's ACKEPOCH with its mark. Apache ZooKeeper and earlier releases do
+        not do that themselves."""
+        state, sid = self._state, self.sid
+        if sid is None or current <= 0 or self.last_zxid == -1 or self.rolled_back is not None:
+            return
+        reached, mark = position(current, self.last_zxid), state.marks.get(sid, 0)
+        if reached < mark:
+            self.rolled_back = True
+            state.out.append(RolledBack(sid, reached, mark, state.sid))
 
     def send_leader_info(self, epoch: int) -> None:
         self.enter(HandlerPhase.ACK_EPOCH)
@@ -210,6 +229,7 @@ class LearnerHandler:
             self._sending = True
             out.append(SendHistory(self.conn, after, end))
         self.acked = self.sent = unlogged[-1][TXN_ZXID] if unlogged else max(after, end)
+        self._history_end = self.sent
         packets: list[Packet] = []
         for zxid, body in unlogged:
             packets.append((Kind.PROPOSAL, zxid, body, None))
@@ -298,6 +318,11 @@ class LearnerHandler:
         if self.oldest is not None and zxid >= self.oldest.zxid:
             newest, self._newest = self._newest, None
             self.oldest = None if newest is None or zxid >= newest.zxid else newest
+
+    def durable(self) -> int:
+        """The last zxid that a serving follower is known to have logged. Apache ZooKeeper 3.8.0
+        acknowledges NEWLEADER before it logs the history, so only a later ACK proves that."""
+        return self.acked if self.identity is not None or self.acked > self._history_end else 0
 
     def extend_join(self, has_backlog: bool) -> bool:
         """Renew the deadlines of the acks while the learner reads the proposals that were made

@@ -11,6 +11,7 @@ offer in SIDE, the first packet of the new connection.
     BEAT (`heartbeats.py`)                      BEAT, from a leader or a relay
     FEEDS(its observers), from a relay
     ROOM(zxid, the bytes left for the tree)     FULL(the member without room, or -1)
+                                                MARKS (`progress.py`), when they have changed
 
 The end of a side connection does not end the main connection, whose last packets may still arrive.
 The learner's end is in `learning/reports.py`.
@@ -24,7 +25,7 @@ from collections.abc import Callable, Sequence
 
 from zkd.base.jute.codec import Malformed, long_at
 from zkd.base.jute.neighbors import delay, read_feeds
-from zkd.base.jute.quorum import PACKET_KIND, Kind, Packet, name, read_touches
+from zkd.base.jute.quorum import PACKET_KIND, Kind, Packet, marks, name, read_touches
 from zkd.zab.electing.lists import moved
 from zkd.zab.electing.votes import awaited_voters
 from zkd.zab.faults import PeerFault
@@ -32,7 +33,8 @@ from zkd.zab.heartbeats import Heartbeats
 from zkd.zab.identities import NO_SHARED_ZXID
 from zkd.zab.leading.learner_handler import FORWARDING, HandlerPhase, LearnerHandler
 from zkd.zab.outputs import Close, SendPackets, Touched
-from zkd.zab.quorum import Majority, OracleMajority, Tracker, Verifier, verifier_of
+from zkd.zab.progress import position
+from zkd.zab.quorum import Majority, OracleMajority, Tracker, Verifier, verifier_of, voters_of
 from zkd.zab.reconfiguration import is_participant
 from zkd.zab.state import PeerState
 
@@ -218,13 +220,29 @@ class Learners:
                 packet = handler.heartbeats.packet(state.now_ms, busy=busy)
                 state.out.append(SendPackets(conn, (packet,)))
 
+    def mark_disks(self, committed: int) -> None:
+        """As the leader, record how far the disks of this server and its followers have got."""
+        state, voters = self._state, voters_of(self._state.verifiers)
+        logged = {state.sid: state.positions.logged}
+        for handler in self.in_phase(HandlerPhase.LIVE):
+            if handler.sid is not None and not handler.observer:
+                logged[handler.sid] = handler.durable()
+        reached = {sid: mark for sid, mark in state.marks.items() if sid in voters}
+        for sid in voters.intersection(logged):
+            reached[sid] = position(state.current, min(logged[sid], committed))
+        state.keep_progress(reached, rolled_back=False)
+
     def announce_commit(self, committed: int, age_ms: int) -> None:
-        """Send the learners the last committed zxid as of `age_ms` ago, on their second (side)
-        connections. Close the side connections of learners that have left."""
+        """Send the learners the last committed zxid as of `age_ms` ago, and changed marks, on their
+        second (side) connections. Close the side connections of learners that have left."""
         packet = (Kind.COMMIT, committed, delay(age_ms), None)
         for conn, handler in list(self.sides.items()):
             if handler.conn in self.handlers:
-                self._state.out.append(SendPackets(conn, (packet,)))
+                packets: list[Packet] = [packet]
+                if handler.marks != self._state.marks:
+                    handler.marks = self._state.marks
+                    packets.append((Kind.MARKS, 0, marks(handler.marks), None))
+                self._state.out.append(SendPackets(conn, tuple(packets)))
             else:
                 self._close_side(conn, "its learner has disconnected")
 
@@ -246,6 +264,8 @@ class PhaseQuorum:
         self.tracker = Tracker(state.verifiers, (state.sid,))
         self._empty: set[int] = set()
         """The voters counted in any phase that have never taken part in an epoch."""
+        self.rolled_back: set[int] = {state.sid} if state.rolled_back else set()
+        """The voters counted in any phase whose disks are old."""
 
     def restart(self) -> None:
         """Reset the count for the next phase, so that it includes only the leader."""
@@ -270,6 +290,8 @@ class PhaseQuorum:
             self.tracker.add(sid)
             if handler.empty:
                 self._empty.add(sid)
+            if handler.rolled_back:
+                self.rolled_back.add(sid)
 
     def is_complete(self) -> bool:
         """Whether the counted voters are a quorum of every configuration."""
@@ -282,7 +304,8 @@ class PhaseQuorum:
         lists = [served.membership for served in state.lists] or [state.committed]
         if state.last_seen.version > state.committed.version:
             lists.append(state.last_seen)
-        return awaited_voters(map(verifier_of, lists), self.tracker.acked, self._empty)
+        forgetful = self._empty | self.rolled_back
+        return awaited_voters(map(verifier_of, lists), self.tracker.acked, forgetful)
 
 
 class Disputes:

@@ -246,7 +246,9 @@ class Learner:
         self.conn = conn
         identity = b""
         if state.identity is not None:
-            identity = statement(state.identity, state.positions.committed, state.last_zxid)
+            identity = statement(
+                state.identity, state.positions.committed, state.last_zxid, state.progress
+            )
         version = PROTOCOL_VERSION if self.relay is None else RELAYED_VERSION
         info = LearnerInfo(state.sid, version, state.committed.version, identity).encode()
         kind = Kind.OBSERVER_INFO if self.observer else Kind.FOLLOWER_INFO

@@ -25,9 +25,11 @@ from typing import Final
 
 from zkd.base.jute.neighbors import delay, read_delay
 from zkd.base.jute.protocol import Op
-from zkd.base.jute.quorum import Kind, Packet, request
+from zkd.base.jute.quorum import Kind, Packet, read_marks, request
 from zkd.zab.learning.freshness import CommitMark
 from zkd.zab.outputs import Confirmed, ConnectSide, SendPackets, SendPing
+from zkd.zab.progress import merged
+from zkd.zab.quorum import voters_of
 from zkd.zab.state import PeerState
 from zkd.zab.zxid import counter_of
 
@@ -231,6 +233,10 @@ class SessionReports:
                 state.out.append(SendPackets(conn, (packet,)))
             elif kind == Kind.FULL:
                 self.full_member = zxid
+            elif kind == Kind.MARKS:
+                voters = voters_of(state.verifiers)
+                marks = merged(state.marks, read_marks(data), state.current, voters)
+                state.keep_progress(marks, rolled_back=False)
             elif kind == Kind.COMMIT:
                 self.marked_ms = state.now_ms - read_delay(data)
                 state.mark(zxid, self.marked_ms)

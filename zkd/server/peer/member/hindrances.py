@@ -119,6 +119,16 @@ def _remedy(sid: int, theirs: EnsembleIdentity, ours: EnsembleIdentity) -> str:
 def _waits_for(core: QuorumPeer) -> str:
     role = core.role
     awaited = role.awaited() if isinstance(role, Leader) else core.election.awaited()
+    old = role.rolled_back if isinstance(role, Leader) else set()
+    if role is None and core.state.rolled_back:
+        old, awaited = {core.state.sid}, core.awaited_by_old_disk()
+    if awaited and old:
+        return (
+            f"server {_numbers(old)} has lost acknowledged writes, as on a rolled-back volume, and "
+            "does not vote while an absent server may have them. Start server "
+            f"{_numbers(awaited)}. If that is impossible, stop all servers and run "
+            "`zkd ensemble recover` on the server with the highest zxid"
+        )
     if awaited:
         return (
             "an empty server does not vote while an absent server may have newer data. Start "

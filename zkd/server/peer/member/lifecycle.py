@@ -23,6 +23,7 @@ from zkd.server.peer.member.hindrances import DiskStall, EpochConflict, Identity
 from zkd.server.peer.member.leader import LeaderRole
 from zkd.server.peer.member.learner import LearnerRole
 from zkd.server.peer.member.local_clients import LocalClients
+from zkd.server.peer.member.progress_file import ProgressFile
 from zkd.server.peer.member.read_only import ReadOnlyRole
 from zkd.server.peer.storage_link import RETRY_S
 from zkd.storage.errors import LogCorrupt, RowDamaged
@@ -84,6 +85,7 @@ class Lifecycle:
         self.roles = Roles(config, parts, sessions, driver, service, metrics)
         self.confirmations = Confirmations(driver, service, parts.frontends, sessions)
         self.identity = IdentityKeeper(config, log)
+        self._progress = ProgressFile(config.data_dir, log)
         self.conflict = EpochConflict(log, config)
         self.disk_stall = DiskStall(log, config.data_log_dir)
         self.divergence = Divergence(
@@ -118,6 +120,8 @@ class Lifecycle:
             o.StageTxns: self._stage,
             o.InstallSnapshot: self._install,
             o.SaveIdentity: self.identity.save,
+            o.SaveProgress: self._progress.save,
+            o.RolledBack: self._progress.report,
             o.Stranger: self.identity.stranger,
             o.RoleChanged: self._role_changed,
             o.Serving: self._serving,
@@ -132,6 +136,7 @@ class Lifecycle:
         """Do the periodic work: log stalls and waits, enter read-only mode, and retry storage."""
         core, service = self._driver.core, self._service
         self.disk.tick()
+        self._progress.tick(now)
         self.disk_stall.check(core, now)
         if service.awaited and core is not None and (core.disk.stalled or core.abstains()):
             service.dismiss()
@@ -169,6 +174,7 @@ class Lifecycle:
             sound=self.divergence.sound,
             doubts=self.divergence.doubts,
             identity=self.identity.read(blank=blank),
+            progress=self._progress.latest,
         )
         if self._history is None:
             self._history = LogHistory(self._config)
@@ -317,7 +323,9 @@ class Lifecycle:
         if not self._trusted or self.divergence.suspected:
             return
         core, service = self._driver.core, self._service
-        looking = core is not None and self.looking and not core.abstains()
+        looking = (
+            core is not None and self.looking and not (core.abstains() or core.state.rolled_back)
+        )
         idle = service.role is None and not service.awaited and self._validator.tree is not None
         if looking and idle and read_only.allowed(self._config, now - self.looking_since):
             self._log.warning("member.read_only", zxid=hex(service.announced))

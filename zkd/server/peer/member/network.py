@@ -65,6 +65,7 @@ class ElectionChannel:
         self.with_clickhouse: dict[int, bool] = {}
         """By server, whether its last notification has stated `clickhouse.extensions`."""
         self._has_clickhouse = config.clickhouse_extensions
+        self._sid = config.my_id or 0
         self._looking = b""
         """The last notification that this server has sent while it looked for a leader."""
 
@@ -86,8 +87,11 @@ class ElectionChannel:
             log.warning("quorum.warning", what=f"server {sid}: invalid ensemble identity: {fault}")
             return
         fields = (vote.leader, vote.zxid, vote.round, vote.peer_epoch, config, vote.version)
+        mark = identities.read_mark(vote.config, self._sid)
         roll_call = identities.announces_roll_call(vote.config)
-        notification = Notification(ServerState(vote.state), *fields, identity, roll_call)
+        notification = Notification(
+            ServerState(vote.state), *fields, identity, roll_call, mark=mark
+        )
         if self._has_clickhouse:
             self.with_clickhouse[sid] = identities.announces_clickhouse(vote.config)
         self._driver.feed(i.Notified(sid, notification))
@@ -96,7 +100,11 @@ class ElectionChannel:
         vote = output.notification
         fields = (vote.state, vote.leader, vote.zxid, vote.round, vote.peer_epoch, vote.version)
         config = identities.before(
-            vote.config, vote.identity, roll_call=vote.roll_call, clickhouse=self._has_clickhouse
+            vote.config,
+            vote.identity,
+            roll_call=vote.roll_call,
+            clickhouse=self._has_clickhouse,
+            marks={output.to_sid: vote.mark} if vote.mark else None,
         )
         message = votes.WireNotification(*fields, config).encode()
         if vote.state is ServerState.LOOKING:

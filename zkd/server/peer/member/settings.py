@@ -27,7 +27,9 @@ from zkd.server.peer.wire.sockets import PLAIN, Address, Security, SocketOptions
 from zkd.storage.identity import new_id
 from zkd.telemetry import logs
 from zkd.tree.settings import TreeSettings
+from zkd.zab.electing.election import CUT_OFF_POLL
 from zkd.zab.leading.synchronize import DiffLimits
+from zkd.zab.progress import DiskMarks
 from zkd.zab.settings import ElectionSettings, StoredState, ZabSettings
 from zkd.zab.zxid import epoch_of
 
@@ -73,6 +75,7 @@ def core_settings(config: Config) -> ZabSettings:
         election=ElectionSettings(
             brief_ms=BRIEF_FINALIZE_MS,
             founding_ms=2 * config.tick_time,
+            witness_ms=(CUT_OFF_POLL + 1) * config.fastleader_min_notification_interval,
             min_interval_ms=config.fastleader_min_notification_interval,
             max_interval_ms=config.fastleader_max_notification_interval,
             reconfig_enabled=config.reconfig_enabled,
@@ -105,6 +108,7 @@ def stored_state(
     sound: bool = True,
     doubts: int | None = None,
     identity: EnsembleIdentity | None = None,
+    progress: DiskMarks | None = None,
 ) -> StoredState:
     """Return the on-disk state from which a new Zab core starts. acceptedEpoch and currentEpoch are
     raised to the last zxid's epoch if lower, because imported data may lack them."""
@@ -113,7 +117,16 @@ def stored_state(
     current = max(current, epoch_of(logged))
     epochs = max(accepted, current), current
     return StoredState(
-        config.my_id, *epochs, logged, committed, trusted, sound, doubts, identity, new_id()
+        config.my_id,
+        *epochs,
+        logged,
+        committed,
+        trusted,
+        sound,
+        doubts,
+        identity,
+        new_id(),
+        progress,
     )
 
 
