@@ -72,6 +72,10 @@ class StatedIdentities:
         said = self._said.get(sid)
         return said is not None and said.roll_call
 
+    def has_marks(self, sid: int) -> bool:
+        """Whether server `sid` has stated a mark, and therefore knows the rules for old disks."""
+        return sid in self._said and self._said[sid].mark > 0
+
     def strangers(self, own: EnsembleIdentity) -> dict[int, EnsembleIdentity]:
         """The servers whose data belongs to another ensemble than `own`, with their identities."""
         stated = {sid: self.of(sid) for sid in self._said}

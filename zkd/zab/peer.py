@@ -440,7 +440,7 @@ class QuorumPeer:
             elif isinstance(output, ConnectAll):
                 out.append(output)
             elif isinstance(output, Decided):
-                self._begin_role(output.vote.leader, output.state, appointed=False)
+                self._decided(output)
             elif isinstance(output, electing.NewerConfiguration):
                 state.take_over(output.membership, output.lists)
                 self._configured = state.configured
@@ -570,6 +570,20 @@ class QuorumPeer:
             lost=self._lost_leader,
         )
         self._elect(outputs)
+        if self.awaited_by_old_disk():  # an observer may pause for seconds before it dials again
+            for sid in sorted(state.committed_verifier.observers - {state.sid}):
+                self._notify(sid)
+
+    def _decided(self, result: Decided) -> None:
+        """Take the role that an election gives this server. With an old disk, search again instead
+        if an awaited voter has left, and the leader may not know that it must wait."""
+        state, stated, leader = self.state, self.election.identities, result.vote.leader
+        if state.rolled_back and leader != state.sid and not stated.has_marks(leader):
+            present = result.supporters | self.election.fle.reached
+            if left := awaited_voters(state.verifiers, present, {state.sid}):
+                stated.keep(stated.heard() - left)
+                return
+        self._begin_role(leader, result.state, appointed=False)
 
     def _begin_role(self, leader: int, server_state: ServerState, *, appointed: bool) -> None:
         state = self.state

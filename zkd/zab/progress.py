@@ -17,6 +17,7 @@ from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import asdict, dataclass, field
 
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.zab.zxid import start_of
 
 
@@ -25,7 +26,7 @@ class DiskMarks:
     """What one member knows about the disks of the voters."""
 
     ensemble: str = ""
-    """The ensemble ID of this knowledge, which a restore, a recovery or a fork makes invalid."""
+    """The data for which this knowledge is valid (`owner_of`)."""
     marks: Mapping[int, int] = field(default_factory=dict)
     """The mark of each voter, by server ID."""
     rolled_back: bool = False
@@ -52,6 +53,11 @@ class DiskMarks:
         if not all(0 <= number < 1 << 63 for pair in marks.items() for number in pair):
             raise ValueError("a server ID or a zxid is out of range")
         return progress
+
+
+def owner_of(identity: EnsembleIdentity) -> str:
+    """Return a name for the data of `identity` that each restore, recovery and fork changes."""
+    return identity.id or identity.text()
 
 
 def position(epoch: int, zxid: int) -> int:

@@ -17,7 +17,7 @@ from zkd.zab.history import LoggedHistory, Positions
 from zkd.zab.identities import Abstention
 from zkd.zab.inputs import TXN_ZXID, Txn
 from zkd.zab.learning.freshness import Freshness
-from zkd.zab.progress import DiskMarks
+from zkd.zab.progress import DiskMarks, owner_of
 from zkd.zab.quorum import Verifier, counts_alike, tracked, verifier_of
 from zkd.zab.reconfiguration import last_configuration
 from zkd.zab.settings import StoredState, ZabSettings
@@ -54,7 +54,7 @@ class PeerState:
         self.identity = stored.identity
         self.new_id = stored.new_id
         self.progress = stored.progress
-        if self.progress is not None and self.progress.ensemble != self._ensemble_id():
+        if self.progress is not None and self.progress.ensemble != self._owner():
             self.progress = DiskMarks()
         self.abstention = Abstention(settings.init_ms, settings.sync_ms)
         self.freshness = Freshness()
@@ -150,8 +150,8 @@ class PeerState:
         self.out.append(outputs.SaveIdentity(self.identity))
         self.keep_progress({}, rolled_back=False)
 
-    def _ensemble_id(self) -> str:
-        return "" if self.identity is None else self.identity.id
+    def _owner(self) -> str:
+        return "" if self.identity is None else owner_of(self.identity)
 
     @property
     def highest_epoch(self) -> int:
@@ -171,7 +171,7 @@ class PeerState:
 
     def keep_progress(self, marks: Mapping[int, int], *, rolled_back: bool) -> None:
         """Store the voters' marks, and whether this server's disk is old."""
-        before, progress = self.progress, DiskMarks(self._ensemble_id(), marks, rolled_back)
+        before, progress = self.progress, DiskMarks(self._owner(), marks, rolled_back)
         if before is not None and progress != before:
             self.progress = progress
             self.out.append(outputs.SaveProgress(progress, rolled_back != before.rolled_back))

@@ -96,6 +96,7 @@ FINDS = {
 }
 """The file that shows it where the core is broken in this way."""
 OF_THE_SIMULATION = {
+    *("count old disks", "mark what is only sent"),
     *("forget the promised epoch", "install without the rows above"),
     *("commit a reconfiguration by the old quorum", "activate what is proposed"),
     *("admit strangers", "settle an id without a quorum", "count empty voters"),

@@ -174,7 +174,11 @@ class Plan:
             observer_master=bool(self.by_master),
             reconfig_enabled=self.versions,
             election=dataclasses.replace(
-                SETTINGS.election, reconfig_enabled=self.versions, witness_ms=250
+                SETTINGS.election,
+                reconfig_enabled=self.versions,
+                witness_ms=250,
+                trusts_new_members=self.seed >= MARKED,
+                authenticated=self.seed % 2 == 0,
             ),
         )
 

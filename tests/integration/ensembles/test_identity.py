@@ -88,6 +88,27 @@ def test_a_rolled_back_voter_costs_no_write(kinds, tmp_path):
 
 
 @pytest.mark.slow("ensembles")
+def test_an_observer_is_the_only_witness_of_old_disks(tmp_path):
+    with Ensemble(3, 1) as ensemble:
+        one, two, three, observer = ensemble.servers.values()
+        witnessed_write(2, two)
+        two.stop()
+        copy_data(two.data_dir, tmp_path / "copy")
+        three.stop()
+        ensemble.start(2)
+        ensemble.all_serve()
+        zxid = create(observer, "/new")
+        until(lambda: mark_of(observer, 2) >= zxid)
+        one.stop(), two.stop()
+        ensemble.start(3)
+        for _ in range(5):  # the observer dials only every two seconds
+            copy_data(tmp_path / "copy", two.data_dir)
+            ensemble.start(2)
+            says(two, "Start server 1.")
+            two.stop()
+
+
+@pytest.mark.slow("ensembles")
 def test_a_voter_whose_loss_was_accepted_votes():
     with Ensemble(3) as ensemble:
         _, two, three = ensemble.servers.values()
@@ -96,6 +117,7 @@ def test_a_voter_whose_loss_was_accepted_votes():
         ensemble.start(2)
         ensemble.all_serve()
         witnessed_write(2, three)
+        until(lambda: mark_of(two, 3))
         ensemble.kill(2, 1, 3)
         for file in two.data_dir.glob("transactions.db*"):
             file.unlink()
@@ -103,6 +125,7 @@ def test_a_voter_whose_loss_was_accepted_votes():
         until(lambda: "member.must_synchronise" in two.log.read_text())
         two.stop()
         zkd("check", "--data", two.data_dir, "--accept-log-end")
+        assert mark_of(two, 3)
         ensemble.start(2, 3)
         ensemble.all_serve()
         assert "/witnessed" in seen(two.port)

@@ -8,9 +8,10 @@ from unittest.mock import Mock
 import pytest
 
 from tests.faults.zab.group import SETTINGS, Group
+from zkd.base.ensemble_identity import EnsembleIdentity
 from zkd.server.peer.member.progress_file import ProgressFile
 from zkd.zab.outputs import SaveProgress
-from zkd.zab.progress import DiskMarks, merged
+from zkd.zab.progress import DiskMarks, merged, owner_of
 
 PATIENT = replace(
     SETTINGS, side_connections=True, election=replace(SETTINGS.election, witness_ms=1000)
@@ -81,9 +82,10 @@ def test_a_late_observer_is_a_witness_and_need_not_stay(by_master):
     assert_waits_for_server_3(group)
 
 
-def test_a_voter_that_was_heard_and_has_left_is_still_awaited():
-    group = serving()
-    roll_back(group, witnessed=False)
+@pytest.mark.parametrize("earlier_release", [(), (1,)])
+def test_a_voter_that_was_heard_and_has_left_is_still_awaited(earlier_release):
+    group = serving(earlier_release=earlier_release)
+    roll_back(group, witnessed=bool(earlier_release))
     group.start(2, 3)
     assert not group.run(3000, group.leader)
     group.nodes[3].crash()
@@ -106,6 +108,10 @@ def test_no_mark_blocks_an_election_for_ever(ensemble):
             node.crash()
     group.start(1, 2)
     assert group.run(5000, lambda: group.all_serve(1, 2))
+
+
+def test_a_restore_clears_the_flag_of_a_disk_without_an_ensemble_id():
+    assert owner_of(EnsembleIdentity()) != owner_of(EnsembleIdentity().renewed(5))
 
 
 def test_a_learner_keeps_what_a_new_leader_does_not_know():

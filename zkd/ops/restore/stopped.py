@@ -55,7 +55,7 @@ from zkd.storage.treefile.reader import open_tree
 from zkd.storage.treefile.stored_settings import is_member
 from zkd.storage.txnlog.replay import replayer
 from zkd.tree.paths import ROOT
-from zkd.zab.progress import DiskMarks
+from zkd.zab.progress import DiskMarks, owner_of
 
 WHILE_RUNNING: Final = (
     "add --path or --live to restore while it is running, or stop it and add --replace"
@@ -292,8 +292,12 @@ def accept_log_end(server: Config) -> GivenUp:
 
 def _accept_members_loss(data_dir: Path) -> None:
     """Let a member vote although the other members have seen its log get further."""
-    accepted = DiskMarks(identity.read_or_empty(data_dir).id, loss_accepted=True)
-    replace_bytes(data_dir / PROGRESS_NAME, accepted.encode(), sync="content and name")
+    path, known = data_dir / PROGRESS_NAME, DiskMarks(owner_of(identity.read_or_empty(data_dir)))
+    with suppress(FileNotFoundError, ValueError):  # a server also ignores a damaged file
+        stored = DiskMarks.parse(path.read_bytes())
+        known = stored if stored.ensemble == known.ensemble else known
+    accepted = replace(known, rolled_back=False, loss_accepted=True)
+    replace_bytes(path, accepted.encode(), sync="content and name")
 
 
 def _was_member(server: Config) -> bool:
