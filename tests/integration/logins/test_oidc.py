@@ -185,6 +185,10 @@ def test_the_issuing_authority_is_enough_in_any_encoding(load, tmp_path, encodin
         assert log_in(load(secure, caFile=file), secure.token())
         with pytest.raises(Unavailable, match="CERTIFICATE_VERIFY_FAILED"):
             log_in(load(secure, caFile=sibling.trusted), secure.token())
+        revoked = issuing.chain + top.revoke(issuing.trusted)
+        file.write_text(revoked.decode(), encoding, newline="\r\n")
+        with pytest.raises(Unavailable, match="revoked"):
+            log_in(load(secure, caFile=file), secure.token())
 
 
 @pytest.mark.parametrize(
