@@ -40,6 +40,7 @@ SETTINGS = {
     "jute.maxbuffer": LIMIT,
     "memory.budget": "512MB",
     "frontends": 1,
+    "minSessionTimeout": 10_000,  # the peer is silent during a long multi
     "flush.interval": "1s",
     "tenant.small.paths": "/small",
     "tenant.small.znodes": 2,
