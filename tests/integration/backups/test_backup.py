@@ -477,6 +477,19 @@ def test_follow_sends_transactions_beside_a_refused_or_slow_snapshot(
     assert backups.json("verify")["good"]
 
 
+def test_a_snapshot_of_an_earlier_run_does_not_count_as_a_new_one(backups: Backups) -> None:
+    _before_each_put(backups, "tree", "")
+    backups.grow()
+    _before_each_put(backups, "tree", "echo EntityTooLarge; exit 1")
+    assert backups.run("--new-snapshot")[0] == 2
+    _, zxid = backups.write()
+    with backups.started("--follow", "--set=backup.follow.interval=100ms", "--new-snapshot"):
+        until(lambda: "EntityTooLarge" in backups.printed.read_text())
+        _before_each_put(backups, "tree", "")
+        until(lambda: "sent a snapshot" in backups.printed.read_text())
+    assert backups.timeline().snapshots[-1].zxid >= zxid
+
+
 def test_follow_writes_due_snapshots_into_a_directory(backups: Backups) -> None:
     backups.grow()
     keys = "--set=backup.follow.interval=50ms", "--set=backup.snapshot.transactions=1"

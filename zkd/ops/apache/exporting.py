@@ -33,6 +33,7 @@ from zkd.config.derived import tree_settings
 from zkd.ops.apache.folders import EPOCH_FILES, ID_MAX, MYID, ApacheFolders, outer, read_number
 from zkd.ops.apache.model import ApacheModel
 from zkd.ops.apache.source import apply_log, counted, load_snapshot
+from zkd.ops.local.replaying import passing_damage
 from zkd.ops.snapshots.reading import opened_snapshot
 from zkd.plugins.trees import open_current, reading_tree, require_data
 from zkd.storage import identity
@@ -248,6 +249,17 @@ def export(
     progress: Progress,
 ) -> Exported:
     """Write a server or a snapshot file for Apache ZooKeeper. Raises OperatorError."""
+    write = _export if isinstance(source, Path) else passing_damage(source, _export)
+    return write(source, target, target_log, my_id, progress)
+
+
+def _export(
+    source: Config | Path,
+    target: Path,
+    target_log: Path | None,
+    my_id: int | None,
+    progress: Progress,
+) -> Exported:
     if isinstance(source, Path):
         reading, where = _snapshot(source), source
     else:

@@ -114,6 +114,10 @@ class Sender:
         self._merger = Merger()
         self._background = BackgroundSnapshot()
         self._is_continuous = False
+        self._inherited: set[str] = set()
+        """The files that an earlier run has left in the outbox."""
+        self._purges_owed = 0
+        """The rounds for which a due snapshot may wait, while expired files are being removed."""
         self._timeline = ""
         self._lost_ms = 0
         """The end of the last earlier timeline of which the destination lacks a part."""
@@ -127,7 +131,9 @@ class Sender:
         `is_sending_snapshot` is false. `snapshot`: send one in any case. `take_over`: replace the
         timelines of other ensembles and of copies."""
         begun = time.monotonic()
-        self._is_continuous |= not last
+        if not (last or self._is_continuous):
+            self._is_continuous = True
+            self._inherited = {path.name for path in self._destination.state.unsent()}
         catalog, self._catalog = self._catalog, None  # after an error it is listed again
         was_sending = self.is_sending_snapshot
         arrived, size = self._background.collect()
@@ -154,7 +160,7 @@ class Sender:
             self._purge(catalog, done, math.inf if last else time.monotonic() + PURGE_WITHIN_S)
         if self._is_continuous:
             done.snapshot = done.snapshot or next(reversed(arrived), None)
-            if not (last or done.snapshot or self.is_sending_snapshot):
+            if not (last or done.snapshot or self.is_sending_snapshot or self._purges_owed):
                 self._start_snapshot_if_due(catalog, done.timeline, snapshot)
             done.snapshot_error = self._background.error
         own = map(catalog.described, catalog.own & catalog.timeline_names())
@@ -209,7 +215,7 @@ class Sender:
                 done.gap |= bool(stored.snapshots)
                 done.damage = max(server.damage, default=None)
                 if done.damage and server.tree_zxid < done.damage.upto:
-                    self._flush()
+                    self._flush_past(done.damage, stored)
             if not done.snapshot and not (is_reached and self._is_continuous):
                 if catalog.resend_snapshots():
                     return True
@@ -377,15 +383,23 @@ class Sender:
         scratch, settings = self._destination.state.scratch, tree_settings(self._config)
         return base and send_base(source, base, stored, scratch, settings)
 
+    def _flush_past(self, damage: LogDamage, stored: Timeline) -> None:
+        """Have storage flush. Raises OperatorError if a snapshot would still add nothing."""
+        self._flush()
+        with self._tree() as tree:
+            if tree.zxid < damage.upto and _reaches(stored, tree.zxid):
+                what = f"{damage}, and the tree file lacks those transactions"
+                mend = "if the server is running, try again; otherwise run `zkd check`"
+                raise OperatorError(what, str(self._config.data_dir), mend)
+
     def _start_snapshot_if_due(self, catalog: Catalog, name: str, is_ordered: bool) -> None:
         """Have a child send the snapshots in the outbox, or else a new one if that is due."""
-        config, is_retry = self._config, self._background.error is not None
-        is_waiting = self._destination.has_unsent_snapshot()
+        config, is_waiting = self._config, self._destination.has_unsent_snapshot()
 
         def send() -> SentSnapshots:
             catalog.bytes_put = 0
             files = catalog.resend_snapshots()
-            if not files or (is_ordered and not is_retry):
+            if not files or (is_ordered and files[-1].name in self._inherited):
                 with closing(BackupSource(config.data_dir, config.data_log_dir)) as server:
                     if (server.name, server.ensemble) != self._data:
                         what = "the server's data changed during the backup"
@@ -469,11 +483,14 @@ class Sender:
 
     def _purge(self, catalog: Catalog, done: Round, until: float) -> None:
         if self.is_sending_snapshot:
+            self._purges_owed += 2  # a later round may remove only one file more than it adds
             return  # restic cannot remove a file while it stores another one
+        self._purges_owed = max(0, self._purges_owed - 1)
         for _ in purge(catalog, done.timeline, self._origin, self._rule(), now_ms()):
             done.removed += 1
             if done.removed > 1 and time.monotonic() > until:
                 return
+        self._purges_owed = 0
 
     def _tree(self) -> closing[TreeReader]:
         config = self._config

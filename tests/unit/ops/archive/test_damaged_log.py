@@ -9,9 +9,14 @@ import apsw
 import pytest
 
 from tests.unit.ops.archive.machines import EMPTY, Clock, Machine, named, restored
+from zkd.base.errors import OperatorError
+from zkd.ops.apache.exporting import export
 from zkd.ops.archive import recording
 from zkd.ops.archive.segment import zxid_of
 from zkd.ops.archive.server import ServerTimeline
+from zkd.ops.local import processes
+from zkd.ops.local.replaying import passing_damage
+from zkd.ops.snapshots.taking import DEFAULT_FORMAT, take
 from zkd.server.admin.observers import ObservedLog, RowsDamaged
 from zkd.storage.files import LOG_NAME
 from zkd.storage.repair.check import check, with_harmless_repair
@@ -131,3 +136,41 @@ def test_repairs_that_lose_nothing_come_first(machine: Machine) -> None:
     assert with_harmless_repair(finding, is_running=False, is_member=False) == finding
     mend = with_harmless_repair(finding, is_running=True, is_member=True).mend
     assert mend.index("stop the") < mend.index("init --empty") < mend.index("--accept-log-end")
+
+
+def test_a_backup_that_cannot_pass_the_damage_says_so_and_sends_no_snapshot(
+    machine: Machine, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    damage(machine, "body")
+    monkeypatch.setattr(machine, "flush", lambda: None)  # the server is stopped
+    for _ in range(2):
+        clock.ms += 30_000
+        with pytest.raises(OperatorError, match="the log is damaged after 0xc7"):
+            machine.backup(last=False)
+    assert len(list(machine.to.glob("*-tree-*"))) == 1
+
+
+@pytest.mark.parametrize("kind", ["body", "page"])
+@pytest.mark.parametrize("command", ["snapshot", "export"])
+def test_a_command_has_storage_flush_past_it(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, kind: str, command: str
+) -> None:
+    damage(machine, kind)
+    monkeypatch.setattr(processes, "refresh_tree_file", lambda *_, **__: machine.flush())
+    config, output = machine.config, tmp_path / "output"
+    if command == "export":
+        assert export(config, output, None, None, lambda *_: None).zxid == LAST
+    else:
+        assert passing_damage(config, take)(config, DEFAULT_FORMAT, output).zxid == LAST
+
+
+def test_a_lasting_error_ends_a_replay_on_a_busy_server(
+    machine: Machine, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def replay() -> None:
+        assert machine.write(clock).zxid < LAST + 10
+        raise apsw.IOError
+
+    monkeypatch.setattr(processes, "refresh_tree_file", lambda *_, **__: machine.flush())
+    with pytest.raises(apsw.IOError):
+        passing_damage(machine.config, replay)()
