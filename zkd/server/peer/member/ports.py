@@ -128,28 +128,28 @@ class LearnerPorts:
     ) -> None:
         if before is not None:
             await asyncio.wait([before])
+        listener = LearnerListener(self._loop, link, self._links, self._addresses)
+        await self._bind(listener, role)
+        if role != self._links.role_number:
+            await listener.close("the role has ended")
+        else:
+            self._listener = listener
+
+    async def _bind(self, listener: LearnerListener, role: int) -> None:
+        """Try to listen on this server's present addresses, for as long as the role lasts."""
         while role == self._links.role_number:
-            listener = LearnerListener(self._loop, link, self._links, self._addresses)
+            addresses = self._own_addresses(self._config)
             try:
-                await self._bind(listener)
+                await listener.start(addresses, everywhere=self._config.quorum_listen_on_all_ips)
+                return
             except OperatorError as e:
                 log.error("quorum.bind_failed", what=e.what, where=e.where)
-                await asyncio.sleep(BIND_AGAIN_S)
-                continue
-            if role != self._links.role_number:
-                await listener.close("the role has ended")
-            else:
-                self._listener = listener
-            return
-
-    async def _bind(self, listener: LearnerListener) -> None:
-        addresses = self._own_addresses(self._config)
-        await listener.start(addresses, everywhere=self._config.quorum_listen_on_all_ips)
+            await asyncio.sleep(BIND_AGAIN_S)
 
     async def _move(self, role: int, before: asyncio.Task[None]) -> None:
         await asyncio.wait([before])
-        if self._listener is not None and role == self._links.role_number:
-            await self._bind(self._listener)
+        if self._listener is not None:
+            await self._bind(self._listener, role)
 
     async def _free(self, before: asyncio.Task[None]) -> None:
         await asyncio.wait([before])
