@@ -54,7 +54,7 @@ REISSUE = (
     "reissue the certificate with SHA-256 and a key of RSA 2048 or P-256; no setting relaxes this"
 )
 
-Stamp = tuple[tuple[int, int, int], ...]
+Stamp = tuple[tuple[int, ...], ...]
 
 
 class TlsLog(Protocol):
@@ -142,7 +142,7 @@ class Stores:
     def server(self) -> ssl.SSLContext:
         """The listening context, always the same object. Its first use may raise OperatorError."""
         if self._server is None:
-            self._stamp = self._stamp or self._files()
+            self._stamp = self._stamp or stamp_of(self.settings)
             first = self._make(ssl.PROTOCOL_TLS_SERVER, _Following)
             assert isinstance(first, _Following)
             first.newest = self.accepting
@@ -153,7 +153,7 @@ class Stores:
         """The context for the next connection: ask anew for each one."""
         self.look()
         if self._newest is None:
-            self._stamp = self._stamp or self._files()
+            self._stamp = self._stamp or stamp_of(self.settings)
             self._newest = self._make(ssl.PROTOCOL_TLS_SERVER)
         else:
             check = chain_check(self._newest)
@@ -179,7 +179,7 @@ class Stores:
         """The context for the next connection: ask anew for each one."""
         self.look()
         if self._client is None:
-            self._stamp = self._stamp or self._files()
+            self._stamp = self._stamp or stamp_of(self.settings)
             self._client = self._make(ssl.PROTOCOL_TLS_CLIENT)
         return self._client
 
@@ -190,7 +190,7 @@ class Stores:
             return False
         with self._lock:
             self._look_at = time.monotonic() + LOOK_EVERY_S
-            stamp = self._files()
+            stamp = stamp_of(self.settings)
             if stamp in (self._stamp, self._refused):
                 return False
             try:
@@ -205,13 +205,6 @@ class Stores:
         if self._log is not None:
             self._log.info("tls.reloaded", keys=f"{self.prefix}*")
         return True
-
-    def _files(self) -> Stamp:
-        """What tells one state of the files from another."""
-        own = self.settings
-        stores = (own.key_store_location, own.trust_store_location)
-        passwords = (own.key_store_password_path, own.trust_store_password_path)
-        return tuple(map(_stamp, stores + passwords))
 
     def _make(self, protocol: int, kind: type[ssl.SSLContext] = ssl.SSLContext) -> ssl.SSLContext:
         context = new_context(protocol, kind)
@@ -312,12 +305,22 @@ def _client_auth(settings: StoreSettings) -> str:
     return "none"
 
 
-def _stamp(path: Path | None) -> tuple[int, int, int]:
+def stamp_of(settings: StoreSettings) -> Stamp:
+    """What tells one state of a set's files from another. It includes the permissions, so that an
+    unreadable file is read again after a chown or a chmod."""
+    stores = (settings.key_store_location, settings.trust_store_location)
+    passwords = (settings.key_store_password_path, settings.trust_store_password_path)
+    return tuple(map(_stamp, stores + passwords))
+
+
+def _stamp(path: Path | None) -> tuple[int, ...]:
+    if path is None:
+        return ()
     try:
-        seen = path.stat() if path is not None else None
+        seen = path.stat()
     except OSError:
-        seen = None
-    return (seen.st_mtime_ns, seen.st_size, seen.st_ino) if seen is not None else (0, 0, 0)
+        return ()
+    return seen.st_mtime_ns, seen.st_size, seen.st_ino, seen.st_mode, seen.st_uid, seen.st_gid
 
 
 @contextmanager

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config
-from zkd.config.tls.contexts import Stores, sets_of
+from zkd.config.tls.contexts import Stamp, Stores, sets_of, stamp_of
 from zkd.telemetry.logs import Log
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ class Certificates:
         self._sets = sets_of(config)
         self._ends: dict[Path, float] = {}
         """Wall-clock seconds."""
-        self._seen: dict[Path, int] = {}
+        self._seen: list[Stamp] = []
         self._warned: dict[Path, int] = {}
         """Days that were left at the last warning."""
         self._next = 0.0
@@ -68,7 +68,8 @@ class Certificates:
         if not self._sets or now < self._next:
             return
         self._next = now + LOOK_EVERY_S
-        if not self._ends or any(_changed(path) != seen for path, seen in self._seen.items()):
+        before, self._seen = self._seen, [stamp_of(tls_set.settings) for tls_set in self._sets]
+        if not self._ends or self._seen != before:
             self._read()
         for path, end in self._ends.items():
             days = int((end - time.time()) // DAY_S)
@@ -98,13 +99,6 @@ class Certificates:
         from zkd.config.tls.coverage import Coverage
         from zkd.config.tls.examine import ends  # with all of `cryptography`
 
-        # Noted before the reading, and also for unusable files, so that no change is missed.
-        self._seen = {
-            path: _changed(path)
-            for tls_set in self._sets
-            for path in (tls_set.settings.key_store_location, tls_set.settings.trust_store_location)
-            if path is not None
-        }
         expiries = {}
         for tls_set in self._sets:
             try:
@@ -122,10 +116,3 @@ class Certificates:
             self._log.error("certificate.ended", file=str(path), mend=mend)
         else:
             self._log.warning("certificate.ends_soon", file=str(path), days=days, mend=mend)
-
-
-def _changed(path: Path) -> int:
-    try:
-        return path.stat().st_mtime_ns
-    except OSError:
-        return 0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import ssl
 from contextlib import suppress
 from unittest import mock
@@ -259,3 +260,30 @@ def test_the_log_and_the_metrics_follow_the_lists_in_use(pki):
     assert look(200, "good good.crl damaged") == ([], 1, 2)
     assert look(200 + DAY_S) == (["revocation.needs_update"], 1, 2)
     assert look(300 + DAY_S, "good good.crl") == ([], 0, 10)
+
+
+def test_the_metrics_notice_a_new_list_with_the_old_modification_time(pki):
+    """All files of a Nix store or of a reproducible image have the same time."""
+    watcher = Certificates(mock.Mock(), pki.config("good"))
+    for at, parts, problems in ((0, "good good.crl", 0), (100, "good", 1)):
+        os.utime(pki.store(parts), (1, 1))
+        watcher.look(at)
+        assert watcher.list_problems() == {str(pki.file): problems}
+
+
+def test_a_new_list_applies_once_its_permissions_are_corrected(pki):
+    port = Stores(pki.settings("root lists"), "ssl.")
+    handshake(port.server, presenting(pki.peers["stolen"]))
+    pki.store("root lists revoking").chmod(0)
+    denied = OperatorError("Permission denied")  # root could read the file
+    with mock.patch("zkd.config.tls.contexts.read_trusted", side_effect=denied):
+        assert not port.look(now=True)
+    pki.file.chmod(0o640)
+    port.look(now=True)
+    with pytest.raises(ssl.SSLCertVerificationError, match="revoked"):
+        handshake(port.server, presenting(pki.peers["stolen"]))
+
+
+def test_a_revoked_ca_above_the_anchor_counts_only_with_its_certificate(pki):
+    assert admitted(pki, listening, "sub lists revoking") == "sub"
+    assert admitted(pki, listening, "stolen sub lists revoking") == ""
