@@ -53,6 +53,11 @@ EMPTY_LOG: Final = "the log is empty, but 0x{:x} was durable"
 REPLAYED: Final = (
     "start the server: if the tree has no other damage, replaying the log brings it up to date"
 )
+IN_TREE: Final = (
+    "the tree already contains this transaction, so the server can start without it; "
+    "`zkd check --accept-log-end` removes the damaged part of the log, and keeps all znodes and "
+    "all transactions that the tree lacks"
+)
 SAVE_FIRST: Final = (
     "stop the server gracefully, which saves its changes in the tree file, and check again"
 )
@@ -197,7 +202,13 @@ def _check_live_log(
 ) -> list[FileFinding]:
     """Check the log's structure and rows, starting over if the server purges unchecked rows.
     Damage is reported as harmless only if all rows that the tree lacks are intact."""
-    findings = [FileFinding(str(log.path), text, MEND_LOG) for text in _structure(log.db)]
+    try:
+        faults = _structure(log.db)
+    except apsw.CorruptError as e:
+        faults = [f"cannot be read: {e}"]
+    if faults and tree_zxid is not None and not _damage_after(log, tree_zxid):
+        return [FileFinding(str(log.path), text, IN_TREE) for text in faults]
+    findings = [FileFinding(str(log.path), text, MEND_LOG) for text in faults]
     meta = log.meta()  # that took a while
     while True:
         try:
@@ -209,11 +220,7 @@ def _check_live_log(
                 if tree_zxid is not None and e.zxid <= tree_zxid:
                     if loss := _damage_after(log, tree_zxid):
                         return [*findings, FileFinding(str(log.path), loss, mend)]
-                    mend = (
-                        "the tree already contains this transaction, so the server can start "
-                        "without it; `zkd check --accept-log-end` removes the log up to this "
-                        "transaction, and keeps all znodes and all later transactions"
-                    )
+                    mend = IN_TREE
                 return [*findings, FileFinding(str(log.path), e.what, mend)]
 
 

@@ -44,6 +44,7 @@ from zkd.storage.repair.agreement import (
 )
 from zkd.storage.repair.check import EMPTY_LOG, check_tree_file, last_durable, tree_digest
 from zkd.storage.repair.lost_log import replace_lost_log
+from zkd.storage.repair.old_pages import has_damaged_page, keep_only_rows_above
 from zkd.storage.repair.renaming import rename_old_files
 from zkd.storage.settings import StorageSettings
 from zkd.storage.snapshots.renewal import end_sessions_as_ordered, end_sessions_of
@@ -103,6 +104,8 @@ class Opened:
     notes: list[str] = field(default_factory=list)
     """Warnings about the files, for the server's log."""
     given_up: GivenUp | None = None
+    forgotten: int = 0
+    """The zxid up to which the log was removed because of a damaged page, or 0."""
     migration: Migration | None = None
     """The result of converting the tree file to the current format; None if not needed."""
     committed: int = 0
@@ -346,6 +349,13 @@ def _check_log(opened: Opened, settings: StorageSettings, progress: Progress | N
             f"{MARK_NAME} has no valid content, so it is unknown whether transactions are missing "
             "at the end of the log"
         )
+    if has_damaged_page(log, progress, thorough=settings.accept_log_end):
+        keep_only_rows_above(log, tree.zxid)
+        opened.forgotten = log.meta.purged_to
+        opened.notes.append(
+            f"{log.path} had a damaged page, so its transactions up to 0x{opened.forgotten:x} were "
+            "removed; the tree already contains them; check the disk"
+        )
     reason, promised = missing(log.meta, log.end, tree.zxid, claims)
     if not reason:
         reason, promised = _verify(opened)
@@ -392,7 +402,7 @@ def _accept(opened: Opened, settings: StorageSettings, reason: str, promised: in
     `opened.given_up`. `promised` is the zxid that the log should have reached."""
     log, tree, claims = opened.log, opened.tree, opened.mark.claims
     if not reason:
-        forgotten = _forget_damaged(log, tree.zxid)
+        forgotten = _forget_damaged(log, tree.zxid) or opened.forgotten
         opened.given_up = GivenUp("", log.end, log.end, (), forgotten)
         return
     good = tree.zxid
@@ -404,7 +414,7 @@ def _accept(opened: Opened, settings: StorageSettings, reason: str, promised: in
     if settings.before_giving_up is not None:
         settings.before_giving_up(good, promised)
     log.give_up(good, tree.zxid, claims.cut if claims is not None else 0)
-    forgotten = _forget_damaged(log, tree.zxid)
+    forgotten = _forget_damaged(log, tree.zxid) or opened.forgotten
     opened.given_up = GivenUp(reason, good, promised, rows, forgotten)
     opened.notes.append(f"{reason}: accepted, the log ends at 0x{good:x}")
 

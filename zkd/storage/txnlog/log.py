@@ -108,6 +108,8 @@ class LogMeta:
     incomplete_at: int = -1
     """The log's count of truncations (`cut`) when acknowledged transactions were found missing. The
     log counts as incomplete until the next truncation or replacement changes `cut`."""
+    suspect: int = 0
+    """1 after a damaged page has prevented the removal of rows. The next start checks the file."""
 
     @classmethod
     def read(cls, db: apsw.Connection, path: Path) -> LogMeta:
@@ -434,9 +436,10 @@ class LogWriter:
         puts: list[tuple[str, tuple[Any, ...]]] = [(PUT_META, i) for i in values.items()]
         statements: list[tuple[str, Sequence[Any]]] = [("DELETE FROM txn", ()), *puts]
         inserts = _insertions(batches, zxid)
-        self._release(
-            MAX_ZXID, itertools.chain(statements, inserts), "log.truncate", self._synchronous
-        )
+        with self._noting_damage():
+            self._release(
+                MAX_ZXID, itertools.chain(statements, inserts), "log.truncate", self._synchronous
+            )
         for key, value in values.items():
             setattr(self.meta, key, value)
         self._find_end()
@@ -445,6 +448,20 @@ class LogWriter:
         """Remove the oldest rows up to zxid `upto`, at most `limit` and about `most_bytes`, and
         return their number. A power loss before the next append may undo this change, which is
         synced only if it removes a value file."""
+        with self._noting_damage():
+            removed = self._purge(upto, limit, most_bytes)
+        return removed
+
+    @contextmanager
+    def _noting_damage(self) -> Iterator[None]:
+        """If the block meets a damaged page, tell the next start (repair/old_pages.py)."""
+        try:
+            yield
+        except apsw.CorruptError:
+            self._update([(PUT_META, ("suspect", 1))], "log.purge")
+            raise
+
+    def _purge(self, upto: int, limit: int, most_bytes: int) -> int:
         limit = min(
             limit, 1 + int(most_bytes * PURGE_SAMPLE / (1 + self._oldest_bytes(PURGE_SAMPLE)))
         )
