@@ -112,7 +112,10 @@ def _joiner(part: str) -> ServerLine:
         raise ValueError(mistake)
     line = parse_server(sid, value.strip())
     if line.client is None:
-        raise ValueError(f"server.{sid} has no client port: add ;PORT to its line")
+        raise ValueError(
+            f"server.{sid} has no client port without TLS: add ;PORT to its line; for a server "
+            "that accepts only TLS, use `zkd ensemble`, or send the whole member list"
+        )
     return line
 
 

@@ -117,6 +117,10 @@ class StatedIdentities:
         """The servers that have sent a notification."""
         return frozenset(self._said)
 
+    def abstaining(self) -> frozenset[int]:
+        """The servers whose last notification has withheld their vote."""
+        return frozenset(sid for sid, said in self._said.items() if said.zxid == -1)
+
     def latest_round(self) -> int:
         """The highest round in which another server was last heard to look for a leader."""
         rounds = [one.round for one in self._said.values() if one.state is ServerState.LOOKING]

@@ -78,6 +78,7 @@ def test_a_rolled_back_voter_costs_no_write(kinds, tmp_path):
         ensemble.start(2, 3)
         finder = two if kinds == 3 else three
         says(finder, "Start server 1.")
+        says(three, "server 2 has")
         assert "member.rolled_back sid=2" in finder.log.read_text()
         ensemble.start(1)
         ensemble.all_serve()

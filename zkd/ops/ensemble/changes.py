@@ -137,6 +137,11 @@ def substitute(before: Membership, sid: int, line: ServerLine, place: Grouping) 
             f"the server.{sid} line would not change. A new machine with the same host name and "
             "server ID needs no reconfiguration: just start it"
         )
+    if line.id == sid and str(as_listed(line, before)) == str(old):
+        raise ValueError(
+            "the server lines of this ensemble have no TLS ports: set secureClientPort in the "
+            f"zoo.cfg of server {sid}, and restart that server"
+        )
     return _change(before, [line], () if line.id == sid else (sid,), _place_of(before, sid, place))
 
 

@@ -119,7 +119,7 @@ def plan_of(make: Make, ensemble: Survey, access: Access, *, allow_plain: bool) 
             plan.refused += faults(plan.joiners[-1])
             port = plain_port_of(plan.joiners[-1].member)
             if port > 0 and not allow_plain and is_tls_only(ensemble, access, port):
-                mend = f"remove clientPort from its zoo.cfg, or use {ALLOW_PLAIN}"
+                mend = f"remove that port from its zoo.cfg or dynamic file, or use {ALLOW_PLAIN}"
                 plan.refused.append(f"{_opens(line.id, port)}: {mend}")
         else:
             plan.refused += taken(old, line, access.timeout_s)

@@ -32,6 +32,12 @@ def test_a_new_server_gets_the_client_port_of_the_others() -> None:
     assert sorted(made.after.servers) == [1, 2, 3, 4]
 
 
+def test_a_tls_port_that_the_list_cannot_take_is_refused() -> None:
+    before = parse_membership("server.1=h1:2888:3888\nserver.2=h2:2888:3888")
+    with pytest.raises(ValueError, match="secureClientPort"):
+        changes.substitute(before, 1, line("1=h1:2888:3888;;2291"), Grouping())
+
+
 def test_a_replacement_is_one_step() -> None:
     made = changes.substitute(THREE, 3, line("5=h5:2888:3888"), Grouping())
     assert made.request()[:2] == ("server.5=h5:2888:3888:participant;0.0.0.0:2181", "3")

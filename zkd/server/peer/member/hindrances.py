@@ -88,7 +88,7 @@ def election_blocker(core: QuorumPeer) -> str:
         return ""
     strangers = core.election.identities.strangers(own)
     if not strangers:
-        return _waits_for(core)
+        return _waits_for(core) or _withheld_votes(core)
     sid = core.election.identities.successor(own) or min(strangers)
     theirs = strangers[sid]
     return (
@@ -142,6 +142,17 @@ def _waits_for(core: QuorumPeer) -> str:
             "server IDs have changed, stop all servers and run `zkd ensemble fork CONFIG` on each"
         )
     return ""
+
+
+def _withheld_votes(core: QuorumPeer) -> str:
+    """Explain why a majority of running servers may have no leader, if this server can vote."""
+    withheld = core.election.identities.abstaining() & core.election.electorate.voters
+    if not withheld or not core.election.can_vote:
+        return ""
+    return (
+        f"there is no leader, and server {_numbers(withheld)} has withheld its vote, because its "
+        "data may be incomplete. Start all voters, and see the status of that server"
+    )
 
 
 def _numbers(sids: Iterable[int]) -> str:
