@@ -12,10 +12,11 @@ import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 
+from tests.compatibility.clients.published import resources
 from tests.compatibility.clients.published.results import Result, Results, parse
 from tests.compatibility.clients.published.suites import TestClass
 
-CLASS_LIMIT_S = 900
+CLASS_LIMIT_S = 1800
 _ISOLATED = (
     "unshare", "--map-root-user", "--net", "--pid", "--mount-proc", "--kill-child",
     "sh", "-c", 'PATH=$PATH:/usr/sbin:/sbin; ip link set lo up && "$@"', "sh",
@@ -35,8 +36,9 @@ def run(test: TestClass, left_out: Iterable[str], zkd: bool, log: Path) -> Resul
     with tempfile.TemporaryDirectory(prefix="zkd-") as scratch, log.open("ab") as output:
         results = Path(scratch, "results")
         results.touch()
+        resources.provide(Path(scratch))
         command = [
-            *_ISOLATED, *_JAVA, *suite.options, *test.options, *(suite.on_zkd if zkd else ()),
+            *_ISOLATED, *_JAVA, *suite.options, *test.options,
             f"-Dzkd.python={sys.executable}",
             f"-Djava.io.tmpdir={scratch}", f"-Dbuild.test.dir={scratch}",
             "-cp", suite.classpath(zkd),

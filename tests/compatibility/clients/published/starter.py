@@ -3,24 +3,23 @@
 Every test starts a server, and most of the CPU time of a start goes into imports. This process
 imports zkd once. It answers each line of its standard input with a number:
 
-    start FILE    the process id of `zkd serve FILE`
-    poll PID      the exit status, or RUNNING
+    start KRB5_CONF ARGUMENTS    the process id of `zkd serve ARGUMENTS`; tabs separate the values
+    poll PID                     the exit status, or RUNNING
 """
 
 from __future__ import annotations
 
-import gc
 import os
 import sys
 
+from tests.harness import template  # noqa: F401  imports what the forks need
 from zkd.cli import main as zkd
-from zkd.server.supervisor import process, workers  # noqa: F401  imported for the forks
 
 RUNNING = 1000
 
 
 def serve_requests() -> str | None:
-    """Return the configuration file in each child, and None in the parent at the end of input."""
+    """Return the values of `start` in each child, and None in the parent at the end of input."""
     for line in sys.stdin:
         request, argument = line.rstrip("\n").split(" ", 1)
         if request == "start":
@@ -35,16 +34,13 @@ def serve_requests() -> str | None:
 
 
 def main() -> int:
-    workers.preload()
-    for kind in ("frontend", "peer", "storage", "admin"):
-        workers.main_of(kind)
-    gc.freeze()
-    file = serve_requests()
-    if file is None:
+    values = serve_requests()
+    if values is None:
         return 0
+    os.environ["KRB5_CONFIG"], *arguments = values.split("\t")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.dup2(2, 1)
-    return zkd(["serve", file])
+    return zkd(["serve", *arguments])
 
 
 if __name__ == "__main__":

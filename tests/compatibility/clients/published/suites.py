@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.harness import apache
-from tests.harness.maven import Jars
+from tests.harness.maven import QUICK_JVM, Jars, cached, run
 
 HERE = Path(__file__).parent
 CURATOR_VERSION = "5.9.0"
@@ -38,15 +38,26 @@ class Suite:
     jars: Jars
     replacements: tuple[str, ...]
     """The sources in java/ that put zkd in the place of the Java server."""
-    on_zkd: tuple[str, ...] = ()
-    """Java options that select the replacements."""
+    rewritten: bool = False
+    """Whether java/Rewriter.java changes classes of the jars."""
     options: tuple[str, ...] = ()
     """Java options that the project's own build gives its tests."""
 
     def classpath(self, zkd: bool) -> str:
         """The class path of a run on zkd, or of a run on the Java server."""
         names = ("Runner", "Zkd", *(self.replacements if zkd else ()))
-        return self.jars.compiled(*(HERE / "java" / f"{name}.java" for name in names))
+        if self.rewritten:
+            names += ("Rewriter",)
+        path = self.jars.compiled(*(HERE / "java" / f"{name}.java" for name in names))
+        if not self.rewritten:
+            return path
+
+        def rewrite(target: Path) -> None:
+            (tests,) = self.jars.directory().glob("*-tests.jar")
+            server = "zkd" if zkd else "apache"
+            run("java", *QUICK_JVM, "-cp", path, "zkd.Rewriter", tests, target, server)
+
+        return f"{cached(f'{self.name}-rewritten', path.encode(), rewrite)}:{path}"
 
     def classes(self) -> list[TestClass]:
         """The classes to run. Raises ValueError if an exclusion names another class."""
@@ -89,11 +100,21 @@ ZOOKEEPER = Suite(
             f"org.apache.zookeeper:zookeeper:{apache.VERSION}:tests",
             "org.apache.commons:commons-collections4:4.4",
             "junit:junit:4.13.2",
+            "org.apache.kerby:kerb-simplekdc:2.0.0",
+            "org.bouncycastle:bcpkix-jdk18on:1.75",
+            "org.burningwave:tools:0.25.4",
+            "org.javassist:javassist:3.30.2-GA",
         ),
         apache.JARS.without,
     ),
-    replacements=("ZkdCnxnFactory", "JMXEnv", "MetricsUtils"),
-    on_zkd=("-Dzookeeper.serverCnxnFactory=zkd.ZkdCnxnFactory",),
+    replacements=(
+        "ZkdCnxnFactory",
+        "JMXEnv",
+        "MetricsUtils",
+        "Member",
+        "ZooKeeperServerEmbeddedImpl",
+    ),
+    rewritten=True,
     options=(
         "-Dzookeeper.DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=",
     ),

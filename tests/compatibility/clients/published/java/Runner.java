@@ -50,7 +50,7 @@ public final class Runner implements TestExecutionListener {
 
     @Override
     public void executionStarted(TestIdentifier test) {
-        startedBefore = Zkd.started.get();
+        startedBefore = Zkd.started.size();
         System.err.println("=== " + method(test.getSource()) + " " + test.getDisplayName());
     }
 
@@ -69,10 +69,13 @@ public final class Runner implements TestExecutionListener {
         } else if (test.isTest()) {
             write(method, "passed", "");
         }
+        if (test.isTest()) {
+            Zkd.started.stream().skip(startedBefore).forEach(Zkd::kill); // tests leave servers behind
+        }
     }
 
     private void write(String method, String event, String message) {
-        int servers = Zkd.started.get() - startedBefore;
+        int servers = Zkd.started.size() - startedBefore;
         results.println(method + "\t" + event + "\t" + servers + "\t" + message.replaceAll("\\s+", " "));
         results.flush();
     }

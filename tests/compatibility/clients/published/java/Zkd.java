@@ -3,6 +3,7 @@ package zkd;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.IOException;
+import java.io.Reader;
 import java.io.UncheckedIOException;
 import java.io.Writer;
 import java.lang.ProcessBuilder.Redirect;
@@ -11,25 +12,34 @@ import java.net.ServerSocket;
 import java.net.Socket;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.List;
 import java.util.Map;
 import java.util.Properties;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
 import org.apache.zookeeper.server.quorum.QuorumPeerConfig;
 
-/** One `zkd serve` on 127.0.0.1, configured as the test has configured the Java server. */
+/** One `zkd serve`, configured as the test has configured the Java server. */
 public final class Zkd {
     public static final String HOST = "127.0.0.1";
-    /** The number of servers that have started and identified themselves as zkd. */
-    static final AtomicInteger started = new AtomicInteger();
+    /** The servers that have been started, including those that have refused their configuration. */
+    static final List<Zkd> started = new CopyOnWriteArrayList<>();
     /** The server that has started last. */
     public static volatile Zkd newest;
 
     private static final int LIMIT_S = 60;
+    private static final int BAD_CONFIGURATION = 2;
     private static final int RUNNING = 1000;
     /** The process of starter.py, which forks the servers. */
     private static Process starter;
+
+    /** zkd has exited at its start because of its configuration. */
+    static final class Refused extends IOException {
+        Refused() {
+            super("zkd has refused its configuration");
+        }
+    }
 
     private final int port;
     private final long pid;
@@ -42,34 +52,45 @@ public final class Zkd {
      * @param word a four-letter word that these settings allow, and that reports the version
      */
     public Zkd(Map<?, ?> settings, int port, String word) throws IOException {
+        this(write(listening(settings, port)), port, word);
+    }
+
+    /**
+     * Starts a server with a zoo.cfg, whose keys override the system properties.
+     *
+     * @param word as above, or null to wait only until the port accepts connections
+     */
+    Zkd(Path file, int port, String word) throws IOException {
         this.port = port;
-        Properties all = systemProperties();
-        all.putAll(settings);
-        all.put("clientPort", Integer.toString(port));
-        all.put("clientPortAddress", HOST);
-        all.put("admin.enableServer", "false");
-        Path file = Files.createTempFile("zoo", ".cfg");
-        try (Writer out = Files.newBufferedWriter(file)) {
-            all.store(out, null);
-        }
-        pid = request("start " + file);
+        Properties others = systemProperties();
+        others.keySet().removeAll(read(file).keySet());
+        others.put("admin.enableServer", "false");
+        StringBuilder line = new StringBuilder("start ");
+        line.append(System.getProperty("java.security.krb5.conf", "/dev/null")).append("\t" + file);
+        others.forEach((key, value) -> line.append("\t--set=" + key + "=" + value));
+        pid = request(line.toString());
+        started.add(this);
         try {
             String answer = firstAnswer(word);
-            if (!answer.contains("-zkd-")) {
+            if (word != null && !answer.contains("-zkd-")) {
                 throw new IOException("the server on port " + port + " is not zkd: " + answer);
             }
         } catch (IOException error) {
-            if (status == RUNNING) {
-                ProcessHandle.of(pid).ifPresent(ProcessHandle::destroyForcibly);
+            kill();
+            if (status == BAD_CONFIGURATION) {
+                throw new Refused();
             }
             throw new IOException("zkd has not started: " + error.getMessage(), error);
         }
-        started.incrementAndGet();
         newest = this;
     }
 
     /** The answer to a four-letter word. */
     public String ask(String word) throws IOException {
+        return ask(port, word);
+    }
+
+    static String ask(int port, String word) throws IOException {
         try (Socket socket = new Socket(HOST, port)) {
             socket.setSoTimeout(LIMIT_S * 1000);
             socket.getOutputStream().write(word.getBytes(UTF_8));
@@ -89,6 +110,45 @@ public final class Zkd {
         if (status != 0) {
             throw new AssertionError(runs() ? "zkd has not stopped" : "zkd has exited with status " + status);
         }
+    }
+
+    /** Ends the server at once. Its other processes end with the supervisor. */
+    synchronized void kill() {
+        if (runs()) {
+            ProcessHandle.of(pid).ifPresent(ProcessHandle::destroyForcibly);
+        }
+    }
+
+    /** Waits until the server has exited. */
+    void join() {
+        while (runs()) {
+            pause();
+        }
+    }
+
+    static Properties read(Path file) throws IOException {
+        Properties settings = new Properties();
+        try (Reader in = Files.newBufferedReader(file)) {
+            settings.load(in);
+        }
+        return settings;
+    }
+
+    /** Writes a new zoo.cfg. */
+    static Path write(Properties settings) throws IOException {
+        Path file = Files.createTempFile("zoo", ".cfg");
+        try (Writer out = Files.newBufferedWriter(file)) {
+            settings.store(out, null);
+        }
+        return file;
+    }
+
+    private static Properties listening(Map<?, ?> settings, int port) {
+        Properties all = new Properties();
+        all.putAll(settings);
+        all.put("clientPort", Integer.toString(port));
+        all.put("clientPortAddress", HOST);
+        return all;
     }
 
     /** The given port, or a free port in place of 0. */
@@ -123,6 +183,10 @@ public final class Zkd {
         String last = "no answer";
         for (long began = System.nanoTime(); runs() && inTime(began); pause()) {
             try {
+                if (word == null) {
+                    new Socket(HOST, port).close();
+                    return "";
+                }
                 last = ask(word);
                 if (last.contains("version")) {
                     return last;
@@ -134,7 +198,7 @@ public final class Zkd {
         throw new IOException(runs() ? last : "exit status " + status);
     }
 
-    private boolean runs() {
+    private synchronized boolean runs() {
         if (status == RUNNING) {
             status = request("poll " + pid);
         }

@@ -2,13 +2,14 @@ package zkd;
 
 import java.io.IOException;
 import java.net.InetSocketAddress;
+import java.util.HashMap;
 import java.util.Map;
 import org.apache.zookeeper.server.ServerCnxn;
 import org.apache.zookeeper.server.ServerCnxnFactory;
 import org.apache.zookeeper.server.ZooKeeperServer;
 
 /**
- * The server of Apache ZooKeeper's tests, named by the property zookeeper.serverCnxnFactory.
+ * The standalone server of Apache ZooKeeper's tests, whichever factory they ask for.
  *
  * The test's ZooKeeperServer only supplies the settings. It is never started, and
  * getZooKeeperServer() returns null, so a test that inspects it fails and cannot pass by accident.
@@ -22,9 +23,7 @@ public final class ZkdCnxnFactory extends ServerCnxnFactory {
     @Override
     public void configure(InetSocketAddress address, int maxClientCnxns, int backlog, boolean tls)
             throws IOException {
-        if (tls) {
-            throw unsupported();
-        }
+        this.secure = tls;
         this.port = Zkd.port(address.getPort());
         this.maxClientCnxns = Math.max(0, maxClientCnxns);
         this.backlog = backlog;
@@ -34,14 +33,18 @@ public final class ZkdCnxnFactory extends ServerCnxnFactory {
     @Override
     public void startup(ZooKeeperServer java, boolean startServer) throws IOException {
         shutdown();
-        Map<String, String> settings = Map.of(
+        Map<String, String> settings = new HashMap<>(Map.of(
                 "dataDir", java.getTxnLogFactory().getSnapDir().toPath().resolveSibling("zkd").toString(),
                 "tickTime", Integer.toString(java.getTickTime()),
                 "minSessionTimeout", Integer.toString(java.getMinSessionTimeout()),
                 "maxSessionTimeout", Integer.toString(java.getMaxSessionTimeout()),
                 "maxClientCnxns", Integer.toString(maxClientCnxns),
-                "clientPortListenBacklog", Integer.toString(backlog));
-        server = new Zkd(settings, port, "srvr");
+                "clientPortListenBacklog", Integer.toString(backlog)));
+        if (secure) {
+            settings.put("secureClientPort", Integer.toString(port));
+            settings.put("secureClientPortAddress", Zkd.HOST);
+        }
+        server = new Zkd(settings, secure ? Zkd.port(0) : port, "srvr");
     }
 
     @Override
@@ -67,7 +70,7 @@ public final class ZkdCnxnFactory extends ServerCnxnFactory {
     @Override public Iterable<ServerCnxn> getConnections() { throw unsupported(); }
     @Override public Iterable<Map<String, Object>> getAllConnectionInfo(boolean brief) { throw unsupported(); }
 
-    private static UnsupportedOperationException unsupported() {
+    static UnsupportedOperationException unsupported() {
         return new UnsupportedOperationException("the test needs the objects of the Java server");
     }
 }
