@@ -62,6 +62,14 @@ class ShellCommand:
                 continue
 
 
+def _tail(text: str) -> str:
+    """The end of a text. A cut is marked, and falls between words unless only one word is left."""
+    if len(text) <= _ERROR_BYTES:
+        return text
+    end = text[-_ERROR_BYTES - 1 :]
+    return "[...] " + (end.lstrip() if end[0].isspace() else end.split(maxsplit=1)[-1])
+
+
 class _Output(io.RawIOBase):
     """The standard output of a running command. It ends when the command has ended well."""
 
@@ -136,7 +144,7 @@ class _Output(io.RawIOBase):
         # Some programs print the store's answer, but `tee` prints the file.
         is_text = "\ufffd" not in self._printed.decode(errors="replace")[3:]
         for output in (self._printed if is_text else b"", self._errors):
-            lines += redactor.text(output.decode(errors="replace"))[-_ERROR_BYTES:].splitlines()
+            lines += _tail(redactor.text(output.decode(errors="replace"))).splitlines()
         said = " / ".join(line.strip() for line in lines if line.strip())
         where = f"{self._command.key} of {self._name}" if self._name else self._command.key
         return OperatorError(f"the command {what}" + (f": {said}" if said else ""), where, mend)

@@ -41,6 +41,7 @@ def test_wrong_keys_are_named(tmp_path: Path, keys: dict[str, str], words: str) 
     ("command", "words"),
     [
         ("echo no such bucket >&2; exit 3", "failed with exit status 3: no such bucket"),
+        ("printf '%0700d is denied' 1 >&2; exit 1", r"status 1: \[\.\.\.\] is denied"),
         ("echo connecting >&2; sleep 60", "made no progress for 300ms and was terminated"),
     ],
 )
