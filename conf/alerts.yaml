@@ -342,11 +342,11 @@ groups:
           action: "replace the certificate (zkd tls renew); no restart is needed"
           runbook: docs/tls.md#certificate-expiry
       - alert: ZkdRevocationList
-        expr: zkd_revocation_problems > 0
+        expr: zkd_revocation_problems > 0 or increase(zkd_revocation_list_misses_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "a revocation list in {{ $labels.file }} is missing, expires soon, has expired, or names a certificate in the server's stores"
-          action: "run zkd tls check CONFIG on that host, and install the list that it names; no restart is needed"
+          summary: "a revocation list in {{ or $labels.file `the client trust store` }} is missing, expires soon, has expired, or names a certificate in the server's stores"
+          action: "run zkd tls check CONFIG on that host, and install the list that it names, or that of the CA of the clients in client.tls_refused; no restart is needed"
           runbook: docs/tls.md#revocation
       - alert: ZkdFilesExposed
         expr: zkd_exposed_files{right="read"} > 0

@@ -169,6 +169,8 @@ def test_each_alert_rings_by_itself_and_none_in_quiet_times(tmp_path: Path) -> N
     ensembles = {name: fires for name, (fires, _) in CASES.items()}
     ensembles |= {f"not {name}": quiet for name, (_, quiet) in CASES.items()}
     expected = [(name, alert) for name in CASES for alert in (name, *ALSO.get(name, ()))]
+    ensembles["no list"] = {"zkd_revocation_list_misses_total": "0x50 1xN"}
+    expected.append(("no list", "ZkdRevocationList"))
     ensembles["older"] = {"zkd_leaderless_seconds_total": "0+30xN", "up": "1xN"}
     promtool(tmp_path, ensembles, firing([*expected, ("older", "ZkdNoLeader")]))
 

@@ -87,6 +87,23 @@ def test_a_new_list_closes_the_client_admin_and_metrics_ports(tmp_path):
 
 
 @pytest.mark.slow("repetitions")
+def test_the_shell_names_the_cause_and_a_missing_list_is_counted(tmp_path):
+    top, port = root(tmp_path), free_port()
+    stolen, late, unlisted = map(top.below, ("Stolen", "Late", "Unlisted"))
+    append(top.trusted, top.revoke(stolen.trusted) + stolen.revoke() + late.revoke(age_days=11))
+    keys = stores(top.issue("server"), top.trusted, "ssl.") | {"ssl.crl": "true"}
+    causes = [(stolen, "is revoked"), (late, "list has expired"), (unlisted, "no revocation list")]
+    with Server(keys | {"secureClientPort": port, "4lw.commands.whitelist": "*"}):
+        for ca, cause in causes:
+            login = ("-s", f"localhost:{port}", "--ca", top.trusted, "--cert", ca.issue("client"))
+            message = " ".join(zkd("shell", *login, "ls", "/", status=1).split())
+            assert cause in message
+            assert "see the server's log" in message
+            mntr = exchange(port, presenting(top.issue("monitor")), b"mntr")
+            assert bool(re.search(rb"list_misses_total\t[1-9]", mntr)) == (ca is unlisted)
+
+
+@pytest.mark.slow("repetitions")
 def test_members_refuse_a_revoked_anchor_on_both_ports(tmp_path):
     top, trusted = root(tmp_path), tmp_path / "trusted.pem"
     good, stolen = top.below("Good"), top.below("Stolen")

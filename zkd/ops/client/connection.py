@@ -46,6 +46,11 @@ _ENDED: Final = (
     "the server closed the connection: it has too many clients, is not serving, or requires TLS, "
     "or its login service does not answer"
 )
+_ENDED_TLS: Final = (
+    "the server closed the connection: a CA of this client's certificate is revoked, the server "
+    "has too many clients or is not serving, or its login service does not answer; see the "
+    "server's log"
+)
 
 Answer = Future[tuple[int, Reader]]
 """The error code of a reply, and a reader of its record."""
@@ -166,8 +171,8 @@ class SessionLink:
                 if granted.timeOut > 0:
                     self._log_in(link, host)
                     self._serve(link, granted)
-        except (ConnectionResetError, BrokenPipeError):
-            self.trouble = _ENDED
+        except (ConnectionResetError, BrokenPipeError, ssl.SSLEOFError):
+            self.trouble = _ENDED_TLS if self._tls else _ENDED
         except OSError as error:
             self.trouble = str(error.strerror or error)
         except Malformed as error:

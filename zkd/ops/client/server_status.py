@@ -38,11 +38,21 @@ DIAGNOSIS_S = 1.0
 _SILENT = "did not answer in time"
 _CLOSED = "the server closed the connection without a response"
 _OWN_CERTIFICATE = {
-    "CERTIFICATE_EXPIRED": "it has expired according to the server's clock; see `zkd tls renew`",
-    "BAD_CERTIFICATE": "it is damaged, or not yet valid according to the server's clock",
-    "UNKNOWN_CA": "the server does not trust its CA",
+    "CERTIFICATE_EXPIRED": (
+        "it has expired according to the server's clock (see `zkd tls renew`), or the server's "
+        "revocation list has expired"
+    ),
+    "CERTIFICATE_REVOKED": "it is revoked",
+    "BAD_CERTIFICATE": (
+        "it or the server's revocation list is damaged, or not yet valid according to the "
+        "server's clock"
+    ),
+    "UNKNOWN_CA": "the server does not trust its CA, or has no revocation list of that CA",
 }
-"""The meaning of the server's TLS alerts."""
+"""The meaning of the server's TLS alerts. OpenSSL sends the same ones for a revocation list."""
+_SEE_LOG = "see the server's log"
+_OR_REVOKED = f"or a CA of this client's certificate is revoked; {_SEE_LOG}"
+"""The server sends no alert in this case."""
 _NO_TLS = "WRONG_VERSION_NUMBER"
 _HELD = re.compile(rf"^{HOLDS}(0x[0-9a-f]+) in epoch (\d+)$", re.MULTILINE)
 _PROCESS_METRIC = re.compile(r"zk_(.+)_zkd_process_(resident_bytes|cpu_seconds_total)")
@@ -226,6 +236,8 @@ def _guess(status: ServerStatus, tls: Tls | None, what: str) -> None:
         full = "the server has too many connections (maxClientCnxns, maxCnxns)"
         cause = full if what == _CLOSED else "the server is hung"
         status.error = f"{what}: {cause}, or this is not a client port"
+        if tls is not None and what == _CLOSED:
+            status.error += f", {_OR_REVOKED}"
         status.certain = False
 
 
@@ -243,8 +255,11 @@ def _failure(error: OSError) -> str:
         )
         return f"the server's certificate was rejected: {error.verify_message}{clock * dated}"
     if why := _OWN_CERTIFICATE.get((getattr(error, "reason", "") or "").partition("_ALERT_")[2]):
-        return f"the server rejected this client's certificate: {why}"
-    if isinstance(error, ssl.SSLEOFError) or getattr(error, "reason", "") == _NO_TLS:
+        return f"the server rejected this client's certificate: {why}; {_SEE_LOG}"
+    if isinstance(error, ssl.SSLEOFError):
+        no_tls = "this port does not use TLS (try without --ca)"
+        return f"the server closed the connection: {no_tls}, the server is full, {_OR_REVOKED}"
+    if getattr(error, "reason", "") == _NO_TLS:
         return "this port does not use TLS, or the server closed the connection: try without --ca"
     return str(error.strerror or error)
 

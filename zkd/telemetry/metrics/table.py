@@ -221,6 +221,8 @@ _OWN: Final = (
     Spec("zkd_revocation_list_expiry_seconds", MetricType.GAUGE_SET, "a",
          "time until a required revocation list expires; 0 if one is missing",
          merge="min", label="file"),
+    Spec("zkd_revocation_list_misses_total", MetricType.COUNTER, "f",
+         "clients refused because the trust store has no revocation list of their CA"),
     Spec("zkd_revocation_problems", MetricType.GAUGE_SET, "a",
          "missing, expired or expiring revocation lists, and revoked certificates in the stores",
          merge="max", label="file"),

@@ -154,6 +154,7 @@ class TlsPort:
         registry.gauge("outstanding_tls_handshake", lambda: self.handshakes)
         self._exceeded = registry.counter("tls_handshake_exceeded")
         self._unsuccessful = registry.counter("unsuccessful_handshake")
+        self._list_misses = registry.counter("zkd_revocation_list_misses_total")
 
     def secure(self) -> TlsTransport:
         """Return the protocol for a new socket on the secure port."""
@@ -247,6 +248,8 @@ class TlsPort:
 
     def count_failure(self, client: TlsTransport, reason: str) -> None:
         self._unsuccessful.value += 1
+        if reason == "unable to get certificate CRL":  # X509_V_ERR_UNABLE_TO_GET_CRL
+            self._list_misses.value += 1
         self._metrics.auth_failed.value += 1
         self._metrics.refused.add("tls.handshake")
         self.log.warning("client.tls_refused", client=client.host_port, reason=reason)
