@@ -231,22 +231,23 @@ class FrontEndProcess:
             self.to_peer, self.handshakes, self.pipeline, self.intake,
         )
         self.tasks = BackgroundTasks(self.loop)
-        self.tls: Any = None
+        self.tls: Any = self._new_tls_port()
         """The TlsPort, or None. Its module is loaded only if the server serves TLS."""
-        self._build_tls()
         self.listener = Listener(
             self.child, self.loop, self.tasks, self.clients, self.to_peer, self.acceptor, self.tls
         )
 
-    def _build_tls(self) -> None:
-        if self.tls is None and serves_tls(self.config):
-            from zkd.server.frontend.connections.tls import TlsPort
+    def _new_tls_port(self) -> Any:
+        if not serves_tls(self.config):
+            return None
+        from zkd.server.frontend.connections.tls import TlsPort
 
-            self.tls = TlsPort(
-                self.config, self.loop, self.log, self.auth, self.tasks, self.grant,
-                self.admission, self.acceptor, self.metrics,
-            )
-            self.handshakes.on_attached = self.tls.count_session
+        port = TlsPort(
+            self.config, self.loop, self.log, self.auth, self.tasks, self.grant,
+            self.admission, self.acceptor, self.metrics,
+        )
+        self.handshakes.on_attached = port.count_session
+        return port
     # fmt: on
 
     def _configure(self) -> None:
@@ -261,7 +262,7 @@ class FrontEndProcess:
         self.replica.watches.path_limit = config.watch_limit_path
 
     def _on_listeners(self) -> None:
-        self._build_tls()
+        self.tls = self.tls or self._new_tls_port()
         self.listener.move(self.tls)
 
     def _on_closed(self, client: ClientConnection, reason: str) -> None:
