@@ -617,6 +617,7 @@ class Engine:
         if not self.lost():  # as in SQLite's close
             self._queue.close()
             self.keeper.finish()
+            self.tree.halt()  # its thread may be shrinking the file
             database.empty_wal(self.tree.db)
 
     def _close_files(self) -> None:
