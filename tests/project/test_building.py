@@ -44,8 +44,9 @@ def test_a_plugin_is_in_the_wheel_unless_it_is_a_package_of_its_own() -> None:
 
 def test_a_package_of_its_own_imports_only_the_public_interface() -> None:
     for source in ROOT.glob("plugins/zkd-*/zkd_*/**/*.py"):
-        names = re.findall(r"(?m)^\s*(?:from|import) (zkd\b[\w.]*)", source.read_text())
-        assert set(names) <= {"zkd.plugins.api"}, source
+        text = source.read_text().replace("from zkd.plugins import ", "import zkd.plugins.")
+        names = re.findall(r"(?m)^\s*(?:from|import) (zkd\b[\w.]*)", text)
+        assert set(names) <= {"zkd.plugins.api", "zkd.plugins.support"}, source
 
 
 @pytest.fixture

@@ -90,7 +90,7 @@ def test_nothing_is_offered_before_every_voter_has_been_heard():
         members.start(3)
         client = keeper.offered(first.port)
         ephemeral = keeper.create("/e", wire.EPHEMERAL)
-        assert client.do(CREATE_IF_NOT_EXISTS, ephemeral) == -120, "the session is local"
+        assert client.do(CREATE_IF_NOT_EXISTS, ephemeral) == -1, "ClickHouse does not know -120"
         members.kill(3)
         first.kill("frontend 1")
         until(lambda: keeper.is_offered(first.port))
