@@ -576,3 +576,11 @@ def test_a_reader_can_have_the_changes_from_before_a_start_flushed(tmp_path: Pat
     assert engine.tree_zxid < engine.request_flush(3600.0) == model.zxid
     work_until(engine, lambda: engine.tree_zxid == model.zxid)
     engine.close()
+
+
+def test_a_close_waits_for_the_thread_of_the_tree(tmp_path: Path, monkeypatch) -> None:
+    engine, done = open_engine(tmp_path), []
+    job = engine.tree._worker.submit(time.sleep, 0.3)  # stands for a step of shrinking
+    monkeypatch.setattr("zkd.storage.database.empty_wal", lambda db: done.append(job.done()))
+    engine.close()
+    assert done[-1]
