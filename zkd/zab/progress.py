@@ -68,7 +68,7 @@ def position(epoch: int, zxid: int) -> int:
 def merged(
     own: Mapping[int, int], leaders: Mapping[int, int], epoch: int, voters: AbstractSet[int]
 ) -> dict[int, int]:
-    """Combine a learner's marks with those of the leader of `epoch`. For that epoch only the leader
+    """Combine a learner's marks with its leader's marks. For the leader's `epoch` only the leader
     counts, because an undetected old disk can let two leaders use one epoch."""
     earlier = {sid: mark for sid, mark in own.items() if sid in voters and mark < start_of(epoch)}
     return earlier | {sid: max(mark, earlier.get(sid, 0)) for sid, mark in leaders.items()}

@@ -44,7 +44,7 @@ class Minio:
         return subprocess.run(command, check=False, **options).returncode == 0
 
     def remote(self, address: str = "") -> str:
-        """Return rclone.conf for the limited key. `address`: that of a proxy."""
+        """Return rclone.conf for the limited key. `address`: the address of a proxy."""
         return (
             f"[store]\ntype = s3\nprovider = Minio\nendpoint = http://{address or self.address}\n"
             "region = us-east-1\nenv_auth = false\n"

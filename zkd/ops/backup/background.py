@@ -1,4 +1,4 @@
-"""Sends a snapshot in a child process, while a continuous backup goes on with transactions.
+"""Sends a snapshot in a child process, while a continuous backup keeps sending transactions.
 
 Unlike a thread, a process can be ended at any point, and does not compete for the interpreter.
 """

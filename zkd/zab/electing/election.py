@@ -410,7 +410,7 @@ class Election:
                     f"its configuration, version={newer.version:x}, is ignored: that server is "
                     "not a voter in this server's configuration, and has not proved that it "
                     "belongs to this ensemble; if this server has missed a reconfig, replace its "
-                    "server lines with those of a current member, and restart it"
+                    "server lines with a current member's lines, and restart it"
                 )
             if not newer.voters():
                 raise ValueError("a configuration without a participant")

@@ -264,7 +264,7 @@ class ClientConnection:
     # -- replies -------------------------------------------------------------------------------
 
     def code_for(self, err: int) -> int:
-        """Return the code with which this client is told of the error `err`."""
+        """Return the error code to send to this client for the error `err`."""
         return known_code(err) if self.is_clickhouse else err
 
     def reply(self, xid: int, err: int, body: bytes = b"") -> None:
