@@ -24,13 +24,26 @@ class OperatorError(Exception):
 
     `what` is the problem, in one sentence. `where` is the location, as precisely as it is known
     (`file:line`, a path or an address), or empty. `mend` is the remedy, or empty if it is unknown.
+
+    `code` names the kind of problem for programs and tests, for example `disk_full`. A sentence may
+    be reworded, but a released code never changes. An error that nothing has to recognize has no
+    code. A subclass with one kind of problem sets the code in its body.
     """
 
-    def __init__(self, what: str, where: str = "", mend: str = "") -> None:
+    code = ""
+
+    def __init__(self, what: str, where: str = "", mend: str = "", *, code: str = "") -> None:
         super().__init__(what, where, mend)
         self.what = what
         self.where = where
         self.mend = mend
+        if code:
+            self.code = code
+
+    def fields(self) -> dict[str, str]:
+        """Return the error as the fields of a log event or of a JSON object."""
+        fields = {"what": self.what, "where": self.where, "mend": self.mend}
+        return {**fields, "code": self.code} if self.code else fields
 
     def lines(self) -> list[str]:
         """The lines of `what`. A line break within one of them comes from a name, not from zkd."""

@@ -133,7 +133,7 @@ def _hide_arguments(arguments: list[str]) -> None:
 
 
 def explain(error: OperatorError) -> str:
-    """An operator's error in lines: what, where, what to do; a part that is unknown is left out.
+    """An operator's error in lines: what, where, what to do, its code. Unknown parts are left out.
 
     Names that others chose may be in it: they cannot end a line or reach the terminal as they are.
     """
@@ -143,6 +143,8 @@ def explain(error: OperatorError) -> str:
         lines.append(f"  where: {printable(error.where)}")
     if error.mend:
         lines.append(f"  to fix it: {printable(error.mend)}")
+    if error.code:
+        lines.append(f"  code: {error.code}")
     if page := re.search(r"(?<![\w/])docs/([\w/-]+\.md)", f"{error.what} {error.mend}"):
         from zkd.base.installation import manual
 
