@@ -88,23 +88,3 @@ def proves(config: Config, schemes: Set[str]) -> bool:
 def weak_schemes(config: Config) -> frozenset[str]:
     """The schemes of UNPROVED for which `world:anyone` does not count at the admin port."""
     return frozenset(scheme for scheme in UNPROVED if not proves(config, {scheme}))
-
-
-def distrusting_key(config: Config, schemes: Set[str]) -> str:
-    """The key because of which `proves` is false for these schemes."""
-    if config.admin_weak_schemes is not None:
-        return "admin.weak.schemes"
-    return "admin.reading.auth" if client_port_accepts(config, schemes) else login_key(config)
-
-
-def useless_schemes(config: Config, connection: Set[str], in_root: Set[str]) -> frozenset[str]:
-    """The schemes of UNPROVED with which a sign-in opens nothing at the admin port. `connection`:
-    the schemes that the caller has without a login. `in_root`: the schemes in the ACL of `/`."""
-    roles = (*config.role_monitor, *config.role_backup, *config.role_admin)
-    named = {*in_root, *(one.scheme for one in roles), *(["digest"] if config.super_digest else [])}
-    return frozenset(
-        scheme
-        for scheme in UNPROVED - named
-        if not client_port_accepts(config, {scheme, *connection})
-        and not proves(config, {scheme, *connection})
-    )

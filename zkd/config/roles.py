@@ -1,7 +1,7 @@
-"""The roles of the admin port, and the lists of their members in zoo.cfg. Pure.
+"""Parses the members of the admin port's roles in zoo.cfg. Pure.
 
-`zkd/config/gate.py` decides what a role allows. No error quotes an entry, because an entry can
-contain a password or its hash.
+`zkd/server/admin/gate.py` decides what a role allows. No error quotes an entry, because an entry
+can contain a password or its hash.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from enum import StrEnum
 from ipaddress import ip_network
 from typing import Final, TypeVar
 
@@ -30,14 +29,6 @@ REQUIRE_ROLES: Final = (
     "roles.required=true, with the operators in role.monitor or role.admin, and their certificates "
     "in 4lw.operators"
 )
-
-
-class Role(StrEnum):
-    """A role. Each role includes the roles before it."""
-
-    MONITOR = "monitor"
-    BACKUP = "backup"
-    ADMIN = "admin"
 
 
 @dataclass(frozen=True, slots=True)

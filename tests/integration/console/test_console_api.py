@@ -19,10 +19,10 @@ from tests.harness.admin import ON, Api, ask, port_of
 from tests.harness.monitoring import audited
 from tests.harness.servers import later_states
 from tests.harness.waiting import until
-from zkd.config.gate import CONSOLE_WRITES, Need
 from zkd.config.servers import parse_membership
 from zkd.server.admin.console.members import MemberProbes
 from zkd.server.admin.console.routes import PREFIX, ROUTES
+from zkd.server.admin.gate import CONSOLE_WRITES, Need
 from zkd.server.admin.web.guesses import GUESSES_MAX
 from zkd.testing import ensemble, server
 from zkd.testing.throwaway import Server

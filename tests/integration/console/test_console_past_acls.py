@@ -16,10 +16,10 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 from tests.harness.admin import ON, Api, port_of
 from tests.harness.waiting import until
 from tests.integration.conftest import RunZkd
-from zkd.config.gate import UNKNOWN
 from zkd.ops.archive.server import ServerTimeline
 from zkd.server.admin.console import history_routes, past, past_acls
 from zkd.server.admin.console.frontends import RawZnode
+from zkd.server.admin.gate import UNKNOWN
 from zkd.storage.files import HISTORY_NAME, find_log
 from zkd.storage.txnlog.log import LogWriter
 from zkd.testing import Server, server

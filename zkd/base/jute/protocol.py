@@ -115,6 +115,11 @@ PERM_LETTERS: Final = {
 }  # fmt: skip
 
 
+def letters(perms: int) -> str:
+    """Permission bits as letters of `cdrwa`."""
+    return "".join(letter for letter, bit in PERM_LETTERS.items() if perms & bit)
+
+
 class CreateMode:
     """Flags of a create request."""
 

@@ -13,9 +13,8 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from zkd.base.escape import printable
-from zkd.base.jute.protocol import Perm
+from zkd.base.jute.protocol import Perm, letters
 from zkd.base.omitted import is_omitted, size_of
-from zkd.config.gate import letters
 from zkd.plugins.trees import CurrentTree
 from zkd.storage.treefile.reader import Node, subtree
 from zkd.storage.treefile.schema import join

@@ -13,7 +13,7 @@ from queue import SimpleQueue
 from typing import Final
 
 from zkd.base import budget
-from zkd.config.gate import letters
+from zkd.base.jute.protocol import letters
 from zkd.plugins.api import AuditEvent, AuditSink
 from zkd.plugins.guard import PluginFaults
 from zkd.plugins.loader import Loaded

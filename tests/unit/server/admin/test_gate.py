@@ -15,10 +15,8 @@ from tornado.web import Application
 
 from tests.harness.admin import ask
 from zkd.config import load
-from zkd.config.gate import UNKNOWN, Denied, Need, Requester, admit
-from zkd.config.logins import useless_schemes
-from zkd.config.roles import Role
 from zkd.plugins.api import SUPER, AuthFailed, Expired, Login, Origin, Unavailable
+from zkd.server.admin.gate import UNKNOWN, Denied, Need, Requester, Role, admit, useless_schemes
 from zkd.server.admin.web import logins
 from zkd.server.admin.web.answers import IndexHandler
 from zkd.server.admin.web.guesses import GUESS_EVERY_S, GUESSES_MAX, Guesses

@@ -2,6 +2,6 @@
 
 `routes.py` has the table of routes. `handler.py` turns an HTTP request into a `Call`, and runs the
 route's function in a thread; these functions are in the modules `*_routes.py`. The caller has
-passed the gate (`zkd/config/gate.py`). The data comes from the front-ends (`frontends.py`), from
-the tree's file (`scans.py`), from the history (`past.py`) and from the metrics (`monitor.py`).
+passed the gate (`zkd/server/admin/gate.py`). The data comes from the front-ends (`frontends.py`),
+the tree's file (`scans.py`), the history (`past.py`) and the metrics (`monitor.py`).
 """

@@ -9,8 +9,7 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from zkd.base.jute.protocol import PERM_LETTERS
-from zkd.config.gate import letters
+from zkd.base.jute.protocol import PERM_LETTERS, letters
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
 from zkd.tree import acl as acls

@@ -15,7 +15,6 @@ from zkd.base.jute.codec import int_at, long_at, string
 from zkd.base.jute.protocol import PERM_LETTERS, Err, Op, Perm
 from zkd.base.jute.records import Stat
 from zkd.base.units import hexadecimal
-from zkd.config.gate import Denied, Need, meets
 from zkd.ops.client import requests as rq
 from zkd.ops.client.explanation import (
     OPERATIONS,
@@ -35,6 +34,7 @@ from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.subtree_routes import NAMED_MAX, first_paths
 from zkd.server.admin.console.values import Json
+from zkd.server.admin.gate import Denied, Need, meets
 from zkd.tree import acl as acls
 from zkd.tree.default_acls import DefaultAcls
 from zkd.tree.errors import ClientRefusal, TooLong

@@ -16,13 +16,13 @@ from typing import Final
 from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import long_at
 from zkd.base.jute.protocol import Err, Op
-from zkd.config.gate import Denied
 from zkd.ops.client import requests as rq
 from zkd.ops.client.subtree import writing
 from zkd.ops.local import rewriting
 from zkd.server.admin.console import write_routes
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.gate import Denied
 from zkd.tree import rewrite
 from zkd.tree.paths import parent_and_name
 from zkd.tree.stat import CZXID, MZXID

@@ -12,7 +12,6 @@ from zkd.base import budget
 from zkd.base.jute.codec import wrap_long
 from zkd.base.jute.protocol import Perm
 from zkd.config import Config
-from zkd.config.gate import Denied, Requester
 from zkd.ops.local import views
 from zkd.ops.local.members import Replies
 from zkd.plugins.api import Identity, Origin
@@ -21,6 +20,7 @@ from zkd.server.admin.console.frontends import RawZnode
 from zkd.server.admin.console.members import ask_members
 from zkd.server.admin.console.state import Console
 from zkd.server.admin.console.values import Json
+from zkd.server.admin.gate import Denied, Requester
 from zkd.server.admin.web.schemes import Schemes
 from zkd.telemetry.status.connections import user_in
 from zkd.tree.paths import ROOT, is_valid, parent_and_name

@@ -19,7 +19,6 @@ from zkd.base.addresses import WILDCARDS
 from zkd.base.installation import manual
 from zkd.base.units import hexadecimal
 from zkd.config import Config
-from zkd.config.gate import Need, meets
 from zkd.config.servers import PARTICIPANT, Endpoint, ServerLine, parse_membership
 from zkd.ops.local import views
 from zkd.ops.local.member_shapes import LOAD
@@ -28,6 +27,7 @@ from zkd.server.admin.console.call import TIME_MAX, Call, chosen_members, member
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.samples import typical
 from zkd.server.admin.console.values import Json
+from zkd.server.admin.gate import Need, meets
 from zkd.server.admin.own_views import fullest_disk
 from zkd.telemetry.status.answers import Gathered
 from zkd.telemetry.status.contacts import Contacts, absent_since_ms, contacts_in

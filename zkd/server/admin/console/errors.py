@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from zkd.config import gate
+from zkd.server.admin import gate
 
 STATUSES: Final = gate.STATUSES | {
     "bad_request": 400,

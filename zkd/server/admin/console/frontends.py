@@ -8,11 +8,11 @@ from typing import Any, Final
 
 from zkd.base.bus.queries import Children, ConsoleQuery, SessionConnections, Znodes
 from zkd.config import Config
-from zkd.config.gate import Requester
 from zkd.server.admin.console import scans
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.visibility import Homes, Visibility, above
 from zkd.server.admin.console.visibility import RawZnode as RawZnode
+from zkd.server.admin.gate import Requester
 from zkd.server.admin.questions import ThreadQuestions
 from zkd.tree.paths import ROOT, is_valid
 

@@ -20,13 +20,13 @@ from typing import Any, Final
 from tornado.web import HTTPError, stream_request_body
 
 from zkd.base.jute.codec import wrap_long
-from zkd.config.gate import CONSOLE_WRITES, Denied, Need, Requester
 from zkd.ops.client.explanation import operation_needing
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.routes import LOGIN, LOGOUT, PREFIX, REDIRECT, ApiRoute
 from zkd.server.admin.console.state import THREADS, Console
 from zkd.server.admin.console.values import Json
+from zkd.server.admin.gate import CONSOLE_WRITES, Denied, Need, Requester
 from zkd.server.admin.web.buffers import BUSY
 from zkd.server.admin.web.handlers import Handler, json_of
 from zkd.server.admin.web.logins import AdminLogin, Cookies

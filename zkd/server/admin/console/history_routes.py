@@ -18,7 +18,6 @@ from zkd.base.jute.protocol import Perm
 from zkd.base.jute.records import Stat
 from zkd.base.omitted import is_omitted, placeholder, size_of
 from zkd.base.units import hexadecimal
-from zkd.config.gate import UNKNOWN, Denied
 from zkd.config.omission import Omission
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
 from zkd.ops.archive.server import ServerTimeline
@@ -30,6 +29,7 @@ from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import DEPTH_MAX, RawZnode
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.visibility import above
+from zkd.server.admin.gate import UNKNOWN, Denied
 from zkd.storage.txnlog.log import MAX_ZXID
 from zkd.tree.paths import parent_and_name
 

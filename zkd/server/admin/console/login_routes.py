@@ -11,11 +11,11 @@ from __future__ import annotations
 from contextlib import suppress
 
 from zkd import __version__
-from zkd.config.gate import Denied, Need, meets
-from zkd.config.logins import client_schemes, login_required, proves, useless_schemes
+from zkd.config.logins import client_schemes, login_required, proves
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
+from zkd.server.admin.gate import Denied, Need, meets, useless_schemes
 from zkd.server.admin.web.schemes import ALWAYS_ACCEPTS, BY_CONNECTION
 from zkd.tree import acl as acls
 from zkd.tree.paths import ROOT

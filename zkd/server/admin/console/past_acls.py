@@ -19,7 +19,6 @@ from zkd.base.jute.protocol import Op
 from zkd.base.jute.records import Stat
 from zkd.base.jute.txn import HEADER_BYTES
 from zkd.config import Config
-from zkd.config.gate import UNKNOWN
 from zkd.ops.archive.changes import ChangeFinder, HistoryEntry
 from zkd.ops.archive.names import SnapshotFile
 from zkd.ops.archive.omitted_files import insert_placeholders
@@ -28,6 +27,7 @@ from zkd.ops.archive.segment import Segment
 from zkd.ops.archive.server import ServerTimeline
 from zkd.server.admin.console import past
 from zkd.server.admin.console.frontends import RawZnode
+from zkd.server.admin.gate import UNKNOWN
 from zkd.storage.treefile.reader import TreeReader
 from zkd.tree import acl as acls
 

@@ -19,7 +19,6 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.protocol import Perm
 from zkd.base.omitted import is_omitted
 from zkd.base.units import size
-from zkd.config.gate import UNKNOWN, Need, meets
 from zkd.ops.archive.changes import ChangeFinder
 from zkd.ops.archive.history import ArchiveHistory, Moment, time_text
 from zkd.ops.archive.replay import tree_at
@@ -41,6 +40,7 @@ from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.visibility import above
+from zkd.server.admin.gate import UNKNOWN, Need, meets
 from zkd.storage.errors import RowDamaged
 from zkd.storage.treefile.reader import Node, Row, RowSource, subtree
 from zkd.storage.treefile.schema import join

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from zkd.config.gate import Need
 from zkd.server.admin.console import (
     acl_routes,
     ensemble_routes,
@@ -22,6 +21,7 @@ from zkd.server.admin.console import (
 )
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.values import Json
+from zkd.server.admin.gate import Need
 from zkd.server.admin.web.redirects import BEGIN_PATH, RETURN_PATH
 
 PREFIX: Final = "/api/v1"

@@ -16,9 +16,9 @@ import apsw
 
 from zkd.base.errors import OperatorError
 from zkd.config import Config
-from zkd.config.gate import Requester
 from zkd.ops.local.processes import FLUSH_WITHIN_S, refresh_tree_file
 from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.gate import Requester
 from zkd.storage.treefile.reader import TreeReader, open_tree
 from zkd.storage.treefile.schema import split
 from zkd.tree.acl import NO_PATH

@@ -12,15 +12,15 @@ from itertools import chain, islice
 from typing import Final, NamedTuple
 
 from zkd.base.jute.codec import long_at
-from zkd.base.jute.protocol import PERM_LETTERS, Perm
+from zkd.base.jute.protocol import PERM_LETTERS, Perm, letters
 from zkd.base.jute.records import Stat
-from zkd.config.gate import Requester, letters
 from zkd.server.admin.console import acl_edits, scans, values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import DEPTH_MAX, RawZnode
 from zkd.server.admin.console.values import Json
 from zkd.server.admin.console.visibility import Homes
+from zkd.server.admin.gate import Requester
 from zkd.storage.treefile.reader import Node, TreeReader
 from zkd.storage.treefile.schema import join
 from zkd.tree import ephemeral, quota

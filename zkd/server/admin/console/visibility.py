@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from zkd.base.jute.codec import int_at, long_at
 from zkd.config import Config
-from zkd.config.gate import Requester
+from zkd.server.admin.gate import Requester
 from zkd.storage.treefile.reader import TreeReader
 from zkd.storage.treefile.schema import join
 from zkd.tree.paths import ROOT

@@ -14,12 +14,12 @@ from zkd.base.errors import OperatorError
 from zkd.base.jute.codec import Reader, buffer, int_, long_at, string
 from zkd.base.jute.protocol import NO_SPACE, Err, Op, Perm
 from zkd.base.jute.records import Create2Response, Stat
-from zkd.config.gate import LATE
 from zkd.ops.local.trusted import HEADER_BYTES, TrustedSession
 from zkd.server.admin.console import values
 from zkd.server.admin.console.call import Call
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.values import Json
+from zkd.server.admin.gate import LATE
 from zkd.tree import acl as acls
 from zkd.tree.stat import CZXID
 

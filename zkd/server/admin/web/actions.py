@@ -24,7 +24,7 @@ from tornado.web import stream_request_body
 
 from zkd.base.bus.queries import ShedConnections, Statistics
 from zkd.base.errors import OperatorError
-from zkd.config.gate import Denied
+from zkd.server.admin.gate import Denied
 from zkd.server.admin.web import commands
 from zkd.server.admin.web.answers import AnyCommandHandler
 from zkd.server.admin.web.handlers import json_of

@@ -7,8 +7,8 @@ import html
 from typing import Final
 
 from zkd.base.bus.queries import Statistics
-from zkd.config.gate import Denied, Need, is_open
 from zkd.server.admin.console.errors import ApiError
+from zkd.server.admin.gate import Denied, Need, is_open
 from zkd.server.admin.web import commands, openapi
 from zkd.server.admin.web.commands import COMMANDS, AdminCommand
 from zkd.server.admin.web.fields import CommandFailed, CommandInput, everything

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from zkd.base.bus.queries import Order, Part, Query, Reset, SetTraceMask, Statistics
-from zkd.config.gate import Need
+from zkd.server.admin.gate import Need
 from zkd.server.admin.web import fields
 from zkd.server.admin.web.fields import CommandFailed, CommandInput, Fields
 from zkd.telemetry.status.answers import Gathered

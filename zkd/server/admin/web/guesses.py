@@ -9,7 +9,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeVar
 
-from zkd.config.gate import Denied
+from zkd.server.admin.gate import Denied
 from zkd.server.admin.web.schemes import ALWAYS_ACCEPTS
 
 K = TypeVar("K")

@@ -23,12 +23,13 @@ from zkd.base.addresses import is_within, parse_ip
 from zkd.base.bus.queries import Query
 from zkd.base.bus.questions import ANSWER_LIMIT_S
 from zkd.base.http_guard import HttpRefusal
-from zkd.config import Config, gate
-from zkd.config.gate import Denied, Need, Requester
+from zkd.config import Config
 from zkd.config.kinds import Network
 from zkd.plugins.api import Origin, Page
+from zkd.server.admin import gate
 from zkd.server.admin.console.errors import ApiError
 from zkd.server.admin.console.frontends import FrontEnds
+from zkd.server.admin.gate import Denied, Need, Requester
 from zkd.server.admin.metrics import AdminMetrics
 from zkd.server.admin.own_views import OwnViews
 from zkd.server.admin.questions import SLACK_S, ThreadQuestions

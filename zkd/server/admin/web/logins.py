@@ -1,7 +1,7 @@
 """The logins of the admin port: of one request, of a stream, and of a browser's sign-in.
 
 A login that outlasts a request, in a cookie or in an open stream, is checked again while it is
-used. `zkd/config/gate.py` decides what the identities allow. No login has a timer.
+used. `zkd/server/admin/gate.py` decides what the identities allow. No login has a timer.
 docs/development/logins.md, "The admin port", has the rules.
 """
 
@@ -22,10 +22,10 @@ from typing import Final
 from zkd.base import budget
 from zkd.base.escape import printable
 from zkd.config import Config
-from zkd.config.gate import Denied, Identities
 from zkd.plugins import api
 from zkd.plugins.api import AuthFailed, Disconnect, Expired, Origin, Unavailable
 from zkd.plugins.auth import SASL
+from zkd.server.admin.gate import Denied, Identities
 from zkd.server.admin.web.guesses import Guesses, remember
 from zkd.server.admin.web.redirects import Begun, ConsolePage, Redirects
 from zkd.server.admin.web.schemes import BY_CONNECTION, Credentials, Schemes

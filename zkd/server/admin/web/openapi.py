@@ -10,9 +10,9 @@ import re
 from typing import Final
 
 from zkd import __version__
-from zkd.config.gate import CONSOLE_WRITES, Need
 from zkd.server.admin.console.routes import PREFIX, RETURN, ROUTES, ApiRoute
 from zkd.server.admin.console.values import Json
+from zkd.server.admin.gate import CONSOLE_WRITES, Need
 from zkd.server.admin.web.commands import COMMANDS, AdminCommand
 from zkd.telemetry.status.health import CHECKS
 

@@ -17,8 +17,8 @@ from typing import Any, Final, TypeVar
 from tornado.iostream import StreamClosedError
 from tornado.web import HTTPError
 
-from zkd.config.gate import Denied, Need, Requester
 from zkd.plugins.api import Page, PageAnswer, PageRequest
+from zkd.server.admin.gate import Denied, Need, Requester
 from zkd.server.admin.web.handlers import Handler, Route
 from zkd.tree.acl import NO_PATH
 

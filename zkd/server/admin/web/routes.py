@@ -18,7 +18,6 @@ from tornado.web import Application, RequestHandler
 from zkd.base import http_guard
 from zkd.base.system.known_names import add_machine_names
 from zkd.config import Config
-from zkd.config.gate import Need
 from zkd.server.admin.console.handler import (
     ApiHandler,
     EntranceHandler,
@@ -28,6 +27,7 @@ from zkd.server.admin.console.handler import (
 )
 from zkd.server.admin.console.routes import PREFIX, RETURN, ROUTES
 from zkd.server.admin.console.state import Console
+from zkd.server.admin.gate import Need
 from zkd.server.admin.web import actions, answers
 from zkd.server.admin.web.actions import Limiter
 from zkd.server.admin.web.commands import BY_NAME

@@ -19,11 +19,11 @@ from typing import Final, TypeVar
 from zkd.base.sasl import digest
 from zkd.base.sasl.mechanism import SaslFailed
 from zkd.config import Config
-from zkd.config.gate import LATE, Denied, Identities, Requester
 from zkd.plugins import api, loader
 from zkd.plugins.api import AuthFailed, Disconnect, Expired, Identity, Origin, Unavailable
 from zkd.plugins.auth import SASL, AuthRegistry
 from zkd.plugins.running import RunningPlugins
+from zkd.server.admin.gate import LATE, Denied, Identities, Requester
 from zkd.server.admin.web.redirects import Begun
 from zkd.telemetry.audit.events import Described
 from zkd.tree import acl as acls

@@ -10,14 +10,13 @@ With `roles.required`, those permissions count for nothing: only the role and th
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from enum import Enum, auto
+from collections.abc import Callable, Set
+from enum import Enum, StrEnum, auto
 from functools import cached_property, lru_cache
 from typing import TYPE_CHECKING, Final
 
-from zkd.base.jute.protocol import PERM_LETTERS, Perm
-from zkd.config.logins import client_port_accepts, distrusting_key, login_required, proves
-from zkd.config.roles import Role
+from zkd.base.jute.protocol import PERM_LETTERS, Perm, letters
+from zkd.config.logins import UNPROVED, client_port_accepts, login_key, login_required, proves
 from zkd.tree import acl as acls
 from zkd.tree.acl import NO_PATH
 from zkd.tree.paths import ROOT
@@ -42,6 +41,14 @@ STATUSES: Final = {
     "slow_down": 429,
     "unavailable": 503,
 }
+
+
+class Role(StrEnum):
+    """A role. Each role includes the roles before it."""
+
+    MONITOR = "monitor"
+    BACKUP = "backup"
+    ADMIN = "admin"
 
 
 class Need(Enum):
@@ -95,11 +102,6 @@ class Denied(Exception):
         self.status = STATUSES[code]
         self.hint = hint
         self.lacks = lacks
-
-
-def letters(perms: int) -> str:
-    """Permission bits as letters of `cdrwa`."""
-    return "".join(letter for letter, bit in PERM_LETTERS.items() if perms & bit)
 
 
 class Requester:
@@ -288,3 +290,23 @@ def meets(config: Config, need: Need, caller: Requester) -> bool:
             raise
         return False
     return True
+
+
+def distrusting_key(config: Config, schemes: Set[str]) -> str:
+    """The key because of which `proves` is false for these schemes."""
+    if config.admin_weak_schemes is not None:
+        return "admin.weak.schemes"
+    return "admin.reading.auth" if client_port_accepts(config, schemes) else login_key(config)
+
+
+def useless_schemes(config: Config, connection: Set[str], in_root: Set[str]) -> frozenset[str]:
+    """The schemes of UNPROVED with which a sign-in opens nothing at the admin port. `connection`:
+    the schemes that the caller has without a login. `in_root`: the schemes in the ACL of `/`."""
+    roles = (*config.role_monitor, *config.role_backup, *config.role_admin)
+    named = {*in_root, *(one.scheme for one in roles), *(["digest"] if config.super_digest else [])}
+    return frozenset(
+        scheme
+        for scheme in UNPROVED - named
+        if not client_port_accepts(config, {scheme, *connection})
+        and not proves(config, {scheme, *connection})
+    )
