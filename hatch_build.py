@@ -3,14 +3,14 @@
 As hatchling's build hook for the wheel, and as a program for a checkout: `python hatch_build.py`
 puts the compiled modules beside their sources. `--no-wait` does so if they are ready, and otherwise
 has them compiled in the background for the next call; `--stop` ends that. `--check` only says
-whether they are up to date, `--list` prints their names.
+whether they are up to date, `--list` prints the sources that they depend on.
 It needs mypyc (which comes with mypy), setuptools, a C compiler and Python's headers. Where one of
 them is missing, and where compiling fails for any other reason, the modules stay plain Python:
 slower, otherwise the same. The wheel then carries the reason, which `zkd version` shows.
 ZKD_COMPILE=0 asks for plain Python.
 
-Python prefers a compiled module to its source, so a changed one has to be compiled again: `make`
-does, and tests/conftest.py refuses to run with older ones.
+Python prefers a compiled module to its source, so a change has to be compiled again: `make`
+does that, and tests/conftest.py refuses to run with older ones.
 """
 
 from __future__ import annotations
@@ -206,9 +206,11 @@ WHY_PLAIN = STAGE / "not_compiled.txt"
 """Where a checkout keeps the reason. A server logs it at its start."""
 LOG = STAGE / "log"
 SOURCES = "zkd/**/*.py"
+IMPORT = re.compile(r"(?:from|import) (zkd[\w.]*)(?: import (\([^)]*\)|.*))?")
+"""Matches an import from zkd: the module, and the names that may be modules in it."""
 NOT_YET = "not compiled yet: that takes about 3 minutes in the background; a later make run uses it"
 STALE = """\
-{} is older than its source (outdated compiled modules: {}).
+{} is older than its sources (outdated compiled modules: {}).
   to compile again: make compile
   to use plain Python, at once: ZKD_COMPILE=0 make compile"""
 PROGRESS = "zkd: "
@@ -260,14 +262,35 @@ def compiled(root: Path) -> list[Path]:
     return [*root.glob(f"{GROUP}__mypyc.*.so"), *root.glob("zkd/**/*.so")]
 
 
+def inputs(root: Path) -> list[str]:
+    """The sources of the compiled code: MODULES, and all that they import, directly or not.
+
+    mypyc copies the constants and the types of plain modules into the code that it compiles.
+    """
+    known = {str(path.relative_to(root)) for path in root.glob(SOURCES)}
+    found = known.intersection(MODULES)
+    unread = list(found)
+    while unread:
+        for package, names in IMPORT.findall((root / unread.pop()).read_text("utf-8")):
+            folder = package.replace(".", "/")
+            members = [f"{folder}/{name}" for name in re.findall(r"\w+", names)]
+            files = {stem + end for stem in (folder, *members) for end in (".py", "/__init__.py")}
+            unread += (files & known) - found
+            found |= files & known
+    return sorted(found)
+
+
 def stale(root: Path) -> list[Path]:
-    """Compiled modules that are older than their sources."""
+    """Compiled modules that have no source, or that are older than one of the inputs."""
+    libraries = [library for library in compiled(root) if library.parent != root]
+    if not libraries:
+        return []
+    changed_at = max(((root / name).stat().st_mtime_ns for name in inputs(root)), default=0)
     return [
         library
-        for library in compiled(root)
-        for source in [library.parent / (library.name.partition(".")[0] + ".py")]
-        if library.parent != root
-        and (not source.exists() or source.stat().st_mtime > library.stat().st_mtime)
+        for library in libraries
+        if not library.with_name(library.name.partition(".")[0] + ".py").exists()
+        or changed_at > library.stat().st_mtime_ns
     ]
 
 
@@ -523,7 +546,7 @@ def main(arguments: list[str]) -> int:
         _compile_in_this_folder()
         return 0
     if arguments == ["--list"]:
-        print(*MODULES)
+        print(*inputs(ROOT))
         return 0
     if arguments == ["--check"]:
         if older := stale(ROOT):

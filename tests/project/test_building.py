@@ -319,6 +319,26 @@ def test_an_edit_that_is_undone_meanwhile_is_compiled_again(checkout: Checkout) 
     assert checkout.compiled() == ["1", "1"]
 
 
+@pytest.mark.parametrize("changed", ["base/near.py", "base/far.py", "unused.py"])
+def test_a_change_of_an_imported_module_is_compiled(checkout: Checkout, changed: str) -> None:
+    """A constant reaches compiled code through any chain of imports."""
+    package = checkout.root / "zkd"
+    checkout.source.write_text("from zkd.base import (\n    near,\n)")
+    (package / "base/near.py").write_text("from zkd.base.far import LIMIT")
+    for name in ("base/far.py", "unused.py"):
+        (package / name).touch()
+    checkout.make("compile")
+    once = checkout.compiled()
+    (package / changed).write_text("LIMIT = 2")
+    stamp = (checkout.root / ".venv/.compiled").stat().st_mtime_ns
+    os.utime(package / changed, ns=(stamp + 1, stamp + 1))
+    is_imported = changed != "unused.py"
+    check = [sys.executable, "-S", "hatch_build.py", "--check"]
+    assert subprocess.run(check, cwd=checkout.root, capture_output=True).returncode == is_imported
+    checkout.make("compile")
+    assert checkout.compiled() == once * (2 if is_imported else 1)
+
+
 def test_zkd_compile_0_makes_a_compiled_checkout_plain(checkout: Checkout) -> None:
     checkout.make("compile")
     assert checkout.make("run", ZKD_COMPILE="0") == "ZKD_COMPILE=0 was set"
