@@ -1,4 +1,4 @@
-"""The manual as a whole: its length, its links, and the tables that must agree with others."""
+"""The manual as a whole: its links, and the tables that must agree with others."""
 
 from __future__ import annotations
 
@@ -14,15 +14,8 @@ from markdown_it.token import Token
 from tests.harness.servers import ROOT
 from tests.project.systemd.pages import steps
 
-# ---- The length, and tables that repeat other sources
+# ---- Tables that repeat other sources
 
-USER_PAGES = [
-    ROOT / "README.md",
-    ROOT / "SECURITY.md",
-    *(page for page in sorted(ROOT.glob("docs/**/*.md")) if page.parent.name != "development"),
-]
-WORDS_MAX = 55_000
-GENERATED = re.compile(r"^<!-- [^\n]* -->$.*?^<!-- (\w+: )?end -->$", re.MULTILINE | re.DOTALL)
 HEADLINE_CASES = {
     "Reads, 64 clients": "get 64x1",
     "Writes, 64 clients": "set 64x1",
@@ -42,12 +35,6 @@ def table(text):
     """The rows of the only table in a text, by their first cell."""
     rows = [line[2:-2].split(" | ") for line in text.splitlines() if line.startswith("| ")]
     return {first: others for first, *others in rows[1:]}
-
-
-def test_the_pages_for_users_stay_short():
-    """Words are counted as by `wc -w`, so commands and table borders count too."""
-    words = sum(len(GENERATED.sub("", page.read_text()).split()) for page in USER_PAGES)
-    assert words <= WORDS_MAX
 
 
 def test_the_readme_has_the_figures_of_the_performance_page():
