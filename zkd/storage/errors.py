@@ -84,7 +84,7 @@ class RowDamaged(TreeDamaged, ClientRefusal):
     def __init__(self, what: str, where: str, mend: str = MEND_ROW) -> None:
         Exception.__init__(self, what, where, mend)
         self.what, self.where, self.mend = what, where, mend
-        self.code = Err.DATA_INCONSISTENCY
+        self.err = Err.DATA_INCONSISTENCY
 
 
 def inaccessible(path: Path, error: BaseException) -> OperatorError | None:

@@ -6,18 +6,18 @@ from zkd.base.jute.protocol import Err
 
 
 class ClientRefusal(Exception):
-    """A request is refused; `code` (one of `Err`) is the error for the client."""
+    """A request is refused; `err` (one of `Err`) is the error for the client."""
 
-    def __init__(self, code: int) -> None:
-        super().__init__(code)
-        self.code = code
+    def __init__(self, err: int) -> None:
+        super().__init__(err)
+        self.err = err
 
 
 class BadForm(ClientRefusal):
     """A request is refused as invalid or unsupported; `reason` explains that in the log."""
 
-    def __init__(self, reason: str, code: int = Err.MARSHALLING_ERROR) -> None:
-        super().__init__(code)
+    def __init__(self, reason: str, err: int = Err.MARSHALLING_ERROR) -> None:
+        super().__init__(err)
         self.reason = reason
 
 

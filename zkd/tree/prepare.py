@@ -114,7 +114,7 @@ class Preparer:
         except ClientRefusal as refusal:
             if isinstance(refusal, BadForm):
                 self._bad_form(session, op, refusal.reason)
-            code = refusal.code
+            code = refusal.err
         except Malformed as malformed:
             self._bad_form(session, op, str(malformed))
             code = Err.MARSHALLING_ERROR
@@ -239,13 +239,13 @@ class Preparer:
                             break  # refused below; `auth` can make it grow a thousandfold
                         continue
                     except ClientRefusal as refusal:
-                        if refusal.code == Err.MARSHALLING_ERROR:
+                        if refusal.err == Err.MARSHALLING_ERROR:
                             raise  # as Apache ZooKeeper: for the whole request, without results
-                        if refusal.code == Err.OPERATION_TIMEOUT:
+                        if refusal.err == Err.OPERATION_TIMEOUT:
                             raise  # clients retry a request, not one of its results
                         if isinstance(refusal, BadForm):
                             self._bad_form(context.session, Op.MULTI, refusal.reason)
-                        failed = refusal.code
+                        failed = refusal.err
                     state.rollback()
                     effects.clear()
                     if len(results) > place:  # undone removals would fill the log

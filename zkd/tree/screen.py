@@ -59,7 +59,7 @@ def refusal(
     except TooLong:
         return 0
     except ClientRefusal as refused:
-        return refused.code if refused.code == Err.INVALID_ACL else 0
+        return refused.err if refused.err == Err.INVALID_ACL else 0
     except Malformed:
         return 0
     try:

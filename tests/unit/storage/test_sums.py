@@ -163,7 +163,7 @@ def test_a_changed_row_is_refused_by_reader_and_check_alike(
     assert caught.value.where == str(tree)
     assert "`zkd check`" in caught.value.mend
     assert isinstance(caught.value, ClientRefusal)
-    assert caught.value.code == Err.DATA_INCONSISTENCY
+    assert caught.value.err == Err.DATA_INCONSISTENCY
     findings = check_tree_file(tree, None, TreeSettings())
     assert any(f.what.startswith("checksum: ") and path in f.what for f in findings)
 

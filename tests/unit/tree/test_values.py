@@ -112,7 +112,7 @@ def test_a_list_is_fixed_up_as_it_is_read() -> None:
     for empty in (b"\xff\xff\xff\xff", b"\0\0\0\0", b"\xff\xff\xff\0"):
         with pytest.raises(ClientRefusal) as refused:
             fix_up(empty, ALICE)
-        assert refused.value.code == Err.INVALID_ACL
+        assert refused.value.err == Err.INVALID_ACL
     with pytest.raises(Malformed):
         fix_up(acl.WORLD_ALL[:-1], ANYONE)
 

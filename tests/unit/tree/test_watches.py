@@ -203,7 +203,7 @@ def test_unknown_types_are_marshalling_errors(code: int) -> None:
     for call in (manager.check, manager.remove):
         with pytest.raises(ClientRefusal) as refused:
             call("x", "/p", code)
-        assert refused.value.code == Err.MARSHALLING_ERROR
+        assert refused.value.err == Err.MARSHALLING_ERROR
 
 
 def test_a_connection_that_ends_takes_its_watches_along() -> None:
@@ -262,7 +262,7 @@ def test_limits_per_connection_and_per_path() -> None:
     for path, kind in (("/c", DATA), ("/a", CHILD), ("/c", RECURSIVE)):
         with pytest.raises(ClientRefusal) as refused:
             manager.add("x", path, kind)
-        assert refused.value.code == Err.QUOTA_EXCEEDED
+        assert refused.value.err == Err.QUOTA_EXCEEDED
     manager.add("y", "/a", DATA)
     with pytest.raises(ClientRefusal):
         manager.add("z", "/a", RECURSIVE)

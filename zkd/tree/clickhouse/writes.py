@@ -72,7 +72,7 @@ class ClickHouseWrites:
         try:
             self._operations.perform(Op.CHECK, body, context, [])
         except ClientRefusal as refusal:
-            if refusal.code not in (Err.NO_NODE, Err.BAD_VERSION):
+            if refusal.err not in (Err.NO_NODE, Err.BAD_VERSION):
                 raise
         else:
             raise ClientRefusal(Err.NODE_EXISTS)
@@ -86,7 +86,7 @@ class ClickHouseWrites:
         try:
             return op, self._operations.perform(op, body, context, effects)
         except ClientRefusal as refusal:
-            if refusal.code != Err.NODE_EXISTS:
+            if refusal.err != Err.NODE_EXISTS:
                 raise
         return None
 

@@ -347,7 +347,7 @@ class Pipeline:
         client.count_received(1, 4 + length)
         key = "jute.maxbuffer" if limit == self._frame_max else "memory.budget"
         refusal = self._reads.over_limit(client, read_i32_be(data, 8), key, limit)
-        client.reply(read_i32_be(data, 4), refusal.code)
+        client.reply(read_i32_be(data, 4), refusal.err)
         self._end_turn(client)
 
     def _refuse_length(self, client: ClientConnection, data: bytes, start: int) -> None:

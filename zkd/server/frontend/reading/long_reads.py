@@ -124,7 +124,7 @@ class LongReads:
                     return True
                 self._reply(read, 0, read.end())
             except ClientRefusal as refusal:  # the stored data is damaged, or a child is forbidden
-                self._reply(read, refusal.code, b"")
+                self._reply(read, refusal.err, b"")
             except DEFECTS as defect:
                 client.fail(defect)
             took_ms = (monotonic() - read.began) * 1000

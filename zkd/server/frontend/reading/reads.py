@@ -156,8 +156,8 @@ class Reads:
         try:
             handler(client, xid, frame)
         except ClientRefusal as refusal:
-            client.reply(xid, refusal.code)
-            if refusal.code == Err.NO_AUTH:
+            client.reply(xid, refusal.err)
+            if refusal.err == Err.NO_AUTH:
                 self._report_denied(client, op, _path(frame)[0])
         except (Malformed, UnicodeError) as error:
             self._reporters.malformed.report(client.session, op, str(error), client.host_port)
@@ -318,7 +318,7 @@ class Reads:
         try:
             yield from steps
         except ClientRefusal as refusal:
-            if refusal.code == Err.NO_AUTH:
+            if refusal.err == Err.NO_AUTH:
                 self._report_denied(client, Op.GET_CHILDREN, path)
             raise
 
@@ -577,7 +577,7 @@ class Reads:
                 parts.append(_MULTI.pack(op, False, 0) + self._read_part(client, op, path, kind))
                 code = 0
             except ClientRefusal as refusal:
-                code = refusal.code
+                code = refusal.err
                 parts.append(self._failed_part(client, op, refusal))
             if code or self._audit is not None:
                 results.append((op, path, code))
@@ -598,7 +598,7 @@ class Reads:
                 try:
                     yield from self._streamed_part(client, tree, op, path or "/", kind)
                 except ClientRefusal as refusal:
-                    code, failed = refusal.code, self._failed_part(client, op, refusal)
+                    code, failed = refusal.err, self._failed_part(client, op, refusal)
                 if reports:
                     self._report_part(client, op, path, code)
                 if failed:
@@ -641,9 +641,9 @@ class Reads:
 
     def _failed_part(self, client: ClientConnection, op: int, refusal: ClientRefusal) -> bytes:
         """Return the result of a refused read in a multiRead."""
-        if refusal.code == Err.OPERATION_TIMEOUT:
-            raise ClientRefusal(refusal.code)  # clients retry a request, not one of its results
-        code = client.code_for(refusal.code)
+        if refusal.err == Err.OPERATION_TIMEOUT:
+            raise ClientRefusal(refusal.err)  # clients retry a request, not one of its results
+        code = client.code_for(refusal.err)
         if self.clickhouse is not None and self.clickhouse.is_known_to(client):
             return _MULTI.pack(op, False, code)  # ClickHouse needs Keeper's form
         return _MULTI.pack(-1, False, code) + int_(code)
@@ -760,8 +760,8 @@ def _audited(audit: Audit, op: int, handler: Handler) -> Handler:
         try:
             handler(client, xid, frame)
         except ClientRefusal as refusal:
-            if refusal.code != Err.NO_AUTH:  # `run` audits a denied read
-                audit.read(client, op, _first_string(frame), refusal.code)
+            if refusal.err != Err.NO_AUTH:  # `run` audits a denied read
+                audit.read(client, op, _first_string(frame), refusal.err)
             raise
         audit.read(client, op, _first_string(frame), 0)
 
