@@ -163,7 +163,7 @@ class Model:
                 self.one(kind, record, who, session, zxid)
             except Refused as refused:
                 self.nodes = before
-                return [0] * number + [refused.err] + [-2] * (len(ops) - number - 1)
+                return [0] * number + [refused.code] + [-2] * (len(ops) - number - 1)
         return [0] * len(ops)
 
 
@@ -250,7 +250,7 @@ def test_codes_and_nodes_are_the_models(seed: int) -> None:
             try:
                 model.one(op, record, who, session, zxid)
             except Refused as refused:
-                code = refused.err
+                code = refused.code
             answer = server.ask(op, record.encode(), session=session, identities=identities)
             assert answer[0] == code, (number, record)
             codes.add(code)
