@@ -174,6 +174,29 @@ def test_which_schemes_open_nothing(settings, root, useless):
     assert useless_schemes(load(None, overrides=settings), {"ip"}, named) == useless
 
 
+def test_one_permission_does_not_count_as_all():
+    config, ann = load(None), ("sasl", "ann")
+    for bit in (1, 2, 4, 8, 16):
+        most = acls.encode([(31 - bit, *ann)])
+        assert verdict(config, Need.ALL, ann, root=most) == "no_auth"
+        completed = acls.encode([(31 - bit, *ann), (bit, "ip", "a")])
+        assert verdict(config, Need.ALL, ann, root=completed) == "ok"
+
+
+def test_closing_a_session_needs_all_permissions_on_the_root():
+    config, ann = load(None, {"console.write": "true"}), ("sasl", "ann")
+    for perms, wanted in ((1, "no_auth"), (15, "no_auth"), (31, "ok")):
+        assert verdict(config, Need.CLOSE, ann, root=acls.encode([(perms, *ann)])) == wanted
+
+
+def test_an_old_value_needs_both_of_its_acls():
+    ann = caller(load(None), ("sasl", "ann"))
+    own, other = (acls.encode([(1, "sasl", name)]) for name in ("ann", "bob"))
+    assert ann.may_read(own, None, path="/a")
+    assert not ann.may_read(own, other, path="/a")
+    assert not ann.may_read(other, own, path="/a")
+
+
 def test_a_role_for_an_address_needs_a_login():
     config = load(None, {"role.backup": "ip:10.0.0.1"})
     here = (("ip", "10.0.0.1"),)
