@@ -88,6 +88,7 @@ needs.venv := $(VENV)/.dev bytecode
 needs.compiled := $(VENV)/.compiled
 needs.debian := system
 needs.ldap := $(VENV)/.ldap
+needs.mutmut := $(VENV)/.mutations
 needs.site := site
 NEEDS := $(foreach word,$(if $(NAME),$(shell $(PYTHON) -m tests.suites --needs '$(NAME)')),$(needs.$(word)))
 
@@ -187,6 +188,10 @@ $(VENV)/.dev: $(VENV)/.run
 
 $(VENV)/.docs: $(VENV)/.run
 	$(PIP) -e '.[compile,docs]'
+	@touch $@
+
+$(VENV)/.mutations: $(VENV)/.dev
+	$(PIP) -e '.[compile,mutations]'
 	@touch $@
 
 $(VENV)/.dist: $(VENV)/.run
