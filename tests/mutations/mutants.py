@@ -18,6 +18,7 @@ from tests.mutations.trial import Mutant
 OPPOSITES = {"all": "any", "any": "all", "min": "max", "max": "min"}
 LEVELS = match.Name(match.MatchRegex("debug|info|warning|error|exception"))
 LOG_CALL = match.Call(match.Attribute(match.Name(match.MatchRegex("_?log")), LEVELS))
+FALSE = match.Name("False") | match.Arg(match.Name("False"))
 PROSE = re.compile(r"""f?["'](?![A-Z]{2,} ).*[a-z}][,.:;]? [a-z{`]""", re.DOTALL)
 """A string of several words that is not SQL."""
 
@@ -56,10 +57,12 @@ class _Visitor(MutationVisitor):
         return is_skipped or super()._skip_node_and_children(node)
 
     def _removes_ignored_code(self, node: cst.CSTNode, mutated_node: cst.CSTNode) -> bool:
-        """Also leave out the removal of a positional argument: None in its place tells more."""
+        """Also leave out None in place of False, and the removal of a positional argument, which
+        another mutant replaces by None."""
         removed = set(node.children) - set(mutated_node.children)
-        is_shorter = isinstance(node, cst.Call) and len(mutated_node.args) < len(node.args)
-        return any(_is_wording(one) or (is_shorter and not one.keyword) for one in removed)
+        if isinstance(node, cst.Call) and len(mutated_node.args) < len(node.args):
+            return any(_is_wording(one) or not one.keyword for one in removed)
+        return any(_is_wording(one) or match.matches(one, FALSE) for one in removed)
 
 
 def _split(old: list[str], new: list[str]) -> tuple[list[str], ...]:

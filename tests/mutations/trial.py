@@ -18,6 +18,7 @@ import signal
 import sys
 import tempfile
 import time
+import traceback
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -34,6 +35,8 @@ settings.load_profile("mutants")
 
 ORDER = "order.pickle"
 """In the copy: the mutants to try, their last killers, the file for verdicts, and the job count."""
+WARMED = ("zkd.", "tests.", "hypothesis.")
+"""What tests import late from these packages is imported once, instead of in each fork."""
 
 
 class Mutant(NamedTuple):
@@ -69,7 +72,11 @@ def _fork(work: Callable[[], object]) -> tuple[int, Path]:
         os.setpgid(0, 0)
         os.environ["TMPDIR"] = tempfile.tempdir = str(folder)
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
-        (folder / "result").write_bytes(pickle.dumps(work()))
+        try:
+            result = work()
+        except Exception:  # noqa: BLE001
+            result = RuntimeError(traceback.format_exc())
+        (folder / "result").write_bytes(pickle.dumps(result))
     finally:
         os._exit(0)
 
@@ -81,6 +88,8 @@ def _finish(pid: int, folder: Path) -> object:
     result = folder / "result"
     value = pickle.loads(result.read_bytes()) if result.exists() else None
     shutil.rmtree(folder, ignore_errors=True)
+    if isinstance(value, RuntimeError):
+        raise value
     return value
 
 
@@ -90,16 +99,26 @@ def _in_fork(work: Callable[[], object]) -> object:
     return _finish(pid, folder)
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo) -> None:
+    """Count a failure, but spare its report, which would take longer than most tests."""
+    is_failed = call.excinfo and not call.excinfo.errisinstance(pytest.skip.Exception)
+    if is_failed and not item.get_closest_marker("xfail"):
+        item.session.testsfailed, call.excinfo = 1, None
+
+
 def _first_failure(items: Sequence[pytest.Item], before: Callable[[pytest.Item], object]) -> str:
     """Run the tests until one fails, and return its ID, or "" if all pass."""
     for item, following in zip(items, [*items[1:], None], strict=False):
         before(item)
         try:
             item.ihook.pytest_runtest_protocol(item=item, nextitem=following)
-        except KeyboardInterrupt:
-            item.session.testsfailed = 1
+        except BaseException:
+            if not item.session.testsfailed:
+                raise
         if item.session.testsfailed:
-            item.session._setupstate.teardown_exact(None)
+            with suppress(BaseException):
+                item.session._setupstate.teardown_exact(None)
             return item.nodeid
     return ""
 
@@ -114,6 +133,7 @@ def _survey(items: Sequence[pytest.Item], modules: set[str]) -> tuple:
         coverage.switch_context(item.nodeid)
         began[item.nodeid] = time.process_time()
 
+    coverage.set_option("run:disable_warnings", ["no-data-collected"])
     coverage.start()
     failure = _first_failure(items, before)
     ends = [*began.values(), time.process_time()][1:]
@@ -121,7 +141,7 @@ def _survey(items: Sequence[pytest.Item], modules: set[str]) -> tuple:
     seconds = {test: end - start for (test, start), end in zip(began.items(), ends, strict=True)}
     data = coverage.get_data()
     reached = {module: data.contexts_by_lineno(str(Path(module).resolve())) for module in modules}
-    return failure, seconds, reached, [name for name in sys.modules if name.startswith("zkd")]
+    return failure, seconds, reached, [name for name in sys.modules if name.startswith(WARMED)]
 
 
 def _try(function: FunctionType, code: CodeType, items: list, seconds: dict[str, float]) -> str:
@@ -134,10 +154,14 @@ def _try(function: FunctionType, code: CodeType, items: list, seconds: dict[str,
         hard = resource.getrlimit(resource.RLIMIT_CPU)[1]
         resource.setrlimit(resource.RLIMIT_CPU, (int(time.process_time() + 2 * limit + 2), hard))
 
+    def time_out(*_: object) -> None:
+        items[0].session.testsfailed = 1
+        raise KeyboardInterrupt
+
     function.__code__ = code
     os.dup2(1, 2)
     for number in (signal.SIGPROF, signal.SIGALRM):
-        signal.signal(number, signal.default_int_handler)
+        signal.signal(number, time_out)
     return _first_failure(items, before)
 
 
