@@ -30,8 +30,7 @@ function Console() {
     // The form opens when a sign-in ends with unsaved text, and closes when another tab signs in.
     setSigningIn(user === null && drafts.size > 0);
   }, [user]);
-  if (!me)
-    return html`<main class="alone"><h1 class="unseen">zkd console</h1><${Loaded} result=${result} /></main>`;
+  if (!me) return html`<main class="alone"><h1 class="unseen">zkd console</h1><${Loaded} result=${result} /></main>`;
   keepDraftsOf(user);
   const required = me.login_required && !me.signed_in;
   if (!required && !signingIn) return html`<${Shell} key=${user} me=${me} away=${away} />`;

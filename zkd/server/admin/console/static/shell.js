@@ -62,8 +62,10 @@ function Navigation({ pages, page, problems }) {
         name === "ensemble" &&
         problems.length > 0 &&
         html`
-        <span class="badge ${problems[0].severity}" role="img" aria-label=${plural(problems.length, "problem")}>${problems.length}</span>
-      `
+          <span class="badge ${problems[0].severity}" role="img" aria-label=${plural(problems.length, "problem")}>
+            ${problems.length}
+          </span>
+        `
       }
     </a>
   `;
@@ -117,8 +119,10 @@ function Account({ me }) {
       ${
         me.signed_in &&
         html`
-        <button type="button" class="button quiet" aria-label="Sign out" title="Sign out" onClick=${signOut}><${Icon} name="leave" /></button>
-      `
+          <button type="button" class="button quiet" aria-label="Sign out" title="Sign out" onClick=${signOut}>
+            <${Icon} name="leave" />
+          </button>
+        `
       }
     </div>
   `;
@@ -129,7 +133,9 @@ export function Shell({ me, away }) {
   const { page: asked, parameters } = useRoute();
   const page = asked || pages[0].name;
   const hasOverview = me.may_read_status || page === "ensemble";
-  const overview = useLoad(hasOverview, () => (hasOverview ? get("overview") : null), { every: page === "ensemble" ? 3000 : 15000 });
+  const overview = useLoad(hasOverview, () => (hasOverview ? get("overview") : null), {
+    every: page === "ensemble" ? 3000 : 15000,
+  });
   const main = useRef();
   const place = [page, parameters.id, parameters.name].join();
   const shown = useRef(place);
@@ -147,10 +153,17 @@ export function Shell({ me, away }) {
     <div class="shell">
       <header class="side">
         <button type="button" class="button skip" onClick=${() => main.current.focus()}>Skip to content</button>
-        <div class="brand"><img src="icon.svg" alt="" width="28" height="28" /><b>zkd</b><span class="muted">console</span></div>
+        <div class="brand">
+          <img src="icon.svg" alt="" width="28" height="28" />
+          <b>zkd</b>
+          <span class="muted">console</span>
+        </div>
         <${Navigation} pages=${pages} page=${page} problems=${overview.data?.problems ?? []} />
         <div class="server">
-          ${(hasOverview || away) && html`<span class="dot ${tone}" role="img" aria-label=${state} title=${state}></span>`}
+          ${
+            (hasOverview || away) &&
+            html`<span class="dot ${tone}" role="img" aria-label=${state} title=${state}></span>`
+          }
           <span>${overview.data?.standalone || !me.server_id ? "This server" : `Server ${me.server_id}`}</span>
           ${!me.may_write && html`<${Badge}>Read-only<//>`}
         </div>
@@ -160,11 +173,11 @@ export function Shell({ me, away }) {
         ${
           away &&
           html`
-          <${Notice} tone="critical" role="alert" title="This server is not responding">
-            ${overview.data && `The data shown is from about ${clock(overview.data.time_ms)}. `}
-            The console keeps trying. Every other member has its own console.
-          <//>
-        `
+            <${Notice} tone="critical" role="alert" title="This server is not responding">
+              ${overview.data && `The data shown is from about ${clock(overview.data.time_ms)}. `}
+              The console keeps trying. Every other member has its own console.
+            <//>
+          `
         }
         ${outage && html`<${Problem} problem=${outage} now=${overview.data.time_ms} />`}
         <${OpensSessions.Provider} value=${me.may_read_sessions}>

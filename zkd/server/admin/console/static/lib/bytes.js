@@ -32,16 +32,14 @@ export const toHex = (bytes) => rows(bytes, 16, pairs);
 /** Reads pairs of hexadecimal digits and ignores white space. Throws an Error for anything else. */
 export function fromHex(text) {
   const digits = text.replace(/\s/g, "");
-  if (digits.length % 2 || /[^0-9a-f]/i.test(digits))
-    throw new Error("Write each byte as two hexadecimal digits.");
+  if (digits.length % 2 || /[^0-9a-f]/i.test(digits)) throw new Error("Write each byte as two hexadecimal digits.");
   return Uint8Array.from(digits.match(/../g) ?? [], (pair) => parseInt(pair, 16));
 }
 
 /** Returns lines of an offset, `width` bytes in hex, and the same bytes as ASCII. */
 export function hexDump(bytes, width = 16) {
   const ascii = (byte) => (byte >= 32 && byte < 127 ? String.fromCharCode(byte) : ".");
-  const line = (row, offset) =>
-    `${hex(offset, 6)}  ${pairs(row).padEnd(3 * width)} ${row.map(ascii).join("")}`;
+  const line = (row, offset) => `${hex(offset, 6)}  ${pairs(row).padEnd(3 * width)} ${row.map(ascii).join("")}`;
   return rows(bytes, width, line);
 }
 

@@ -68,9 +68,7 @@ export function usePages(route, parameters, options) {
     ...page,
     first: page.data?.first ?? 0,
     previous: cursors.length ? () => setPlace({ key, cursors: cursors.slice(0, -1) }) : null,
-    next: following
-      ? () => following !== cursors.at(-1) && setPlace({ key, cursors: [...cursors, following] })
-      : null,
+    next: following ? () => following !== cursors.at(-1) && setPlace({ key, cursors: [...cursors, following] }) : null,
   };
 }
 

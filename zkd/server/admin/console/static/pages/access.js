@@ -30,12 +30,19 @@ const named = ({ scheme, id }) => (scheme === "super" ? "superuser" : `${scheme}
 
 function Names({ identities }) {
   if (!identities.length) return html`<span class="muted">none</span>`;
-  return html`<ul tabindex=${identities.length > UNSCROLLED ? 0 : null}>${identities.map((one) => html`<li class="mono"><${Text} value=${named(one)} /></li>`)}</ul>`;
+  return html`
+    <ul tabindex=${identities.length > UNSCROLLED ? 0 : null}>
+      ${identities.map((one) => html`<li class="mono"><${Text} value=${named(one)} /></li>`)}
+    </ul>
+  `;
 }
 
 function Identities({ me }) {
   const groups = new Set(me.groups.map(named));
-  const role = html`${me.role ?? "none"}<div class="note">${ROLES[me.role] ?? "role.monitor, role.backup and role.admin give roles"}</div>`;
+  const role = html`
+    ${me.role ?? "none"}
+    <div class="note">${ROLES[me.role] ?? "role.monitor, role.backup and role.admin give roles"}</div>
+  `;
   const facts = [
     ["Login", html`<${Names} identities=${me.identities.filter((one) => !groups.has(named(one)))} />`],
     ["Groups", html`<${Names} identities=${me.groups} />`],
@@ -44,7 +51,8 @@ function Identities({ me }) {
     ["Changes", me.may_write ? "as the ACLs allow" : me.write_enabled ? "after signing in" : "none (console.write)"],
   ];
   return html`
-    <${Card} kind="identities" title="Your identities" about="ACL entries are matched against them. A role never replaces an ACL."
+    <${Card} kind="identities" title="Your identities"
+      about="ACL entries are matched against them. A role never replaces an ACL."
       actions=${!me.signed_in && html`<${SignInButton} />`}>
       <${Facts} facts=${facts} />
     <//>
@@ -57,7 +65,10 @@ function Explanation({ path, operation, me }) {
   useEffect(() => {
     if (data || error) scrollTo(0, document.body.scrollHeight);
   }, [path, operation, Boolean(data || error)]);
-  if (error) return html`<${Notice} tone="warning" role="alert" title="There is no explanation"><${Message} value=${error.message} /><//>`;
+  if (error)
+    return html`
+      <${Notice} tone="warning" role="alert" title="There is no explanation"><${Message} value=${error.message} /><//>
+    `;
   if (!data) return null;
   const [tone, title] = VERDICTS[data.verdict];
   const sentence = (text) => html`<p><${Text} value="${capital(text)}." /></p>`;
@@ -67,7 +78,10 @@ function Explanation({ path, operation, me }) {
       <p>This needs ${data.permission} in the ACL of <${PathLink} path=${data.acl_of} />.</p>
       ${[data.reason, ...data.notes].map(sentence)}
       ${data.hint && html`<p><${Message} value=${data.hint} /></p>`}
-      ${mayBeMistyped && html`<p>If the ACL names you, sign in again: the digest scheme does not reject a wrong password.</p>`}
+      ${
+        mayBeMistyped &&
+        html`<p>If the ACL names you, sign in again: the digest scheme does not reject a wrong password.</p>`
+      }
     <//>
   `;
 }

@@ -59,7 +59,8 @@ const REMOTE = [
   {
     title: "Last backup",
     kind: "double",
-    cell: (member) => (member.backup ? attempts(member, member.backup) : none(member.destination ? "Never run" : "Not set up")),
+    cell: (member) =>
+      member.backup ? attempts(member, member.backup) : none(member.destination ? "Never run" : "Not set up"),
   },
   {
     title: "Last verification",
@@ -88,8 +89,14 @@ function faults(member) {
     backup?.failed && [`The last backup of ${who} failed`, why(backup, "zkd backup")],
     verification?.failed && [`The last verification on ${who} failed`, why(verification, "zkd backup verify")],
     backup?.shortfall_seconds > 0 && [`The backup of ${who} has a gap`, lacks(backup)],
-    backup?.ambiguous && [`The backup of ${who} is ambiguous`, "A copy of the server, or another ensemble, also writes there."],
-    snapshots.failed_ms && [`A snapshot of ${who} failed at ${moment(snapshots.failed_ms)}`, "The timeline has the reason."],
+    backup?.ambiguous && [
+      `The backup of ${who} is ambiguous`,
+      "A copy of the server, or another ensemble, also writes there.",
+    ],
+    snapshots.failed_ms && [
+      `A snapshot of ${who} failed at ${moment(snapshots.failed_ms)}`,
+      "The timeline has the reason.",
+    ],
     history?.shortfall_seconds > 0 && [`The history of ${who} is shorter than history.retain`, lacks(history)],
   ].filter(Boolean);
 }
@@ -100,8 +107,8 @@ function Setup({ complete }) {
       actions=${html`<${Copy} label="Copy the commands" text=${SETUP} />`}>
       <div class="setup padded">
         <p class="muted">
-          Snapshots and the history are lost with the disk. To back up to a mounted volume, run these commands as root; in
-          an ensemble, on any two members. For S3, restic or ssh, set <code>backup.put</code> instead.
+          Snapshots and the history are lost with the disk. To back up to a mounted volume, run these commands as root;
+          in an ensemble, on any two members. For S3, restic or ssh, set <code>backup.put</code> instead.
         </p>
         <pre>${SETUP}</pre>
       </div>
@@ -111,8 +118,7 @@ function Setup({ complete }) {
 
 function Overview({ members, silent_members }) {
   const runbook = html`<a class="button" href=${link("runbooks", { name: "backup-fails" })}>Open the runbook</a>`;
-  const fault = ([title, text]) =>
-    html`<${Notice} tone="warning" title=${title} action=${runbook}>${text}<//>`;
+  const fault = ([title, text]) => html`<${Notice} tone="warning" title=${title} action=${runbook}>${text}<//>`;
   const table = (label, columns) =>
     html`<${Table} label=${label} columns=${columns} rows=${members} rowKey=${({ id }) => id} />`;
   const known = members.some(({ destination, backup, verification }) => destination || backup || verification);

@@ -16,8 +16,7 @@ const RANGES = [
   ["1440", "24 h"],
 ];
 const COUNTS = { format: compact, whole: true };
-const percentiles = (name, ...ranks) =>
-  Object.fromEntries(ranks.map((rank) => [`p${rank}`, `${name}_p${rank}_ms`]));
+const percentiles = (name, ...ranks) => Object.fromEntries(ranks.map((rank) => [`p${rank}`, `${name}_p${rank}_ms`]));
 const CHARTS = [
   {
     title: "Requests",
@@ -36,8 +35,7 @@ const CHARTS = [
 ];
 
 function Grid({ now, samples, minutes }) {
-  if (samples.length < 2)
-    return html`<${Card}><${Empty} icon="charts" title="Waiting for the first samples" /><//>`;
+  if (samples.length < 2) return html`<${Card}><${Empty} icon="charts" title="Waiting for the first samples" /><//>`;
   const times = samples.map((sample) => sample.time_ms / 1000);
   const span = [now / 1000 - minutes * 60, now / 1000];
   const line = ([title, field]) => ({ title, values: samples.map((sample) => sample[field] ?? null) });
@@ -69,7 +67,9 @@ export function Charts({ parameters }) {
   `;
   return html`
     <${Page} title="Charts" about=${paused ? "Paused." : about} actions=${actions}>
-      <${Loaded} result=${result}>${(data) => html`<${Grid} ...${(paused && frozen.data) || data} minutes=${minutes} />`}<//>
+      <${Loaded} result=${result}>
+        ${(data) => html`<${Grid} ...${(paused && frozen.data) || data} minutes=${minutes} />`}
+      <//>
     <//>
   `;
 }

@@ -40,7 +40,11 @@ const DATA = {
       : html`<div class="cut mono muted" title=${visible(name)}><${Text} value=${name} /></div>`,
 };
 // The leader of an application and its candidates are shown by their names in that application.
-const MEMBER = { title: "Member", kind: "double free", cell: ({ member, name }) => html`<${Text} value=${member ?? name} />` };
+const MEMBER = {
+  title: "Member",
+  kind: "double free",
+  cell: ({ member, name }) => html`<${Text} value=${member ?? name} />`,
+};
 
 function Lock({ lock: { path, recipe, role, ordered, holders, waiters, waiting }, whole, clients }) {
   const queue = waiters
@@ -49,37 +53,51 @@ function Lock({ lock: { path, recipe, role, ordered, holders, waiters, waiting }
   const what = role ? html`${role}: <${Text} value=${holders[0].member} />` : capital(recipe);
   const rest = `${plural(waiting - queue.length, "more session")} waiting`;
   return html`
-    <${Card} kind="lock" title=${html`<${PathLink} path=${path} />`} actions=${html`<span class="note">${what} · ${waiting || "none"} waiting</span>`}>
+    <${Card} kind="lock" title=${html`<${PathLink} path=${path} />`}
+      actions=${html`<span class="note">${what} · ${waiting || "none"} waiting</span>`}>
       ${
         holders.length || queue.length
-          ? html`<${Table} label="Lock ${visible(path)}" columns=${[...WHO, ...clients, role ? MEMBER : DATA]} rows=${[...holders, ...queue]} rowKey=${({ name, waits }) => `${waits}/${name}`} />`
+          ? html`
+            <${Table} label="Lock ${visible(path)}" columns=${[...WHO, ...clients, role ? MEMBER : DATA]}
+              rows=${[...holders, ...queue]} rowKey=${({ name, waits }) => `${waits}/${name}`} />
+          `
           : html`<p class="muted padded">This lock is free.</p>`
       }
-      ${waiting > queue.length && html`<div class="card-foot">${whole ? rest : html`<a href=${link("locks", { path })}>${rest}</a>`}</div>`}
+      ${
+        waiting > queue.length &&
+        html`<div class="card-foot">${whole ? rest : html`<a href=${link("locks", { path })}>${rest}</a>`}</div>`
+      }
     <//>
   `;
 }
 
 export function Locks({ me, parameters: { path } }) {
   const result = useApi("locks", { path }, { every: path ? 2000 : 5000 });
-  const search = html`<${Search} label="Path of a lock" value=${path} live=${false} onSearch=${(text) => amend({ path: text })} />`;
-  const clients = (standalone) => (me.may_read_sessions ? [...CLIENT, ...serverColumn({ standalone }, { kind: "narrow" })] : []);
+  const search = html`
+    <${Search} label="Path of a lock" value=${path} live=${false} onSearch=${(text) => amend({ path: text })} />
+  `;
+  const clients = (standalone) =>
+    me.may_read_sessions ? [...CLIENT, ...serverColumn({ standalone }, { kind: "narrow" })] : [];
   const list = ({ locks, truncated, standalone, silent_members }) => html`
     <${Silent} members=${silent_members} />
     ${truncated && html`<${Notice}>There may be more locks than these. Enter the path of a lock to see it.<//>`}
-    ${locks.filter((lock) => !lock.part_of).map((lock) => html`<${Lock} key=${lock.path} lock=${lock} whole=${Boolean(path)} clients=${clients(standalone)} />`)}
+    ${locks
+      .filter((lock) => !lock.part_of)
+      .map(
+        (lock) => html`<${Lock} key=${lock.path} lock=${lock} whole=${Boolean(path)} clients=${clients(standalone)} />`,
+      )}
     ${
       !locks.length &&
       html`
-      <${Card}>
-        <${Empty} icon="locks" title="No lock found">
-          This page has the locks that you can reach in the tree. Enter the path of any other lock that you may read.
-          A lock or an election is a znode with ephemeral sequential children, as created by Curator and kazoo,
-          or one ephemeral znode with a name such as <code>leader</code>.
-          The leaders of Kafka, Solr, HBase, BookKeeper, Helix, Hadoop and Patroni are also shown here.
+        <${Card}>
+          <${Empty} icon="locks" title="No lock found">
+            This page has the locks that you can reach in the tree. Enter the path of any other lock that you may read.
+            A lock or an election is a znode with ephemeral sequential children, as created by Curator and kazoo,
+            or one ephemeral znode with a name such as <code>leader</code>.
+            The leaders of Kafka, Solr, HBase, BookKeeper, Helix, Hadoop and Patroni are also shown here.
+          <//>
         <//>
-      <//>
-    `
+      `
     }
   `;
   return html`

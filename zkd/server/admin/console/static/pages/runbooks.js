@@ -20,7 +20,8 @@ function Runbook({ name }) {
     </span></p>
   `;
   return html`
-    <${Page} title=${result.data?.title ?? "Runbook"} actions=${html`<a class="button" href=${link("runbooks")}>All runbooks</a>`}>
+    <${Page} title=${result.data?.title ?? "Runbook"}
+      actions=${html`<a class="button" href=${link("runbooks")}>All runbooks</a>`}>
       <${Card}><${Loaded} result=${result}>${page}<//><//>
     <//>
   `;
@@ -29,7 +30,11 @@ function Runbook({ name }) {
 function List() {
   const result = useApi("runbooks");
   const item = ({ name, title }) => html`
-    <a class="card runbook" href=${link("runbooks", { name })}><${Icon} name="runbooks" /><span>${title}</span><${Icon} name="right" /></a>
+    <a class="card runbook" href=${link("runbooks", { name })}>
+      <${Icon} name="runbooks" />
+      <span>${title}</span>
+      <${Icon} name="right" />
+    </a>
   `;
   return html`
     <${Page} title="Runbooks" about="Symptoms, commands, and how to verify the fix.">

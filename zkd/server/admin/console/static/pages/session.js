@@ -29,7 +29,9 @@ function Paths({ title, paths, total, none }) {
 
 function Details({ session }) {
   const identity = ({ scheme, id }) =>
-    scheme === "super" ? html`<div>superuser</div>` : html`<div><span class="muted"><${Text} value=${scheme} /></span> <${Text} value=${id} /></div>`;
+    scheme === "super"
+      ? html`<div>superuser</div>`
+      : html`<div><span class="muted"><${Text} value=${scheme} /></span> <${Text} value=${id} /></div>`;
   const facts = [
     ["Address", html`<${Text} value=${session.address} />${session.secure && ", over TLS"}`],
     !session.standalone && ["Server", session.server],
@@ -47,14 +49,20 @@ function Details({ session }) {
       session.connected
         ? html`<${Card} title="Connection"><${Facts} facts=${facts} /><//>`
         : html`
-          <${Notice} title=${session.silent_members.length ? "No server that has answered has this client" : "The client is not connected"}>
+          <${Notice}
+            title=${
+              session.silent_members.length
+                ? "No server that has answered has this client"
+                : "The client is not connected"
+            }>
             The session expires unless its client is heard from within ${milliseconds(session.timeout_ms)}.
           <//>
         `
     }
     <div class="halves">
       <${Paths} title="Ephemeral znodes" paths=${session.ephemeral_paths} total=${session.ephemerals} none="None." />
-      <${Paths} title="Watches" paths=${session.watch_paths} total=${session.watches} none=${session.connected ? "None." : "Unknown without a connection."} />
+      <${Paths} title="Watches" paths=${session.watch_paths} total=${session.watches}
+        none=${session.connected ? "None." : "Unknown without a connection."} />
     </div>
   `;
 }
@@ -87,13 +95,18 @@ function Open({ id, me, overview }) {
   const onlyElsewhere = mayClose && refused && session.server !== me.server_id;
   const actions = html`
     <a class="button" href=${link("sessions")}>All sessions</a>
-    ${mayClose && html`<button type="button" class="button risky" onClick=${() => setStep("asking")}>Close session</button>`}
+    ${
+      mayClose &&
+      html`<button type="button" class="button risky" onClick=${() => setStep("asking")}>Close session</button>`
+    }
   `;
   return html`
     <${Page} title="Session ${id}" heading=${html`Session <span class="mono">${id}</span>`} actions=${actions}>
       ${
         step === "closed"
-          ? html`<${Notice} tone="good" role="status" title="The session is closed">Its ephemeral znodes were deleted.<//>`
+          ? html`
+            <${Notice} tone="good" role="status" title="The session is closed">Its ephemeral znodes were deleted.<//>
+          `
           : html`<${Loaded} result=${result}>${(data) => html`<${Details} session=${data} />`}<//>`
       }
       ${onlyElsewhere && html`<${Elsewhere} id=${id} server=${session.server} overview=${overview} />`}
@@ -101,15 +114,15 @@ function Open({ id, me, overview }) {
         step === "asking" &&
         session &&
         html`
-        <${Confirm} title="Close this session?" verb="Close session" onConfirm=${close}
-          onClose=${() => setStep((last) => (last === "asking" ? "open" : last))}>
-          <p><span class="mono">${id}</span> <${Client} ...${session} /></p>
-          <p>
-            This deletes ${plural(session.ephemerals, "ephemeral znode")} and releases the locks that the session holds.
-            The client will see the session as expired. This cannot be undone.
-          </p>
-        <//>
-      `
+          <${Confirm} title="Close this session?" verb="Close session" onConfirm=${close}
+            onClose=${() => setStep((last) => (last === "asking" ? "open" : last))}>
+            <p><span class="mono">${id}</span> <${Client} ...${session} /></p>
+            <p>
+              This deletes ${plural(session.ephemerals, "ephemeral znode")} and releases the locks that the session holds.
+              The client will see the session as expired. This cannot be undone.
+            </p>
+          <//>
+        `
       }
     <//>
   `;

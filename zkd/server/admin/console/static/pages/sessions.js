@@ -27,7 +27,10 @@ const WHO = [
     title: "Identity",
     field: "user",
     kind: "double free",
-    cell: ({ user }) => (user ? html`<span class="client"><${UserName} user=${user} /></span>` : html`<span class="muted">anonymous</span>`),
+    cell: ({ user }) =>
+      user
+        ? html`<span class="client"><${UserName} user=${user} /></span>`
+        : html`<span class="muted">anonymous</span>`,
   },
 ];
 const FIGURES = [
@@ -56,10 +59,11 @@ function List({ q, sort = "id", members }) {
   const table = (data) =>
     data.sessions.length || pages.previous
       ? html`
-          <${Table} label="Sessions" columns=${columnsOf(data)} rows=${data.sessions} rowKey=${({ id, server }) => `${server}/${id}`}
-            sort=${sort} onSort=${(next) => amend({ sort: next })} />
-          <${Pager} pages=${pages} shown=${data.sessions.length} total=${data.matching} />
-        `
+        <${Table} label="Sessions" columns=${columnsOf(data)} rows=${data.sessions}
+          rowKey=${({ id, server }) => `${server}/${id}`}
+          sort=${sort} onSort=${(next) => amend({ sort: next })} />
+        <${Pager} pages=${pages} shown=${data.sessions.length} total=${data.matching} />
+      `
       : html`<${Empty} icon="sessions" title=${q ? "No session matches" : "No client is connected"} />`;
   return html`
     <${Page} title="Sessions" about="The clients that are connected." actions=${actions}>
@@ -70,5 +74,7 @@ function List({ q, sort = "id", members }) {
 }
 
 export function Sessions({ me, overview, parameters: { id, q, sort, members } }) {
-  return id ? html`<${Session} id=${id} me=${me} overview=${overview} />` : html`<${List} q=${q} sort=${sort} members=${members} />`;
+  return id
+    ? html`<${Session} id=${id} me=${me} overview=${overview} />`
+    : html`<${List} q=${q} sort=${sort} members=${members} />`;
 }

@@ -30,10 +30,13 @@ function Weak({ me, scheme }) {
   const lacksCertificate = me.client_schemes.includes("x509") && !me.schemes.some(({ name }) => name === "x509");
   return html`
     <${Notice} title=${lacksCertificate ? "This connection has no client certificate" : null}>
-      With <${Text} value=${scheme.name} />, you see only what an ACL or a role such as <code>role.monitor</code> grants you by name.
+      With <${Text}
+        value=${scheme.name} />, you see only what an ACL or a role such as <code>role.monitor</code> grants you
+        by name.
       ${
         lacksCertificate &&
-        html` To sign in with a certificate as clients do, set <code>admin.forceHttps</code> and <code>admin.needClientAuth</code>.`
+        html` To sign in with a certificate as clients do,
+          set <code>admin.forceHttps</code> and <code>admin.needClientAuth</code>.`
       }
     <//>
   `;
@@ -59,10 +62,7 @@ export function SignIn({ me, onDone, onCancel }) {
 
   function redirect({ name }) {
     setError(null);
-    send("POST", "sign-in", {}, { scheme: name, page: location.href }).then(
-      ({ url }) => leaveFor(url),
-      setError,
-    );
+    send("POST", "sign-in", {}, { scheme: name, page: location.href }).then(({ url }) => leaveFor(url), setError);
   }
 
   const elsewhere = me.schemes.filter(({ sign_in_label }) => sign_in_label);
@@ -78,12 +78,16 @@ export function SignIn({ me, onDone, onCancel }) {
         ${
           !me.signed_in &&
           drafts.size > 0 &&
-          html`<${Notice} title="Your sign-in has ended">Sign in again as the same user to get your unsaved text back.<//>`
+          html`
+            <${Notice} title="Your sign-in has ended">Sign in again as the same user to get your unsaved text back.<//>
+          `
         }
         ${elsewhere.map(
           (one) => html`
-          <button type="button" class="button primary" onClick=${() => redirect(one)}><${Text} value=${one.sign_in_label} /></button>
-        `,
+            <button type="button" class="button primary" onClick=${() => redirect(one)}>
+              <${Text} value=${one.sign_in_label} />
+            </button>
+          `,
         )}
         ${elsewhere.length > 0 && html`<p class="muted or">or</p>`}
         ${
@@ -94,17 +98,26 @@ export function SignIn({ me, onDone, onCancel }) {
           scheme?.password &&
           !scheme.token &&
           html`
-          <label>User<input name="user" required=${WITH_USER.includes(scheme.name)} autocomplete="username" autocapitalize="off" spellcheck=${false} /></label>
-          <label>Password<input name="password" type="password" autocomplete="current-password" /></label>
-        `
+            <label>
+              User<input name="user" required=${WITH_USER.includes(scheme.name)} autocomplete="username"
+                autocapitalize="off" spellcheck=${false} />
+            </label>
+            <label>Password<input name="password" type="password" autocomplete="current-password" /></label>
+          `
         }
         ${
           schemes.length > 1 &&
           html`
-          <label>Scheme<select value=${scheme.name} onChange=${choose}>${schemes.map(({ name }) => html`<option>${name}</option>`)}</select></label>
-        `
+            <label>
+              Scheme<select value=${scheme.name}
+                onChange=${choose}>${schemes.map(({ name }) => html`<option>${name}</option>`)}</select>
+            </label>
+          `
         }
-        ${!scheme && html`<${Notice} tone="warning">This server has no auth provider that supports signing in from a browser.<//>`}
+        ${
+          !scheme &&
+          html`<${Notice} tone="warning">This server has no auth provider that supports signing in from a browser.<//>`
+        }
         ${scheme && !scheme.password && html`<p class="muted">${WITHOUT_PASSWORD[scheme.name]}</p>`}
         ${scheme?.weak && me.login_required && html`<${Weak} me=${me} scheme=${scheme} />`}
         ${error && html`<${Notice} tone="critical" role="alert"><${Message} value=${error.message} /><//>`}

@@ -21,12 +21,17 @@ function Hops({ hops, names }) {
   const colour = ({ name }) => `series-${names.indexOf(name) % COLOURS}`;
   const longest = Math.max(...hops.map(({ ms }) => ms));
   const label = (hop) => html`
-    <li class=${hop.ms === longest ? "longest" : null}><span class="swatch ${colour(hop)}"></span>${hop.name} ${milliseconds(hop.ms)}</li>
+    <li class=${hop.ms === longest ? "longest" : null}>
+      <span class="swatch ${colour(hop)}"></span>
+      ${hop.name} ${milliseconds(hop.ms)}
+    </li>
   `;
   const spent = hops.filter(({ ms }) => ms > 0);
   return html`
     <div class="hops">
-      <div class="stack" aria-hidden="true">${spent.map((hop) => html`<span class=${colour(hop)} style=${{ flexGrow: (hop.ms / longest) * 100 }}></span>`)}</div>
+      <div class="stack" aria-hidden="true">
+        ${spent.map((hop) => html`<span class=${colour(hop)} style=${{ flexGrow: (hop.ms / longest) * 100 }}></span>`)}
+      </div>
       <ul class="legend">${spent.map(label)}</ul>
     </div>
   `;
@@ -34,7 +39,9 @@ function Hops({ hops, names }) {
 
 function Requests({ requests, threshold_ms, standalone }) {
   if (!requests.length && threshold_ms === null) {
-    return html`<${Empty} icon="slow" title="Slow requests are not recorded">Set <code>slow.request.ms</code> to record them.<//>`;
+    return html`
+      <${Empty} icon="slow" title="Slow requests are not recorded">Set <code>slow.request.ms</code> to record them.<//>
+    `;
   }
   if (!requests.length) {
     return html`

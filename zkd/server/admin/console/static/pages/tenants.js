@@ -18,7 +18,11 @@ function Usage({ used, limit, format = count, note }) {
     <div class="usage">
       ${used == null ? MISSING : format(used)}
       ${limit != null && html`<span class="muted"> of ${format(limit)}</span>`}
-      ${used != null && limit != null && html`<${Bar} share=${share} tone=${share >= 1 ? "critical" : share > NEAR ? "warning" : ""} />`}
+      ${
+        used != null &&
+        limit != null &&
+        html`<${Bar} share=${share} tone=${share >= 1 ? "critical" : share > NEAR ? "warning" : ""} />`
+      }
       ${note && html`<div class="note">${note}</div>`}
     </div>
   `;
@@ -65,14 +69,17 @@ function List({ tenants }) {
     ${
       differing.length > 0 &&
       html`
-      <${Notice} tone="warning" title="The members have different settings">
-        This concerns <${Text} value=${differing.join(", ")} />. Give every server the same <code>tenant.*</code> keys, and reload.
-      <//>
-    `
+        <${Notice} tone="warning" title="The members have different settings">
+          This concerns <${Text}
+            value=${differing.join(", ")} />. Give every server the same <code>tenant.*</code> keys, and reload.
+        <//>
+      `
     }
     <${Card}>
       <${Table} label="Tenants" columns=${COLUMNS} rows=${tenants} rowKey=${({ tenant }) => tenant} />
-      <p class="card-foot">The limits of requests and watches apply to each server. Refusals are counted since each server started.</p>
+      <p class="card-foot">
+        The limits of requests and watches apply to each server. Refusals are counted since each server started.
+      </p>
     <//>
   `;
 }

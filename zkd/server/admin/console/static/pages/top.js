@@ -12,16 +12,33 @@ import { Loaded } from "../parts/states.js";
 const FEW = 5;
 const BELOW = "Includes paths below this one that are deeper than pathStats.maxDepth, or too rare for the sample.";
 const path = (entry) =>
-  html`<${PathLink} path=${entry.path} />${entry.subtree && html` <span class="muted" title=${BELOW}>and below</span>`}`;
+  html`
+    <${PathLink} path=${entry.path} />${entry.subtree && html` <span class="muted" title=${BELOW}>and below</span>`}
+  `;
 const servers = (ids) =>
-  ids?.length > 0 && html` <span class="servers note">${ids.length > 1 ? "servers" : "server"} ${ids.toSorted((one, other) => one - other).join(", ")}</span>`;
+  ids?.length > 0 &&
+  html` <span class="servers note">
+    ${ids.length > 1 ? "servers" : "server"} ${ids.toSorted((one, other) => one - other).join(", ")}
+  </span>`;
 const client = (entry) => html`<${SessionLink} id=${entry.session} /> <${Client} ...${entry} />`;
 const perSecond = { by: "per_s", about: "per second", value: (entry) => rate(entry.per_s) };
 const size = (entry) =>
   html`<span class="muted">${bytes(entry.bytes)} · </span>${entry.complete ? "" : "≥ "}${count(entry.znodes)}`;
 const LISTS = [
-  { field: "read_paths", title: "Most read", name: path, none: "No recent reads of paths that you may see.", ...perSecond },
-  { field: "written_paths", title: "Most written", name: path, none: "No recent writes to paths that you may see.", ...perSecond },
+  {
+    field: "read_paths",
+    title: "Most read",
+    name: path,
+    none: "No recent reads of paths that you may see.",
+    ...perSecond,
+  },
+  {
+    field: "written_paths",
+    title: "Most written",
+    name: path,
+    none: "No recent writes to paths that you may see.",
+    ...perSecond,
+  },
   {
     field: "watched_paths",
     title: "Most watched",
@@ -57,13 +74,19 @@ function Ranking({ list: { field, title, about, name, value, by, none }, entries
   const [all, setAll] = useState(false);
   const most = Math.max(...entries.map((entry) => entry[by]));
   const line = (entry) => html`
-    <li key=${entry.path ?? entry.session}><span>${name(entry)}${!standalone && servers(entry.servers)}</span><b>${value(entry)}</b><${Bar} share=${entry[by] / most} /></li>
+    <li key=${entry.path ?? entry.session}>
+      <span>${name(entry)}${!standalone && servers(entry.servers)}</span>
+      <b>${value(entry)}</b>
+      <${Bar} share=${entry[by] / most} />
+    </li>
   `;
   const more =
     entries.length > FEW &&
     html`
-    <button type="button" class="button quiet" aria-expanded=${all} onClick=${() => setAll(!all)}>${all ? "Fewer" : `All ${entries.length}`}</button>
-  `;
+      <button type="button" class="button quiet" aria-expanded=${all} onClick=${() => setAll(!all)}>
+        ${all ? "Fewer" : `All ${entries.length}`}
+      </button>
+    `;
   return html`
     <${Card} kind=${field} title=${title} about=${about} actions=${more}>
       ${
@@ -79,7 +102,8 @@ export function Top({ parameters: { members } }) {
   const result = useApi("top", { members: scopeOf(members) }, { every: 3000, keep: true });
   const lists = (data) =>
     LISTS.map(
-      (list) => html`<${Ranking} key=${list.field} list=${list} entries=${ranked(list, data)} standalone=${data.standalone} />`,
+      (list) =>
+        html`<${Ranking} key=${list.field} list=${list} entries=${ranked(list, data)} standalone=${data.standalone} />`,
     );
   return html`
     <${Page} title="Top lists" about="Where the load comes from. Rates are estimated from sampled requests."

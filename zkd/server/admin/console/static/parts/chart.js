@@ -21,7 +21,7 @@ function options(figure, { format, whole, span, onCursor }) {
   const style = getComputedStyle(figure);
   const colours = [...figure.querySelectorAll(".swatch")].map((swatch) => getComputedStyle(swatch).color);
   const axis = { stroke: style.color, font: `11px ${style.fontFamily}`, ticks: { show: false } };
-  const times = (plot, splits) => splits.map((second) => clock(second * 1000).slice(0, 5));
+  const times = (_plot, splits) => splits.map((second) => clock(second * 1000).slice(0, 5));
   return {
     width: figure.clientWidth,
     height: HEIGHT,
@@ -30,7 +30,7 @@ function options(figure, { format, whole, span, onCursor }) {
     cursor: { y: false, drag: { x: false }, sync: { key: "charts" }, points: { size: 6 } },
     scales: {
       x: { range: () => span.current },
-      y: { range: (plot, min, max) => [0, Math.max(whole || !(max > 0) ? 1 : 0, max * 1.15)] },
+      y: { range: (_plot, _min, max) => [0, Math.max(whole || !(max > 0) ? 1 : 0, max * 1.15)] },
     },
     axes: [
       { ...axis, size: 28, space: 44, incrs: TIME_STEPS, grid: { show: false }, values: times },
@@ -40,7 +40,7 @@ function options(figure, { format, whole, span, onCursor }) {
         space: 36,
         ...(whole && { incrs: WHOLE_STEPS }),
         grid: { stroke: style.borderTopColor, width: 1 },
-        values: (plot, splits) => splits.map(format),
+        values: (_plot, splits) => splits.map(format),
       },
     ],
     series: [
@@ -120,9 +120,9 @@ export function Sparkline({ values }) {
       ${
         points.length > 1 &&
         html`
-        <polygon points="${points[0][0]},30 ${points.join(" ")} ${points.at(-1)[0]},30" />
-        <polyline points=${points.join(" ")} />
-      `
+          <polygon points="${points[0][0]},30 ${points.join(" ")} ${points.at(-1)[0]},30" />
+          <polyline points=${points.join(" ")} />
+        `
       }
     </svg>
   `;

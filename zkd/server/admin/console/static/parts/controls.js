@@ -55,7 +55,8 @@ export function Copy({ label, text }) {
     );
   const title = copied === text ? "Copied" : label;
   return html`
-    <button type="button" class="button quiet" aria-label=${title} title=${title} onClick=${copy} onBlur=${() => setCopied(null)}>
+    <button type="button" class="button quiet" aria-label=${title} title=${title} onClick=${copy}
+      onBlur=${() => setCopied(null)}>
       <${Icon} name=${copied === text ? "good" : "copy"} />
     </button>
   `;

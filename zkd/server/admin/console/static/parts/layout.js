@@ -26,11 +26,11 @@ export function Card({ title, about, actions, kind = "", children }) {
       ${
         title &&
         html`
-        <div class="card-head">
-          <h2>${title}${about && html` <span class="about">${about}</span>`}</h2>
-          ${actions && html`<div class="actions">${actions}</div>`}
-        </div>
-      `
+          <div class="card-head">
+            <h2>${title}${about && html` <span class="about">${about}</span>`}</h2>
+            ${actions && html`<div class="actions">${actions}</div>`}
+          </div>
+        `
       }
       ${children}
     </section>

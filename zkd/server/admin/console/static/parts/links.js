@@ -33,7 +33,10 @@ export function UserName({ user }) {
   const logins = pieces.filter((one) => !isSubject(one) && one !== "super:").join(", ");
   const subject = pieces.filter(isSubject).join(",");
   const [first, ...rest] = [logins, subject, pieces.includes("super:") && "superuser"].filter(Boolean);
-  return html`<b><${Text} value=${first} /></b>${rest.length > 0 && html` <span class="muted">(<${Text} value=${rest.join("; ")} />)</span>`}`;
+  return html`
+    <b><${Text} value=${first} /></b>
+    ${rest.length > 0 && html` <span class="muted">(<${Text} value=${rest.join("; ")} />)</span>`}
+  `;
 }
 
 /** A client by its user and address, as far as they are known. */
@@ -41,7 +44,8 @@ export function Client({ user, address }) {
   if (!user && !address) return MISSING;
   return html`
     <span class="client">
-      ${user && html`<${UserName} user=${user} /> `}${address && html`<span class="muted"><${Text} value=${address} /></span>`}
+      ${user && html`<${UserName} user=${user} /> `}
+      ${address && html`<span class="muted"><${Text} value=${address} /></span>`}
     </span>
   `;
 }

@@ -19,6 +19,10 @@ export function Silent({ members, outcome = "not included" }) {
   const tone = members.every((one) => EXPECTED.includes(one.reason)) ? "info" : "warning";
   const title = `${names(members.map((one) => one.id))} ${members.length === 1 ? "is" : "are"} ${outcome}`;
   const line = (one) =>
-    html`<div key=${one.id}><${Message} value=${members.length === 1 ? capital(one.text) : `Server ${one.id}: ${one.text}`} /></div>`;
+    html`
+      <div key=${one.id}>
+        <${Message} value=${members.length === 1 ? capital(one.text) : `Server ${one.id}: ${one.text}`} />
+      </div>
+    `;
   return html`<${Notice} tone=${tone} title=${title}>${members.map(line)}<//>`;
 }

@@ -34,7 +34,9 @@ export function Failure({ error, reload }) {
   if (error.status === 401 || error.status === 403) {
     const why = html`<a class="button" href=${link("access", error.why)}>Why?</a>`;
     return html`
-      <${Empty} icon="locks" title="Access denied" action=${html`<div class="actions">${why}<${SignInButton} /></div>`}>${message}<//>
+      <${Empty} icon="locks" title="Access denied" action=${html`<div class="actions">${why}<${SignInButton} /></div>`}>
+        ${message}
+      <//>
     `;
   }
   if (error.status === 404) return html`<${Empty} icon="search" title="Not found">${message}<//>`;
@@ -45,8 +47,7 @@ export function Failure({ error, reload }) {
 /** Shows a result of lib/load.js. Its child is a function of the data. */
 export function Loaded({ result, children }) {
   const { data, error, reload } = result;
-  if (data === undefined)
-    return error ? html`<${Failure} error=${error} reload=${reload} />` : html`<${Loading} />`;
+  if (data === undefined) return error ? html`<${Failure} error=${error} reload=${reload} />` : html`<${Loading} />`;
   const stale = error && error.code !== "away";
   return html`
     ${stale && html`<${Notice} tone="warning" title="This is not up to date"><${Message} value=${error.message} /><//>`}
@@ -57,14 +58,21 @@ export function Loaded({ result, children }) {
 /** The place in a list of `usePages`, and the buttons to its other pages. */
 export function Pager({ pages, shown, total }) {
   const button = (label, icon, move) => html`
-    <button type="button" class="button quiet" aria-label=${label} title=${label} aria-disabled=${!move} onClick=${move}>
+    <button type="button" class="button quiet" aria-label=${label} title=${label} aria-disabled=${!move}
+      onClick=${move}>
       <${Icon} name=${icon} />
     </button>
   `;
   return html`
     <div class="card-foot">
-      <span>${shown > 0 && `${count(pages.first + 1)}–${count(pages.first + shown)}`}${total != null && ` of ${count(total)}`}</span>
-      <div class="actions">${button("Previous page", "left", pages.previous)}${button("Next page", "right", pages.next)}</div>
+      <span>
+        ${shown > 0 && `${count(pages.first + 1)}–${count(pages.first + shown)}`}
+        ${total != null && ` of ${count(total)}`}
+      </span>
+      <div class="actions">
+        ${button("Previous page", "left", pages.previous)}
+        ${button("Next page", "right", pages.next)}
+      </div>
     </div>
   `;
 }
@@ -74,9 +82,11 @@ export function More({ scan, title }) {
   return (
     scan.more &&
     html`
-    <div class="card-foot">
-      <button type="button" class="button" aria-disabled=${scan.busy} onClick=${scan.more}>${scan.busy ? "Searching…" : title}</button>
-    </div>
-  `
+      <div class="card-foot">
+        <button type="button" class="button" aria-disabled=${scan.busy} onClick=${scan.more}>
+          ${scan.busy ? "Searching…" : title}
+        </button>
+      </div>
+    `
   );
 }

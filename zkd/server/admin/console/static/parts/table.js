@@ -12,7 +12,8 @@ export function SortButton({ label, field, sort, onSort, first = field, ...attri
   const chosen = order.field === field;
   const next = !chosen ? first : order.descending ? field : `-${field}`;
   return html`
-    <button type="button" class="sort ${chosen ? directionOf(order) : ""}" onClick=${() => onSort(next)} ...${attributes}>
+    <button type="button" class="sort ${chosen ? directionOf(order) : ""}" onClick=${() => onSort(next)}
+      ...${attributes}>
       ${label}<${Icon} name="up" />
     </button>
   `;

@@ -22,8 +22,13 @@ function name({ id, self, address, serving, role, console_url }) {
     <div class="member">
       <span class="dot ${tone}" role="img" aria-label=${serves ? "serving" : role ? "not serving" : "unknown"}></span>
       <div>
-        <b>${role === "standalone" ? "Server" : `Server ${id}`}</b>${self && html` <span class="muted">· this server</span>`}
-        ${console_url && html` <span class="muted">· </span><a href=${console_url} rel="noreferrer" aria-label="Console of server ${id}">console</a>`}
+        <b>${role === "standalone" ? "Server" : `Server ${id}`}</b>
+        ${self && html` <span class="muted">· this server</span>`}
+        ${
+          console_url &&
+          html` <span class="muted">· </span>
+            <a href=${console_url} rel="noreferrer" aria-label="Console of server ${id}">console</a>`
+        }
         <div class="note"><${Text} value=${address} /></div>
       </div>
     </div>
@@ -40,7 +45,11 @@ function role({ role, absent_since_ms: since }) {
 function disk({ disk_free_bytes: free, disk_total_bytes: total }) {
   if (free == null) return MISSING;
   const used = 1 - free / total;
-  return html`<div class="disk">${bytes(free)} free${total > 0 && html`<${Bar} share=${used} tone=${used > 0.9 ? "warning" : ""} />`}</div>`;
+  return html`
+    <div class="disk">
+      ${bytes(free)} free${total > 0 && html`<${Bar} share=${used} tone=${used > 0.9 ? "warning" : ""} />`}
+    </div>
+  `;
 }
 
 /** Returns "zkd 0.1.0" for "3.9.5-zkd-0.1.0", and the release alone for Apache ZooKeeper. */
@@ -96,10 +105,11 @@ export function Members({ overview: { members, zxid, silent_members } }) {
         members.some(({ role, address, version }) => role !== "down" && !version && !/:\d+$/.test(address)) &&
         members.length > 1 &&
         html`
-        <p class="card-foot"><span>
-          To see the load of members that do not report it, add their client ports to zoo.cfg: <code>server.2=zk2:2888:3888;2181</code>
-        </span></p>
-      `
+          <p class="card-foot"><span>
+            To see the load of members that do not report it, add their client ports
+            to zoo.cfg: <code>server.2=zk2:2888:3888;2181</code>
+          </span></p>
+        `
       }
     <//>
   `;

@@ -30,10 +30,19 @@ function Health({ overview }) {
   const rest = problems.filter((problem) => !first.includes(problem));
   return html`
     <section class="health" aria-label="Health">
-      ${problems.length ? first.map(banner) : html`<${Notice} tone="good" title=${unknown ? "This server is healthy" : "No problems found"}>${well}<//>`}
+      ${
+        problems.length
+          ? first.map(banner)
+          : html`<${Notice} tone="good" title=${unknown ? "This server is healthy" : "No problems found"}>${well}<//>`
+      }
       ${
         rest.length > 0 &&
-        html`<details><summary>${plural(rest.length, "more problem")}</summary><div class="health">${rest.map(banner)}</div></details>`
+        html`
+          <details>
+            <summary>${plural(rest.length, "more problem")}</summary>
+            <div class="health">${rest.map(banner)}</div>
+          </details>
+        `
       }
     </section>
   `;
@@ -59,10 +68,14 @@ function Figures({ overview }) {
   const watches = last.watches == null ? MISSING : plural(last.watches, "watch", "watches");
   return html`
     <section class="figures" aria-label="Figures">
-      <${Figure} title="Reads/s${where}" value=${rate(last.reads_per_s)} note=${latency(last.read_p99_ms)} values=${of("reads_per_s")} page="charts" />
-      <${Figure} title="Writes/s${where}" value=${rate(last.writes_per_s)} note=${latency(last.write_p99_ms)} values=${of("writes_per_s")} page="charts" />
-      <${Figure} title="Sessions" value=${count(last.sessions)} note="${watches}${where}" values=${of("sessions")} page="sessions" />
-      <${Figure} title="Znodes" value=${count(overview.znodes)} note="${bytes(overview.data_bytes)} of data" values=${of("znodes")} page="tree" />
+      <${Figure} title="Reads/s${where}" value=${rate(last.reads_per_s)} note=${latency(last.read_p99_ms)}
+        values=${of("reads_per_s")} page="charts" />
+      <${Figure} title="Writes/s${where}" value=${rate(last.writes_per_s)} note=${latency(last.write_p99_ms)}
+        values=${of("writes_per_s")} page="charts" />
+      <${Figure} title="Sessions" value=${count(last.sessions)} note="${watches}${where}" values=${of("sessions")}
+        page="sessions" />
+      <${Figure} title="Znodes" value=${count(overview.znodes)} note="${bytes(overview.data_bytes)} of data"
+        values=${of("znodes")} page="tree" />
     </section>
   `;
 }

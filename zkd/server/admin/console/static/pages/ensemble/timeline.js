@@ -33,7 +33,10 @@ function Lanes({ events, from, span }) {
   // A storm of equal events is as wide as it lasted.
   const mark = (event) => html`
     <span class="mark lane-${laneOf(event)}" title="${moment(event.time_ms)} ${visible(event.text)}"
-      style=${{ left: `${place(event.time_ms)}%`, paddingLeft: event.count > 1 && laneOf(event) > 0 ? `${place(event.until_ms) - place(event.time_ms)}%` : 0 }}></span>
+      style=${{
+        left: `${place(event.time_ms)}%`,
+        paddingLeft: event.count > 1 && laneOf(event) > 0 ? `${place(event.until_ms) - place(event.time_ms)}%` : 0,
+      }}></span>
   `;
   const tick = (share) => {
     const time = from + share * span;
@@ -41,7 +44,8 @@ function Lanes({ events, from, span }) {
   };
   const inLane = (lane) => events.filter((event) => laneOf(event) === lane && !event.misdated);
   return html`
-    <div class="lanes" role="img" aria-label=${LANES.map((title, lane) => `${title}: ${inLane(lane).length}`).join(", ")}>
+    <div class="lanes" role="img"
+      aria-label=${LANES.map((title, lane) => `${title}: ${inLane(lane).length}`).join(", ")}>
       ${LANES.map((title, lane) => html`<span>${title}</span><div class="lane">${inLane(lane).map(mark)}</div>`)}
       <div class="ticks">${[0, 0.25, 0.5, 0.75].map((share) => html`<span>${tick(share)}</span>`)}<span>now</span></div>
     </div>
@@ -52,7 +56,11 @@ function Events({ events, truncated, standalone }) {
   const [all, setAll] = useState(false);
   const line = (event) => html`
     <li><time>${moment(event.time_ms)}</time><span class="mark lane-${laneOf(event)}"></span>
-      <span>${!standalone && html`<span class="muted">Server ${event.server}: </span>`}<${Message} value=${standalone ? capital(event.text) : event.text} />${event.misdated && html`<span class="muted"> (dated in the future: the clock was set back)</span>`}</span>
+      <span>
+        ${!standalone && html`<span class="muted">Server ${event.server}: </span>`}
+        <${Message} value=${standalone ? capital(event.text) : event.text} />
+        ${event.misdated && html`<span class="muted"> (dated in the future: the clock was set back)</span>`}
+      </span>
     </li>
   `;
   if (!events.length) return html`<p class="card-foot">No events in this time range.</p>`;
@@ -64,12 +72,12 @@ function Events({ events, truncated, standalone }) {
     ${
       events.length > FEW &&
       html`
-      <div class="card-foot">
-        <button type="button" class="button" aria-expanded=${all} onClick=${() => setAll(!all)}>
-          ${all ? "Show fewer" : `Show ${truncated ? "the last" : "all"} ${plural(events.length, "event")}`}
-        </button>
-      </div>
-    `
+        <div class="card-foot">
+          <button type="button" class="button" aria-expanded=${all} onClick=${() => setAll(!all)}>
+            ${all ? "Show fewer" : `Show ${truncated ? "the last" : "all"} ${plural(events.length, "event")}`}
+          </button>
+        </div>
+      `
     }
   `;
 }
@@ -83,11 +91,17 @@ export function Timeline({ range, now }) {
   const [skew] = useState(now - Date.now());
   const load = () => get("timeline", { members: "all", since_ms: Math.round(Date.now() + skew - span) });
   const timeline = useLoad(chosen, load, { every: 10000, keep: true });
-  const ranges = html`<${Choice} label="Time range" options=${RANGES} value=${chosen} onChange=${(value) => amend({ range: value })} />`;
+  const ranges = html`
+    <${Choice} label="Time range" options=${RANGES} value=${chosen} onChange=${(value) => amend({ range: value })} />
+  `;
   return html`
     <${Card} title="Timeline" actions=${ranges}>
       <${Loaded} result=${timeline}>
-        ${(data) => html`<${Lanes} events=${data.events} from=${now - span} span=${span} /><${Events} ...${data} /><${Missing} members=${data.silent_members} />`}
+        ${(data) => html`
+          <${Lanes} events=${data.events} from=${now - span} span=${span} />
+          <${Events} ...${data} />
+          <${Missing} members=${data.silent_members} />
+        `}
       <//>
     <//>
   `;

@@ -34,17 +34,21 @@ export const aclText = (acl) => acl.map(({ scheme, id, perms }) => visible(`${sc
 export function Grants({ grants, total = grants.length, verb }) {
   const grant = ({ scheme, id, perms, znodes }) => html`
     <li>
-      <span class="mono"><${Text} value=${`${scheme}:${id}`} /></span> ${verb} ${[...perms].map((letter) => PERMISSIONS[letter]).join(", ")}
+      <span class="mono"><${Text}
+        value=${`${scheme}:${id}`} /></span> ${verb} ${[...perms].map((letter) => PERMISSIONS[letter]).join(", ")}
       ${znodes && ` at ${plural(znodes, "znode")}`}
     </li>
   `;
-  return html`<ul>${grants.map(grant)}${total > grants.length && html`<li>and ${count(total - grants.length)} more</li>`}</ul>`;
+  return html`
+    <ul>${grants.map(grant)}${total > grants.length && html`<li>and ${count(total - grants.length)} more</li>`}</ul>
+  `;
 }
 
 const takesPassword = ({ scheme, id }) => scheme === "digest" && !id.includes(":");
 
 /** The entries as the API takes them. */
-export const sent = (entries) => entries.map(({ password, ...entry }) => (takesPassword(entry) ? { ...entry, password } : entry));
+export const sent = (entries) =>
+  entries.map(({ password, ...entry }) => (takesPassword(entry) ? { ...entry, password } : entry));
 
 /** An entry to be filled in, with the scheme of the user's own login. */
 export function newEntry(me, schemes) {
@@ -62,7 +66,8 @@ function Entry({ entry, number, schemes, asksPassword, onChange, onRemove }) {
     onChange({ scheme: value, id: FIXED_IDS[value] ?? (Object.hasOwn(FIXED_IDS, scheme) ? "" : id) });
   const box = ([letter, name]) => html`
     <label class="inline">
-      <input type="checkbox" checked=${perms.includes(letter)} onChange=${() => onChange({ perms: toggle(letter) })} />${name}
+      <input type="checkbox" checked=${perms.includes(letter)} onChange=${() => onChange({ perms: toggle(letter) })} />
+      ${name}
     </label>
   `;
   return html`
@@ -85,7 +90,10 @@ function Entry({ entry, number, schemes, asksPassword, onChange, onRemove }) {
       <button type="button" class="button quiet" aria-label="Remove entry ${number}" title="Remove" onClick=${onRemove}>
         <${Icon} name="close" />
       </button>
-      ${visible(id) !== id && html`<p class="note">The ID has invisible characters: <span class="mono"><${Text} value=${id} /></span></p>`}
+      ${
+        visible(id) !== id &&
+        html`<p class="note">The ID has invisible characters: <span class="mono"><${Text} value=${id} /></span></p>`
+      }
       <div class="acl-permissions">${Object.entries(PERMISSIONS).map(box)}</div>
     </div>
   `;
@@ -101,12 +109,17 @@ export function Entries({ entries, schemes, me, asksPassword = true, onChange })
   }
 
   const fields = (entry, index) => html`
-    <${Entry} entry=${entry} number=${index + 1} schemes=${schemes} asksPassword=${asksPassword} onRemove=${() => remove(index)}
+    <${Entry} entry=${entry} number=${index + 1} schemes=${schemes} asksPassword=${asksPassword}
+      onRemove=${() => remove(index)}
       onChange=${(change) => onChange(entries.with(index, { ...entry, ...change }))} />
   `;
   return html`
     <div>${entries.map(fields)}</div>
-    <div><button type="button" class="button" ref=${add} onClick=${() => onChange([...entries, newEntry(me, schemes)])}>Add entry</button></div>
+    <div>
+      <button type="button" class="button" ref=${add} onClick=${() => onChange([...entries, newEntry(me, schemes)])}>
+        Add entry
+      </button>
+    </div>
   `;
 }
 
@@ -139,14 +152,21 @@ function Editor({ path, me, onDone, onClose }) {
     ${
       current &&
       html`
-      <${Notice} tone="warning" role="alert" title="Not saved: the ACL was changed while you were editing it">
-        The present ACL follows, and your entries are kept below it.
-      <//>
-      <${AclTable} label="The present ACL" acl=${current.acl} />
-    `
+        <${Notice} tone="warning" role="alert" title="Not saved: the ACL was changed while you were editing it">
+          The present ACL follows, and your entries are kept below it.
+        <//>
+        <${AclTable} label="The present ACL" acl=${current.acl} />
+      `
     }
     <${Entries} entries=${entries} schemes=${schemes} me=${me} onChange=${edit} />
-    ${lockout && html`<${Notice} tone="warning" role="alert" title="Not saved: you would lock yourself out">${lockout} Only the superuser or a user with the admin permission could undo that.<//>`}
+    ${
+      lockout &&
+      html`
+        <${Notice} tone="warning" role="alert" title="Not saved: you would lock yourself out">
+          ${lockout} Only the superuser or a user with the admin permission could undo that.
+        <//>
+      `
+    }
   `;
   const verb = lockout ? "Save anyway" : current ? "Overwrite" : "Save";
   return html`
@@ -168,5 +188,7 @@ export function EditAcl({ path, me, onChange }) {
 
 /** The same button for a znode that the user may not read, if the user may change its ACL. */
 export function RepairAcl({ path, me, onChange }) {
-  return useApi("acl", { path }).data?.may_administer && html`<${EditAcl} path=${path} me=${me} onChange=${onChange} />`;
+  return (
+    useApi("acl", { path }).data?.may_administer && html`<${EditAcl} path=${path} me=${me} onChange=${onChange} />`
+  );
 }

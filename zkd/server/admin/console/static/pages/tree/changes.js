@@ -35,9 +35,17 @@ export function Create({ znode, onDone, onClose }) {
 
   return html`
     <${Confirm} title="New child" verb="Create" tone="primary" onConfirm=${create} onClose=${close}>
-      <p>Creates a persistent znode under <span class="mono"><${Text} value=${znode.path} /></span>, with the same ACL.</p>
-      <label>Name<input ref=${name} defaultValue=${draft?.name} onInput=${keep} class="mono" autofocus autocomplete="off" autocapitalize="off" spellcheck=${false} /></label>
-      <label>Data<textarea ref=${data} defaultValue=${draft?.text} onInput=${keep} class="mono" rows="5" spellcheck=${false}></textarea></label>
+      <p>
+        Creates a persistent znode under <span class="mono"><${Text} value=${znode.path} /></span>, with the same ACL.
+      </p>
+      <label>
+        Name<input ref=${name} defaultValue=${draft?.name} onInput=${keep} class="mono" autofocus autocomplete="off"
+          autocapitalize="off" spellcheck=${false} />
+      </label>
+      <label>
+        Data<textarea ref=${data} defaultValue=${draft?.text} onInput=${keep} class="mono" rows="5"
+          spellcheck=${false}></textarea>
+      </label>
     <//>
   `;
 }
@@ -53,7 +61,11 @@ export function Delete({ znode: { path, stat }, onDone, onDeleted, onClose }) {
 
   const warning = ({ forbidden, undo_obstacles }) =>
     forbidden.count
-      ? html`<${Notice} tone="critical" title="You cannot delete this znode">You lack the delete permission on its parent.<//>`
+      ? html`
+        <${Notice} tone="critical" title="You cannot delete this znode">
+          You lack the delete permission on its parent.
+        <//>
+      `
       : html`<${Irreversible} obstacles=${undo_obstacles} />`;
   // The server plans no deletion in /zookeeper, but deletes single znodes there.
   const isReady = plan.error || plan.data?.forbidden.count === 0;

@@ -47,13 +47,7 @@ function Viewer({ znode, children }) {
     return [decoded, asText, asText && jsonTokens(asText)];
   }, [data]);
   const forms = [tokens && ["json", "JSON"], ["text", "Text"], ["hex", "Hex"]].filter(Boolean);
-  const form = forms.some(([name]) => name === chosen)
-    ? chosen
-    : tokens
-      ? "json"
-      : text === null
-        ? "hex"
-        : "text";
+  const form = forms.some(([name]) => name === chosen) ? chosen : tokens ? "json" : text === null ? "hex" : "text";
   const content = useMemo(() => {
     if (form === "json") return html`<${Json} tokens=${tokens} />`;
     return form === "hex" ? hexDump(bytes, width) : html`<${Text} value=${toLossyText(bytes)} lines />`;
@@ -65,16 +59,27 @@ function Viewer({ znode, children }) {
 
   return html`
     <div class="toolbar ${!bytes.length && znode.stat.num_children ? "only-children" : ""}">
-      ${bytes.length > 0 && html`<${Choice} label="Show the data as" options=${forms} value=${form} onChange=${setChosen} />`}
+      ${
+        bytes.length > 0 &&
+        html`<${Choice} label="Show the data as" options=${forms} value=${form} onChange=${setChosen} />`
+      }
       ${layers && html`<${Choice} label="Compression" options=${layers} value=${stored} onChange=${setStored} />`}
-      <div class="actions">${text && !truncated && html`<${Copy} label="Copy the data" text=${text} />`}${children}</div>
+      <div class="actions">
+        ${text && !truncated && html`<${Copy} label="Copy the data" text=${text} />`}
+        ${children}
+      </div>
     </div>
     ${
       bytes.length
         ? html`<pre class="data ${form}" role="group" aria-label="Data" tabindex="0">${content}</pre>`
         : html`<${Empty} icon="znode" title=${data === null ? "The data is null" : "The data is empty"} />`
     }
-    ${truncated && html`<p class="card-foot">Showing the first ${size(bytes.length)}. Use zkd shell get to print all of the data.</p>`}
+    ${
+      truncated &&
+      html`
+        <p class="card-foot">Showing the first ${size(bytes.length)}. Use zkd shell get to print all of the data.</p>
+      `
+    }
   `;
 }
 
@@ -99,7 +104,10 @@ export function Data({ znode, me, onChange }) {
   return html`
     <${Viewer} znode=${znode}>
       <span class="note" role="status">${saved === znode.stat.version ? `Saved as version ${saved}` : reason}</span>
-      ${!reason && html`<button type="button" class="button" ref=${button} onClick=${() => setEditing(true)}>Edit</button>`}
+      ${
+        !reason &&
+        html`<button type="button" class="button" ref=${button} onClick=${() => setEditing(true)}>Edit</button>`
+      }
     <//>
   `;
 }

@@ -23,7 +23,10 @@ function usage(title, used, limit, format) {
   return (
     limit != null && [
       title,
-      html`${format(used)} of ${format(limit)}<${Bar} share=${share} tone=${share >= 1 ? "critical" : share > 0.8 ? "warning" : ""} />`,
+      html`
+        ${format(used)} of ${format(limit)}
+        <${Bar} share=${share} tone=${share >= 1 ? "critical" : share > 0.8 ? "warning" : ""} />
+      `,
     ]
   );
 }
@@ -47,10 +50,7 @@ export function Details({ znode: { path, stat, acl, quota, quota_hidden, ttl_ms,
   const facts = [
     ["Created", stat.ctime ? dateAndClock(stat.ctime) : MISSING],
     ["Changed", stat.mtime ? dateAndClock(stat.mtime) : MISSING],
-    [
-      "Subtree",
-      stat.num_children ? html`<${Subtree} path=${path} />` : `1 znode, ${bytes(stat.data_length)}`,
-    ],
+    ["Subtree", stat.num_children ? html`<${Subtree} path=${path} />` : `1 znode, ${bytes(stat.data_length)}`],
     ...["czxid", "mzxid", "pzxid"].map((name) => [name, mono(stat[name])]),
     ...["version", "cversion", "aversion"].map((name) => [name, stat[name]]),
     ["Data", plural(stat.data_length, "byte")],
@@ -62,8 +62,19 @@ export function Details({ znode: { path, stat, acl, quota, quota_hidden, ttl_ms,
     <h3 class="section">Stat</h3>
     <${Facts} facts=${facts} />
     <div class="section with-action">
-      <h3>ACL <span class="about">your permissions: ${[...allowed].map((letter) => PERMISSIONS[letter]).join(", ")}</span></h3>
-      ${me.may_write && allowed.includes("a") && html`<div class="actions"><${EditAcl} ...${editing} />${hasSubtree && html`<${EditSubtreeAcls} ...${editing} />`}</div>`}
+      <h3>
+        ACL <span class="about">your permissions: ${[...allowed].map((letter) => PERMISSIONS[letter]).join(", ")}</span>
+      </h3>
+      ${
+        me.may_write &&
+        allowed.includes("a") &&
+        html`
+          <div class="actions">
+            <${EditAcl} ...${editing} />
+            ${hasSubtree && html`<${EditSubtreeAcls} ...${editing} />`}
+          </div>
+        `
+      }
     </div>
     <${AclTable} label="ACL" acl=${acl} />
     <h3 class="section">Quota</h3>

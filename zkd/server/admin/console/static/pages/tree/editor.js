@@ -1,16 +1,7 @@
 // Changes the data of a znode, if it still has the version that the user began with.
 
 import { get, send } from "../../lib/api.js";
-import {
-  fromBase64,
-  fromHex,
-  fromText,
-  isJson,
-  readable,
-  toBase64,
-  toHex,
-  toText,
-} from "../../lib/bytes.js";
+import { fromBase64, fromHex, fromText, isJson, readable, toBase64, toHex, toText } from "../../lib/bytes.js";
 import { drafts } from "../../lib/drafts.js";
 import { moment } from "../../lib/format.js";
 import { html, useLayoutEffect, useMemo, useRef, useState } from "../../lib/libraries.js";
@@ -46,14 +37,15 @@ function formOf(znode) {
 
 function Conflict({ base, current }) {
   const load = () => get("history", { path: base.path, limit: 1 });
-  const change = useLoad(current.stat.mzxid, load).data?.changes.find(
-    ({ zxid }) => zxid === current.stat.mzxid,
-  );
+  const change = useLoad(current.stat.mzxid, load).data?.changes.find(({ zxid }) => zxid === current.stat.mzxid);
   const what = current.stat.czxid === base.stat.czxid ? "changed" : "deleted and created again";
   return html`
     <${Notice} tone="warning" role="alert" title="Not saved: the znode was ${what} while you were editing it">
-      You started from version ${base.stat.version}. Version ${current.stat.version} was written at ${moment(current.stat.mtime)}
-      ${(change?.user || change?.address) && html` by <${Client} ...${change} />`}. The difference follows, and your text is kept below it.
+      You started from version ${base.stat.version}. Version ${current.stat.version} was
+      written at ${moment(current.stat.mtime)}
+      ${
+        (change?.user || change?.address) && html` by <${Client} ...${change} />`
+      }. The difference follows, and your text is kept below it.
     <//>
     <${Diff} label="The other change" before=${readable(base)} after=${readable(current)} />
   `;
@@ -100,15 +92,22 @@ function Form({ base, onDone }) {
       ${current && html`<${Conflict} base=${base} current=${current} />`}
       <label>
         Data of version ${base.stat.version}, as ${form.name}
-        <textarea ref=${field} class="mono" rows=${current ? 8 : 14} value=${text} onInput=${input} autocapitalize="off" spellcheck=${false}></textarea>
+        <textarea ref=${field} class="mono" rows=${current ? 8 : 14} value=${text} onInput=${input} autocapitalize="off"
+          spellcheck=${false}>
+        </textarea>
       </label>
-      ${error && html`<${Notice} tone="critical" role="alert" title="Saving failed"><${Message} value=${error.message} /><//>`}
+      ${
+        error &&
+        html`<${Notice} tone="critical" role="alert" title="Saving failed"><${Message} value=${error.message} /><//>`
+      }
       <div class="actions">
         <span class="note" role="status">${wasJson && !isJson(text) && "This is no longer valid JSON."}</span>
         <button class="button ${current ? "danger" : "primary"}" aria-disabled=${busy}>
           ${current ? `Overwrite version ${current.stat.version}` : "Save"}
         </button>
-        <button type="button" class="button" onClick=${() => end(null)}>${current ? "Discard my text" : "Cancel"}</button>
+        <button type="button" class="button" onClick=${() => end(null)}>
+          ${current ? "Discard my text" : "Cancel"}
+        </button>
       </div>
     </form>
   `;

@@ -26,21 +26,34 @@ const isHidden = ({ code }) => code === "no_history" || code === "no_auth";
 /** Who made a change, and its cause if it had one. */
 export function Author({ change }) {
   const { user, address, cause, session, author_unknown } = change;
-  const client = user || address ? html`<${Client} ...${change} />` : author_unknown && html`<span class="muted">${session ? "author unknown" : "author not shown"}</span>`;
+  const client =
+    user || address
+      ? html`<${Client} ...${change} />`
+      : author_unknown && html`<span class="muted">${session ? "author unknown" : "author not shown"}</span>`;
   const why = cause && html`<span class=${client ? "muted" : ""}>${client && " · "}<${Text} value=${cause} /></span>`;
   return client || why ? html`${client}${why}` : MISSING;
 }
 
 function AclComparison({ path, change }) {
-  const at = (zxid) => get("history/acl", { path, zxid }).catch((error) => (isHidden(error) ? {} : Promise.reject(error)));
+  const at = (zxid) =>
+    get("history/acl", { path, zxid }).catch((error) => (isHidden(error) ? {} : Promise.reject(error)));
   const result = useLoad(change.zxid, () => Promise.all([zxidBefore(change.zxid), change.zxid].map(at)));
   const text = ({ acl = [] }) => aclText(acl);
   const diff = ([before, after]) => html`
-    ${!(before.acl && after.acl) && html`<p class="note">One of the ACLs is not in the history, or you do not have permission to read it.</p>`}
+    ${
+      !(before.acl && after.acl) &&
+      html`<p class="note">One of the ACLs is not in the history, or you do not have permission to read it.</p>`
+    }
     ${
       text(before) !== text(after)
         ? html`<${Diff} label="Difference of the ACL" before=${text(before)} after=${text(after)} />`
-        : after.acl && html`<p class="note">The ACL is the same, except perhaps for password hashes: <span class="mono"><${Text} value=${text(after).replaceAll("\n", ", ")} /></span></p>`
+        : after.acl &&
+          html`
+            <p class="note">
+              The ACL is the same, except perhaps for password hashes: <span class="mono"><${Text}
+                value=${text(after).replaceAll("\n", ", ")} /></span>
+            </p>
+          `
     }
   `;
   return html`<${Loaded} result=${result}>${diff}<//>`;
@@ -52,12 +65,10 @@ function Comparison({ path, change, others }) {
   async function load() {
     const after = await get("history/znode", { path, zxid: change.zxid });
     if (!from && change.op === "create") return [{}, after];
-    const before = await get("history/znode", { path, zxid: from || zxidBefore(change.zxid) }).catch(
-      (error) => {
-        if (isHidden(error)) return { unknown: true };
-        throw error;
-      },
-    );
+    const before = await get("history/znode", { path, zxid: from || zxidBefore(change.zxid) }).catch((error) => {
+      if (isHidden(error)) return { unknown: true };
+      throw error;
+    });
     return [before, after];
   }
 
@@ -66,8 +77,14 @@ function Comparison({ path, change, others }) {
     html`<option value=${other.zxid}>version ${other.version}, ${moment(other.time_ms)}</option>`;
   const omitted = html`<p class="note">There is no comparison, because the history omits a value (history.omit).</p>`;
   const diff = ([before, after]) => html`
-    ${before.unknown && html`<p class="note">The earlier version is not in the history, or you do not have permission to read it.</p>`}
-    ${[before, after].some((side) => (side.decompressed ?? side).truncated) && html`<p class="note">Only the beginning of the data is compared.</p>`}
+    ${
+      before.unknown &&
+      html`<p class="note">The earlier version is not in the history, or you do not have permission to read it.</p>`
+    }
+    ${
+      [before, after].some((side) => (side.decompressed ?? side).truncated) &&
+      html`<p class="note">Only the beginning of the data is compared.</p>`
+    }
     <${Diff} label="Difference" before=${readable(before)} after=${readable(after)} />
   `;
   return html`
@@ -95,20 +112,42 @@ function Change({ path, change, changes, open, onToggle, onRestore }) {
     <li>
       <button type="button" class="change" aria-expanded=${open} onClick=${onToggle}>
         <${Icon} name="right" />
-        <span><b>${OPERATIONS[change.op] ?? change.op}</b>${hasData(change) && html` <span class="muted">version ${change.version} · ${bytes(change.size)}${change.omitted && " · omitted"}</span>`}</span>
+        <span>
+          <b>${OPERATIONS[change.op] ?? change.op}</b>
+          ${
+            hasData(change) &&
+            html` <span class="muted">version ${change.version} · ${bytes(change.size)}
+              ${change.omitted && " · omitted"}</span>`
+          }
+        </span>
         <span class="author"><${Author} change=${change} /></span>
         <time>${moment(change.time_ms)}</time>
       </button>
       ${
         open &&
         html`
-        <div class="change-body">
-          <${change.op === "setAcl" ? AclComparison : Comparison} path=${path} change=${change} others=${others} />
-          ${change.author_unknown && html`<p class="note"><${Message} value=${change.author_unknown} /></p>`}
-          <p class="note">zxid <span class="mono">${change.zxid}</span>${change.session && html` · session <${SessionLink} id=${change.session} />`}${change.server && ` · through server ${change.server}`}</p>
-          ${onRestore && !change.omitted && change.op !== "reconfig" && html`<div><button type="button" class="button" onClick=${restore}>${isDeletion ? "Restore this znode…" : "Restore this version…"}</button></div>`}
-        </div>
-      `
+          <div class="change-body">
+            <${change.op === "setAcl" ? AclComparison : Comparison} path=${path} change=${change} others=${others} />
+            ${change.author_unknown && html`<p class="note"><${Message} value=${change.author_unknown} /></p>`}
+            <p class="note">
+              zxid <span class="mono">${change.zxid}</span>
+              ${change.session && html` · session <${SessionLink} id=${change.session} />`}
+              ${change.server && ` · through server ${change.server}`}
+            </p>
+            ${
+              onRestore &&
+              !change.omitted &&
+              change.op !== "reconfig" &&
+              html`
+                <div>
+                  <button type="button" class="button" onClick=${restore}>
+                    ${isDeletion ? "Restore this znode…" : "Restore this version…"}
+                  </button>
+                </div>
+              `
+            }
+          </div>
+        `
       }
     </li>
   `;
@@ -137,14 +176,26 @@ export function History({ path, revision, me, onChange }) {
       onRestore=${me.may_write && (index > 0 || change.op === "delete" || shown !== revision) && ask} />
   `;
   const list = (changes) => html`
-    ${shown !== revision && html`<div class="toolbar"><button type="button" class="button" onClick=${refresh}>Show newer changes</button></div>`}
+    ${
+      shown !== revision &&
+      html`
+        <div class="toolbar"><button type="button" class="button" onClick=${refresh}>Show newer changes</button></div>
+      `
+    }
     ${
       changes.length
         ? html`<ol class="changes">${changes.map(item)}</ol>`
-        : html`<${Empty} icon="slow" title="No changes found">The history has no changes to this znode that you may see${scan.more && " so far"}.<//>`
+        : html`
+          <${Empty} icon="slow" title="No changes found">
+            The history has no changes to this znode that you may see${scan.more && " so far"}.
+          <//>
+        `
     }
     <${More} scan=${scan} title="Show older changes" />
-    ${scan.page?.earlier_changes && html`<div class="remarks"><p class="note"><${Message} value=${scan.page.earlier_changes} /></p></div>`}
+    ${
+      scan.page?.earlier_changes &&
+      html`<div class="remarks"><p class="note"><${Message} value=${scan.page.earlier_changes} /></p></div>`
+    }
   `;
   return html`${view}<${Loaded} result=${scan}>${list}<//>`;
 }

@@ -32,27 +32,42 @@ function Cells({ znode: { readable, children, data_length, mtime, ephemeral_owne
   const cell = (name, content) => html`<span class="note ${name} ${name === main ? "main" : ""}">${content}</span>`;
   return html`
     ${ephemeral_owner && cell("owner mono", html`<span class="unseen">owned by </span>${ephemeral_owner}`)}
-    ${children > 0 && cell("children", html`${compact(children)}<span class="unit"> ${children === 1 ? "child" : "children"}</span><${Icon} name="right" />`)}
+    ${
+      children > 0 &&
+      cell(
+        "children",
+        html`
+          ${compact(children)}<span class="unit"> ${children === 1 ? "child" : "children"}</span>
+          <${Icon} name="right" />
+        `,
+      )
+    }
     ${cell("time", mtime ? moment(mtime) : MISSING)} ${cell("size", bytes(data_length))}
   `;
 }
 
 function Excerpt({ text, start, end }) {
   const characters = [...text];
-  const part = (from, to) => html`<${Text} value=${characters.slice(from, to).join("").replace(/[ \t\r\n]+/g, " ")} />`;
+  const part = (from, to) =>
+    html`<${Text} value=${characters
+      .slice(from, to)
+      .join("")
+      .replace(/[ \t\r\n]+/g, " ")} />`;
   return html`<span class="excerpt mono">${part(0, start)}<mark>${part(start, end)}</mark>${part(end)}</span>`;
 }
 
 function Sorting({ sort, onSort }) {
   const order = orderOf(sort);
   const button = (field, title, first) => html`
-    <${SortButton} label=${title} field=${field} first=${first} sort=${sort} onSort=${onSort} aria-pressed=${order.field === field}
+    <${SortButton} label=${title} field=${field} first=${first} sort=${sort} onSort=${onSort}
+      aria-pressed=${order.field === field}
       aria-label="Sort by ${field}${order.field === field ? `, ${directionOf(order)}` : ""}" />
   `;
   return html`
     <div class="sorting" role="group" aria-label="Order">
       ${button("name", "Name")}${button("number", "Number")}
-      <span class="time">${button("time", "Time", "-time")}</span><span class="size">${button("size", "Size", "-size")}</span>
+      <span class="time">${button("time", "Time", "-time")}</span>
+      <span class="size">${button("size", "Size", "-size")}</span>
     </div>
   `;
 }
@@ -108,7 +123,10 @@ function Entries({ entries, chosen, parameters, field, onLeft, focusInList }) {
   return html`<ul class="entries" ref=${list} onKeyDown=${move}>${entries.map(entry)}</ul>`;
 }
 
-/** One page of the children of `folder`. `above` is the path one level up, if there is one. `changes` counts the user's changes, which are shown at once. */
+/**
+ * One page of the children of `folder`. `above` is the path one level up, if there is one. `changes` counts the user's
+ * changes, which are shown at once.
+ */
 export function Children({ folder, above: up, chosen, tab, changes, focusInList }) {
   const [prefix, setPrefix] = useState("");
   const [sort, setSort] = useState(sorts.get(folder) ?? "name");
@@ -125,7 +143,8 @@ export function Children({ folder, above: up, chosen, tab, changes, focusInList 
     ${
       children.length
         ? html`<${Entries} entries=${children.map((child) => ({ ...child, path: childOf(folder, child.name) }))}
-          chosen=${chosen} parameters=${{ tab }} field=${orderOf(sort).field} onLeft=${() => go("tree", above)} focusInList=${focusInList} />`
+          chosen=${chosen} parameters=${{ tab }} field=${orderOf(sort).field} onLeft=${() => go("tree", above)}
+          focusInList=${focusInList} />`
         : html`<${Empty} icon="search" title=${prefix ? "No names with this prefix" : "No children"} />`
     }
     <${Pager} pages=${pages} shown=${children.length} total=${prefix || !children.length ? null : total} />
@@ -133,7 +152,14 @@ export function Children({ folder, above: up, chosen, tab, changes, focusInList 
   return html`
     <div class="listing-head">
       <div class="folder">
-        ${up && html`<a class="button quiet" href=${link("tree", above)} aria-label="Up one level" title="Up one level"><${Icon} name="up" /></a>`}
+        ${
+          up &&
+          html`
+            <a class="button quiet" href=${link("tree", above)} aria-label="Up one level" title="Up one level">
+              <${Icon} name="up" />
+            </a>
+          `
+        }
         <h2 class="mono"><${Text} value=${nameOf(folder)} /></h2>
         ${pages.data && html`<span class="note">${plural(pages.data.total, "child", "children")}</span>`}
       </div>
@@ -142,7 +168,11 @@ export function Children({ folder, above: up, chosen, tab, changes, focusInList 
     <${Sorting} sort=${sort} onSort=${setSort} />
     ${
       pages.error?.code === "too_large"
-        ? html`<${Empty} icon="folder" title="Too many children for this order"><${Message} value=${pages.error.message} /><//>`
+        ? html`
+          <${Empty} icon="folder" title="Too many children for this order">
+            <${Message} value=${pages.error.message} />
+          <//>
+        `
         : html`<${Loaded} result=${pages}>${list}<//>`
     }
   `;
@@ -155,7 +185,12 @@ export function Homes({ homes, complete, chosen, tab }) {
     ${
       homes.length
         ? html`<${Entries} entries=${homes} chosen=${chosen} parameters=${{ tab }} />`
-        : html`<${Empty} icon="locks" title="No subtree found">You may not list /, and no ACL or tenant was found that names you. Enter the path of a znode in the search field.<//>`
+        : html`
+          <${Empty} icon="locks" title="No subtree found">
+            You may not list /, and no ACL or tenant was found that names you.
+            Enter the path of a znode in the search field.
+          <//>
+        `
     }
     ${!complete && html`<div class="card-foot">There may be more. Enter a path in the search field.</div>`}
   `;
@@ -169,15 +204,29 @@ export function Matches({ q, under, chosen, tab }) {
     ${
       matches.length
         ? html`<${Entries} entries=${matches} chosen=${chosen} parameters=${{ q, in: where, under, tab }} />`
-        : html`<${Empty} icon="search" title=${scan.more ? "No match so far" : "No znode matches"}>The search covers the znodes that you may list, and the values that you may read.<//>`
+        : html`
+          <${Empty} icon="search" title=${scan.more ? "No match so far" : "No znode matches"}>
+            The search covers the znodes that you may list, and the values that you may read.
+          <//>
+        `
     }
     <${More} scan=${scan} title="Continue searching" />
-    ${scan.page?.has_all_homes === false && html`<div class="card-foot">You may have more subtrees than were searched. Open one by its path, and search there.</div>`}
+    ${
+      scan.page?.has_all_homes === false &&
+      html`
+        <div class="card-foot">
+          You may have more subtrees than were searched. Open one by its path, and search there.
+        </div>
+      `
+    }
   `;
   return html`
     <div class="listing-head">
       <div class="folder">
-        <h2>Matches for <span class="mono"><${Text} value=${q} /></span>${under && html` in <span class="mono"><${Text} value=${under} /></span>`}</h2>
+        <h2>
+          Matches for <span class="mono"><${Text} value=${q} /></span>
+          ${under && html` in <span class="mono"><${Text} value=${under} /></span>`}
+        </h2>
         <a class="button quiet" href=${link("tree", { path: chosen, tab })}>Close</a>
       </div>
       <${Choice} label="Search in" options=${SEARCHES} value=${where ?? "names"}

@@ -44,14 +44,20 @@ function Crumbs({ path, leads }) {
       ${index > 0 && html`<span class="muted">/</span>`}
       ${
         isLast || leads(place)
-          ? html`<a href=${link("tree", { path: place })} aria-current=${isLast ? "location" : null}><${Text} value=${name} /></a>`
+          ? html`
+            <a href=${link("tree", { path: place })} aria-current=${isLast ? "location" : null}>
+              <${Text} value=${name} />
+            </a>
+          `
           : html`<span class="closed muted"><${Text} value=${name} /></span>`
       }
     `;
   };
   return html`
     <nav class="crumbs mono" aria-label="Path">
-      <a href=${link("tree", { path: "/" })} aria-label="The root" aria-current=${names.length ? null : "location"}>/</a>
+      <a href=${link("tree", { path: "/" })} aria-label="The root" aria-current=${names.length ? null : "location"}>
+        /
+      </a>
       ${names.map(crumb)}
       <${Copy} label="Copy the path" text=${path} />
     </nav>
@@ -79,9 +85,7 @@ function Browser({ me, homes: { homes, complete }, parameters: { q, tab, in: whe
 
   async function search(text) {
     const exact =
-      text.length > 1 &&
-      text.startsWith("/") &&
-      (await get("znode", { path: text, limit: 1 }).catch(() => null));
+      text.length > 1 && text.startsWith("/") && (await get("znode", { path: text, limit: 1 }).catch(() => null));
     // No search from the root or from a home reaches a path that the user had to type.
     const typed = !isOpen(path) && (under ?? folder.data);
     go("tree", exact ? { path: text } : { path, q: text, in: text && where, under: (text && typed) || null });
@@ -99,21 +103,36 @@ function Browser({ me, homes: { homes, complete }, parameters: { q, tab, in: whe
       ? own
       : html`
         ${data === "/" && homes.length > 0 && html`<div class="homes">${own}</div>`}
-        <${Children} key=${data} folder=${data} above=${above(data)} chosen=${path} tab=${tab} changes=${changes} focusInList=${focusInList} />
+        <${Children} key=${data} folder=${data} above=${above(data)} chosen=${path} tab=${tab} changes=${changes}
+          focusInList=${focusInList} />
       `;
   const afterDeletion = isOpen(parentOf(path)) ? { path: parentOf(path) } : { path, tab: "changes" };
   return html`
-    <${Page} title="Tree" actions=${html`<${Search} label="Search names, values or a path" value=${q} live=${false} onSearch=${search} />`}>
+    <${Page} title="Tree"
+      actions=${html`<${Search} label="Search names, values or a path" value=${q} live=${false} onSearch=${search} />`}>
       <${Crumbs} path=${path} leads=${isOpen} />
       <div class="browser ${!q && folder.data === parentOf(path) && path !== "/" ? "leaf" : ""}">
         <section class="card listing" aria-label=${q ? "Matches" : "Children"}>
-          ${q ? html`<${Matches} q=${q} under=${under} chosen=${path} tab=${tab} />` : html`<${Loaded} result=${folder}>${children}<//>`}
+          ${
+            q
+              ? html`<${Matches} q=${q} under=${under} chosen=${path} tab=${tab} />`
+              : html`<${Loaded} result=${folder}>${children}<//>`
+          }
           ${/^(\/[^/]+)+$/.test(q ?? "") && html`<${Deleted} path=${q} />`}
         </section>
         ${
           isClosedRoot && homes.length > 0
-            ? html`<section class="card znode"><${Empty} icon="folder" title="Choose one of your subtrees">You may not list /. These subtrees name you in their ACLs, or belong to your tenant.<//></section>`
-            : html`<${Znode} key=${path} path=${path} tab=${tab} me=${me} afterDeletion=${afterDeletion} onChange=${changed} />`
+            ? html`
+              <section class="card znode">
+                <${Empty} icon="folder" title="Choose one of your subtrees">
+                  You may not list /. These subtrees name you in their ACLs, or belong to your tenant.
+                <//>
+              </section>
+            `
+            : html`
+              <${Znode} key=${path} path=${path} tab=${tab} me=${me} afterDeletion=${afterDeletion}
+                onChange=${changed} />
+            `
         }
       </div>
     <//>

@@ -63,15 +63,39 @@ const outcome = (plan) =>
 /** Who gains access, and which limits are exceeded. */
 function Consequences({ plan: { op, widened, widened_acls, gains, admitted, admitted_to_created, exceeded_limits } }) {
   const limit = ({ kind, name, unit, limit: most, usage }) => html`
-    <li>The ${LIMITS[kind]}${name !== null && html` <span class="mono"><${Text} value=${name} /></span>: ${count(usage)} of ${count(most)} ${unit}`}</li>
+    <li>
+      The ${LIMITS[kind]}
+      ${
+        name !== null &&
+        html` <span class="mono"><${Text} value=${name} /></span>: ${count(usage)} of ${count(most)} ${unit}`
+      }
+    </li>
   `;
   const paths = widened_acls.slice(0, NAMED).map((one) => one.path);
   const where = `At ${paths.join(", ")}${widened > paths.length ? ` and ${count(widened - paths.length)} more` : ""}:`;
   const title = op === "setData" ? "More users can read the earlier data than before" : "This widens access";
   return html`
-    ${widened > 0 && html`<${Notice} tone="warning" title=${title}><${Text} value=${where} /><${Grants} grants=${gains} verb="gains" /><//>`}
-    ${admitted > 0 && html`<${Notice} title="Deleted znodes return with their ACLs"><${Grants} grants=${admitted_to_created} total=${admitted} verb="gets" /><//>`}
-    ${exceeded_limits.length > 0 && html`<${Notice} tone="warning" title="This exceeds limits"><ul>${exceeded_limits.map(limit)}</ul><//>`}
+    ${
+      widened > 0 &&
+      html`
+        <${Notice} tone="warning" title=${title}>
+          <${Text} value=${where} />
+          <${Grants} grants=${gains} verb="gains" />
+        <//>
+      `
+    }
+    ${
+      admitted > 0 &&
+      html`
+        <${Notice} title="Deleted znodes return with their ACLs">
+          <${Grants} grants=${admitted_to_created} total=${admitted} verb="gets" />
+        <//>
+      `
+    }
+    ${
+      exceeded_limits.length > 0 &&
+      html`<${Notice} tone="warning" title="This exceeds limits"><ul>${exceeded_limits.map(limit)}</ul><//>`
+    }
   `;
 }
 
@@ -79,13 +103,30 @@ function Consequences({ plan: { op, widened, widened_acls, gains, admitted, admi
 function Difference({ difference: { path, data, acl }, open }) {
   const [isOpen, setOpen] = useState(open);
   const sides = () => html`
-    ${data?.some((side) => (side.decompressed ?? side).truncated) && html`<p class="note">Only the beginning of the data is compared.</p>`}
-    ${data && html`<${Diff} label="Difference of the data" before=${readable(data[0])} after=${readable(data[1])} same="The bytes differ, but not the text that is compared." />`}
-    ${acl && html`<${Diff} label="Difference of the ACL" before=${aclText(acl[0])} after=${aclText(acl[1])} same="The ACLs differ only in password hashes." />`}
+    ${
+      data?.some((side) => (side.decompressed ?? side).truncated) &&
+      html`<p class="note">Only the beginning of the data is compared.</p>`
+    }
+    ${
+      data &&
+      html`
+        <${Diff} label="Difference of the data" before=${readable(data[0])} after=${readable(data[1])}
+          same="The bytes differ, but not the text that is compared." />
+      `
+    }
+    ${
+      acl &&
+      html`
+        <${Diff} label="Difference of the ACL" before=${aclText(acl[0])} after=${aclText(acl[1])}
+          same="The ACLs differ only in password hashes." />
+      `
+    }
   `;
   return html`
     <details class="difference" open=${isOpen} onToggle=${({ target }) => setOpen(target.open)}>
-      <summary>Difference at <span class="mono"><${Text} value=${path} /></span> <span class="note">− now, + afterwards</span></summary>
+      <summary>
+        Difference at <span class="mono"><${Text} value=${path} /></span> <span class="note">− now, + afterwards</span>
+      </summary>
       ${isOpen && sides()}
     </details>
   `;
@@ -99,25 +140,47 @@ function Plan({ plan }) {
   const step = ({ op, path, detail }) => html`
     <li>
       <${Badge} tone=${STEPS[op][1]}>${STEPS[op][0]}<//>
-      <span><span class="mono"><${Text} value=${path} /></span>${detail && html` <span class="note">${DETAILS[detail] ?? detail}</span>`}</span>
+      <span>
+        <span class="mono"><${Text} value=${path} /></span>
+        ${detail && html` <span class="note">${DETAILS[detail] ?? detail}</span>`}
+      </span>
     </li>
   `;
   return html`
-    <dl class="plan-counts">${Object.entries({ create: created, change: changed, delete: deleted, skip: skipped }).map(figure)}</dl>
+    <dl class="plan-counts">
+      ${Object.entries({ create: created, change: changed, delete: deleted, skip: skipped }).map(figure)}
+    </dl>
     ${
       steps.length > 0 &&
       html`
-      <div class="plan" role="group" aria-label="Plan" tabindex="0">
-        <ul>${steps.map(step)}${unlisted > 0 && html`<li class="note">and ${plural(unlisted, "more znode")}</li>`}</ul>
-      </div>
-    `
+        <div class="plan" role="group" aria-label="Plan" tabindex="0">
+          <ul>
+            ${steps.map(step)}
+            ${unlisted > 0 && html`<li class="note">and ${plural(unlisted, "more znode")}</li>`}
+          </ul>
+        </div>
+      `
     }
     <${Consequences} plan=${plan} />
-    ${plan.differences.map((one, index) => html`<${Difference} key=${one.path} difference=${one} open=${index === 0} />`)}
-    ${changed > plan.differences.length && html`<p class="note">For the other differences, see the History of each znode.</p>`}
-    ${plan.refusals.map((text) => html`<${Notice} tone="critical" title="This would be refused"><${Message} value=${text} /><//>`)}
+    ${plan.differences.map(
+      (one, index) => html`<${Difference} key=${one.path} difference=${one} open=${index === 0} />`,
+    )}
+    ${
+      changed > plan.differences.length &&
+      html`<p class="note">For the other differences, see the History of each znode.</p>`
+    }
+    ${plan.refusals.map(
+      (text) => html`<${Notice} tone="critical" title="This would be refused"><${Message} value=${text} /><//>`,
+    )}
     ${created + changed + deleted === 0 && html`<p>There is nothing to restore.</p>`}
-    ${!plan.shows_deleted && html`<p class="note">Deleted znodes are not restored, because you lack the delete permission on this znode and on its parent.</p>`}
+    ${
+      !plan.shows_deleted &&
+      html`
+        <p class="note">
+          Deleted znodes are not restored, because you lack the delete permission on this znode and on its parent.
+        </p>
+      `
+    }
   `;
 }
 
@@ -143,23 +206,40 @@ function Restore({ path, zxid, scope: first, op: firstOp, until, offersParts, on
 
   return html`
     <${Confirm} title=${title} verb=${op === "create" ? "Delete" : "Restore"} kind="wide"
-      tone=${data?.deleted || data?.widened ? "danger" : "primary"} disabled=${!isReady} onConfirm=${restore} onClose=${onClose}>
+      tone=${data?.deleted || data?.widened ? "danger" : "primary"} disabled=${!isReady} onConfirm=${restore}
+      onClose=${onClose}>
       <p>
-        <span class="mono"><${Text} value=${path} /></span> as it was at ${data?.time_ms && `${moment(data.time_ms)}, `}zxid <span class="mono">${zxid}</span>.
-        ${scope === "znode" && " Its children stay as they are."}${kept && ` ${kept}`}${parameters.until && " Only the znodes of this entry are written."}
+        <span class="mono"><${Text}
+          value=${path} /></span> as it was at ${data?.time_ms && `${moment(data.time_ms)}, `}
+          zxid <span class="mono">${zxid}</span>.
+        ${scope === "znode" && " Its children stay as they are."}
+        ${kept && ` ${kept}`}
+        ${parameters.until && " Only the znodes of this entry are written."}
       </p>
-      ${scope !== "znode" && !op && html`<div><${Choice} label="What to restore" options=${SCOPES} value=${scope} onChange=${setScope} /></div>`}
-      ${offersParts && html`<div><${Choice} label="What to restore" options=${PARTS} value=${op} onChange=${setOp} /></div>`}
+      ${
+        scope !== "znode" &&
+        !op &&
+        html`<div><${Choice} label="What to restore" options=${SCOPES} value=${scope} onChange=${setScope} /></div>`
+      }
+      ${
+        offersParts &&
+        html`<div><${Choice} label="What to restore" options=${PARTS} value=${op} onChange=${setOp} /></div>`
+      }
       ${!data && html`<${Loading} />`}
-      ${data?.error && html`<${Notice} tone="warning" role="alert" title="There is no plan"><${Message} value=${data.error.message} /><//>`}
+      ${
+        data?.error &&
+        html`
+          <${Notice} tone="warning" role="alert" title="There is no plan"><${Message} value=${data.error.message} /><//>
+        `
+      }
       ${data?.plan && html`<${Plan} plan=${data} />`}
     <//>
   `;
 }
 
 /**
- * Returns `ask({ path, zxid, scope, op, until, offersParts })`, which opens the dialog, and `view`, which has the dialog and
- * the result of the last restore. `restores` counts the restores.
+ * Returns `ask({ path, zxid, scope, op, until, offersParts })`, which opens the dialog, and `view`, which has the
+ * dialog and the result of the last restore. `restores` counts the restores.
  */
 export function useRestore(onChange) {
   const [wish, setWish] = useState(null);
@@ -169,7 +249,14 @@ export function useRestore(onChange) {
     onChange();
   };
   const view = html`
-    ${last.plan && html`<${Notice} tone="good" role="status" title="Restored"><span class="mono"><${Text} value=${last.plan.path} /></span>: ${outcome(last.plan)}.<//>`}
+    ${
+      last.plan &&
+      html`
+        <${Notice} tone="good" role="status" title="Restored">
+          <span class="mono"><${Text} value=${last.plan.path} /></span>: ${outcome(last.plan)}.
+        <//>
+      `
+    }
     ${last.plan && html`<${Consequences} plan=${last.plan} />`}
     ${wish && html`<${Restore} ...${wish} onDone=${done} onClose=${() => setWish(null)} />`}
   `;

@@ -35,19 +35,32 @@ const SKIPS = {
 function Plan({ plan: { changed, unchanged, skipped, locked_out, gains, losses } }) {
   const shown = useRef();
   useLayoutEffect(() => shown.current.scrollIntoView({ block: "nearest" }), []);
-  const figures = { Change: changed, Unchanged: unchanged, Skip: Object.values(skipped).reduce((sum, some) => sum + some.count, 0) };
-  const figure = ([name, number]) => html`<div><dt>${name}</dt><dd class=${number ? "" : "muted"}>${count(number)}</dd></div>`;
+  const figures = {
+    Change: changed,
+    Unchanged: unchanged,
+    Skip: Object.values(skipped).reduce((sum, some) => sum + some.count, 0),
+  };
+  const figure = ([name, number]) =>
+    html`<div><dt>${name}</dt><dd class=${number ? "" : "muted"}>${count(number)}</dd></div>`;
   const grants = (found, tone, title, verb) =>
-    found.count > 0 && html`<${Notice} tone=${tone} title=${title}><${Grants} grants=${found.entries} total=${found.count} verb=${verb} /><//>`;
+    found.count > 0 &&
+    html`
+      <${Notice} tone=${tone} title=${title}><${Grants} grants=${found.entries} total=${found.count} verb=${verb} /><//>
+    `;
   return html`
     <div class="acl-plan" role="status" ref=${shown}>
       <dl class="plan-counts">${Object.entries(figures).map(figure)}</dl>
-      <${Some} some=${locked_out} tone="critical" title="You would lock yourself out of ${plural(locked_out.count, "znode")}">
+      <${Some} some=${locked_out} tone="critical"
+        title="You would lock yourself out of ${plural(locked_out.count, "znode")}">
         You could no longer read them, or no longer change their ACLs.
       <//>
       ${grants(gains, "warning", "This widens access", "gains")}
       ${grants(losses, "info", "This narrows access", "loses")}
-      ${Object.entries(skipped).map(([reason, some]) => html`<${Some} some=${some} title="${plural(some.count, "znode")} skipped">${SKIPS[reason]}<//>`)}
+      ${Object.entries(skipped).map(
+        ([reason, some]) => html`
+          <${Some} some=${some} title="${plural(some.count, "znode")} skipped">${SKIPS[reason]}<//>
+        `,
+      )}
       ${changed === 0 && html`<p>There is nothing to change.</p>`}
     </div>
   `;
@@ -67,7 +80,8 @@ function Editor({ path, me, onDone, onClose }) {
     [],
   );
   const schemes = base.data?.schemes.filter((name) => mode !== "remove" || name !== "auth");
-  const first = () => (mode === "replace" ? base.data.acl : [{ ...newEntry(me, schemes), ...(mode === "remove" && { perms: "cdrwa" }) }]);
+  const first = () =>
+    mode === "replace" ? base.data.acl : [{ ...newEntry(me, schemes), ...(mode === "remove" && { perms: "cdrwa" }) }];
   const entries = edited[mode] ?? (base.data && first());
   const edit = entries && { mode, acl: sent(entries) };
   // A plan counts only for the entries for which it was made.
@@ -103,7 +117,11 @@ function Editor({ path, me, onDone, onClose }) {
     <${Entries} entries=${entries} schemes=${schemes} me=${me} asksPassword=${mode !== "remove"}
       onChange=${(own) => setEdited({ ...edited, [mode]: own })} />
     ${plan && html`<${Plan} plan=${plan} />`}
-    ${changed !== null && plan && html`<p class="note" role="status">Changed ${count(changed)} of ${count(plan.changed)}…</p>`}
+    ${
+      changed !== null &&
+      plan &&
+      html`<p class="note" role="status">Changed ${count(changed)} of ${count(plan.changed)}…</p>`
+    }
   `;
   const verb = plan ? `Change ${plural(plan.changed, "ACL")}${locksOut ? " anyway" : ""}` : "Show plan";
   return html`

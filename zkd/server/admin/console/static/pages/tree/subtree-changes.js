@@ -26,14 +26,22 @@ function Subject({ change: { path, paths, tops, znodes, complete, count: times }
   const amount = `${complete ? "" : "at least "}${plural(znodes, "znode")}`;
   if (tops === 1) {
     const more = znodes > 1 ? amount : times > 1 && `${count(times)} times`;
-    return html`<${HistoryLink} path=${path} tab=${znodes > 1 ? "changes" : "history"} />${more && html` <span class="muted">${more}</span>`}`;
+    return html`
+      <${HistoryLink} path=${path} tab=${znodes > 1 ? "changes" : "history"} />
+      ${more && html` <span class="muted">${more}</span>`}
+    `;
   }
   const name = (own, index) =>
-    html`${index > 0 && ", "}<${HistoryLink} path=${own} tab="changes" text=${own.slice(path.length).replace(/^\//, "") || own} />`;
+    html`
+      ${index > 0 && ", "}
+      <${HistoryLink} path=${own} tab="changes" text=${own.slice(path.length).replace(/^\//, "") || own} />
+    `;
   const named = paths.slice(0, NAMED);
   return html`
     ${amount} in <${HistoryLink} path=${path} tab="changes" />:
-    ${" "}${named.map(name)}${tops > named.length && html` <span class="muted">and ${count(tops - named.length)} more</span>`}
+    ${" "}
+    ${named.map(name)}
+    ${tops > named.length && html` <span class="muted">and ${count(tops - named.length)} more</span>`}
   `;
 }
 
@@ -42,14 +50,16 @@ function Entry({ change, onUndo }) {
   // Before its creation a znode has no state to return to.
   const canUndo = onUndo && complete && op !== "reconfig" && !(op === "create" && tops === 1);
   const scope = op === "delete" ? "missing" : znodes === 1 ? "znode" : "subtree";
-  const undo = () => onUndo({ path, zxid: zxidBefore(first_zxid), scope, op: op in UNDOABLE ? op : undefined, until: change.zxid });
+  const undo = () =>
+    onUndo({ path, zxid: zxidBefore(first_zxid), scope, op: op in UNDOABLE ? op : undefined, until: change.zxid });
   return html`
     <li class="run">
       <span><${Badge} tone=${TONES[op]}>${OPERATIONS[op] ?? op}<//></span>
       <div>
         <p><${Subject} change=${change} /></p>
         <p class="note">
-          <time>${moment(change.time_ms)}</time> · <${Author} change=${change} /> · from zxid <span class="mono">${first_zxid}</span>
+          <time>${moment(change.time_ms)}</time> · <${Author}
+            change=${change} /> · from zxid <span class="mono">${first_zxid}</span>
           ${!complete && " · It began earlier than the console searches: see zkd history."}
         </p>
       </div>
@@ -67,24 +77,42 @@ export function SubtreeChanges({ path, me, onChange }) {
   const notes = [
     scan.page?.earlier_changes,
     ...unknown,
-    scan.page?.shows_deleted === false && "Deleted znodes are not shown, because you lack the delete permission on this znode and on its parent.",
-    scan.page?.unknown_acls && "Some changes are hidden, because the ACLs of their time were not found. zkd history shows them.",
-    !me.may_write && (me.write_enabled ? "Sign in to undo changes." : "The console is read-only (console.write). zkd restore undoes changes."),
+    scan.page?.shows_deleted === false &&
+      "Deleted znodes are not shown, because you lack the delete permission on this znode and on its parent.",
+    scan.page?.unknown_acls &&
+      "Some changes are hidden, because the ACLs of their time were not found. zkd history shows them.",
+    !me.may_write &&
+      (me.write_enabled
+        ? "Sign in to undo changes."
+        : "The console is read-only (console.write). zkd restore undoes changes."),
   ].filter(Boolean);
   const list = (changes) => html`
     ${
       changes.length
-        ? html`<ol class="changes runs">${changes.map((change) => html`<${Entry} change=${change} onUndo=${me.may_write && ask} />`)}</ol>`
-        : html`<${Empty} icon="slow" title=${op ? "No deletions found" : "No changes found"}>The history has none in this subtree that you may see${scan.more && " so far"}.<//>`
+        ? html`
+          <ol class="changes runs">
+            ${changes.map((change) => html`<${Entry} change=${change} onUndo=${me.may_write && ask} />`)}
+          </ol>
+        `
+        : html`
+          <${Empty} icon="slow" title=${op ? "No deletions found" : "No changes found"}>
+            The history has none in this subtree that you may see${scan.more && " so far"}.
+          <//>
+        `
     }
     <${More} scan=${scan} title="Show older changes" />
-    ${notes.length > 0 && html`<div class="remarks">${notes.map((text) => html`<p class="note"><${Message} value=${text} /></p>`)}</div>`}
+    ${
+      notes.length > 0 &&
+      html`<div class="remarks">${notes.map((text) => html`<p class="note"><${Message} value=${text} /></p>`)}</div>`
+    }
   `;
   return html`
     ${view}
     <div class="toolbar">
       <${Choice} label="Kind of changes" options=${FILTERS} value=${op} onChange=${setOp} />
-      <div class="actions"><button type="button" class="button" onClick=${() => setRound(round + 1)}>Refresh</button></div>
+      <div class="actions">
+        <button type="button" class="button" onClick=${() => setRound(round + 1)}>Refresh</button>
+      </div>
     </div>
     <${Loaded} result=${scan}>${list}<//>
   `;

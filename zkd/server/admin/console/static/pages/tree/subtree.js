@@ -22,14 +22,14 @@ export function Some({ some, tone = "warning", title, children }) {
   return (
     some.count > 0 &&
     html`
-    <${Notice} tone=${tone} title=${title}>
-      ${children}
-      <ul>
-        ${paths.map((path) => html`<li>${mono(path)}</li>`)}
-        ${some.count > paths.length && html`<li>and ${count(some.count - paths.length)} more</li>`}
-      </ul>
-    <//>
-  `
+      <${Notice} tone=${tone} title=${title}>
+        ${children}
+        <ul>
+          ${paths.map((path) => html`<li>${mono(path)}</li>`)}
+          ${some.count > paths.length && html`<li>and ${count(some.count - paths.length)} more</li>`}
+        </ul>
+      <//>
+    `
   );
 }
 
@@ -52,7 +52,10 @@ function Export({ path, onClose }) {
   }
 
   const summary = ({ znodes, left_out, masked }) => html`
-    <p>The file has ${plural(znodes, "znode")} with data and ACLs (${bytes(file.size)}). <code>zkd subtree import</code> reads it.</p>
+    <p>
+      The file has ${plural(znodes, "znode")} with data and
+      ACLs (${bytes(file.size)}). <code>zkd subtree import</code> reads it.
+    </p>
     <${Some} some=${left_out} title="${plural(left_out.count, "znode")} left out">
       The file lacks what you may not read, and everything below it.
     <//>
@@ -61,7 +64,8 @@ function Export({ path, onClose }) {
     <//>
   `;
   return html`
-    <${Confirm} title="Export this subtree" verb="Download" tone="primary" disabled=${!file} onConfirm=${download} onClose=${onClose}>
+    <${Confirm} title="Export this subtree" verb="Download" tone="primary" disabled=${!file} onConfirm=${download}
+      onClose=${onClose}>
       <p>${mono(path)}</p>
       <${Planned} result=${result}>${summary}<//>
     <//>
@@ -80,8 +84,14 @@ function Duplicate({ path, onDone, onClose }) {
 
   return html`
     <${Confirm} title="Duplicate this subtree" verb="Duplicate" tone="primary" onConfirm=${copy} onClose=${onClose}>
-      <p>Copies ${mono(path)} and everything below it, with data, ACLs and sequence counters. Ephemeral znodes are skipped.</p>
-      <label>New path<input ref=${field} class="mono" defaultValue="${path}-copy" autofocus autocomplete="off" autocapitalize="off" spellcheck=${false} /></label>
+      <p>
+        Copies ${mono(path)} and everything below it, with data, ACLs and sequence counters.
+        Ephemeral znodes are skipped.
+      </p>
+      <label>
+        New path<input ref=${field} class="mono" defaultValue="${path}-copy" autofocus autocomplete="off"
+          autocapitalize="off" spellcheck=${false} />
+      </label>
     <//>
   `;
 }
@@ -103,10 +113,10 @@ export function Irreversible({ obstacles }) {
   return (
     obstacles.length > 0 &&
     html`
-    <${Notice} tone="warning" title="You may be unable to undo this">
-      <ul>${obstacles.map((text) => html`<li><${Message} value=${text} /></li>`)}</ul>
-    <//>
-  `
+      <${Notice} tone="warning" title="You may be unable to undo this">
+        <ul>${obstacles.map((text) => html`<li><${Message} value=${text} /></li>`)}</ul>
+      <//>
+    `
   );
 }
 
@@ -152,8 +162,12 @@ function Delete({ path, onDone, onDeleted, onClose }) {
         <//>
       `
       : html`
-        <p>This deletes <b>${plural(znodes, "znode")}</b> with ${bytes(size)} of data. Clients that watch them are notified.</p>
-        <${Some} some=${ephemerals} title="${plural(ephemerals.count, "ephemeral znode")} of ${plural(sessions, "session")}">
+        <p>
+          This deletes <b>${plural(znodes, "znode")}</b> with ${bytes(size)} of data.
+          Clients that watch them are notified.
+        </p>
+        <${Some} some=${ephemerals}
+          title="${plural(ephemerals.count, "ephemeral znode")} of ${plural(sessions, "session")}">
           Clients lose these locks and registrations, and may not notice it. An undo does not restore them.
         <//>
         <${Irreversible} obstacles=${undo_obstacles} />
@@ -161,7 +175,8 @@ function Delete({ path, onDone, onDeleted, onClose }) {
         ${deleted > 0 && html`<p class="note" role="status">Deleted ${count(deleted)} of ${count(znodes)}…</p>`}
       `;
   return html`
-    <${Confirm} title="Delete this subtree?" verb="Delete subtree" disabled=${!plan || typed !== wanted} onConfirm=${remove} onClose=${onClose}>
+    <${Confirm} title="Delete this subtree?" verb="Delete subtree" disabled=${!plan || typed !== wanted}
+      onConfirm=${remove} onClose=${onClose}>
       <p>${mono(path)}</p>
       <${Planned} result=${result}>${summary}<//>
     <//>
@@ -180,6 +195,9 @@ export function SubtreeTools({ path, result: { data: znode, error }, me, onChang
     ${mayChange && znode.kind !== "ephemeral" && open(Duplicate, "Duplicate")}
     ${mayChange && znode.stat.num_children > 0 && open(Delete, "Delete subtree", "risky")}
     ${me.may_write && error?.code === "no_auth" && html`<${RepairAcl} path=${path} me=${me} onChange=${onChange} />`}
-    ${dialog && html`<${dialog.view} path=${path} onDone=${onChange} onDeleted=${onDeleted} onClose=${() => setDialog(null)} />`}
+    ${
+      dialog &&
+      html`<${dialog.view} path=${path} onDone=${onChange} onDeleted=${onDeleted} onClose=${() => setDialog(null)} />`
+    }
   `;
 }

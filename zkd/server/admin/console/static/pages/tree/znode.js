@@ -29,7 +29,9 @@ function Summary({ znode: { stat } }) {
   const children = stat.num_children > 0 && ` · ${plural(stat.num_children, "child", "children")}`;
   return html`
     <p class="note">
-      Version ${stat.version} · ${bytes(stat.data_length)}${children}${stat.mtime > 0 && ` · changed ${ago(stat.mtime)}`}
+      Version ${stat.version} · ${bytes(stat.data_length)}
+      ${children}
+      ${stat.mtime > 0 && ` · changed ${ago(stat.mtime)}`}
       ${stat.ephemeral_owner && html` · owned by <${SessionLink} id=${stat.ephemeral_owner} />`}
     </p>
   `;
@@ -58,28 +60,60 @@ export function Znode({ path, tab, me, afterDeletion, onChange }) {
 
   function content() {
     if (shown === "history" && (znode || error))
-      return html`<${History} path=${path} revision=${znode && `${znode.stat.mzxid} ${znode.stat.aversion}`} me=${me} onChange=${changed} />`;
+      return html`
+        <${History} path=${path} revision=${znode && `${znode.stat.mzxid} ${znode.stat.aversion}`} me=${me}
+          onChange=${changed} />
+      `;
     if (shown === "changes") return html`<${SubtreeChanges} path=${path} me=${me} onChange=${changed} />`;
     if (error?.code === "no_node") {
-      const find = html`<button type="button" class="button" onClick=${() => amend({ tab: "changes" })}>Show its changes</button>`;
-      return html`<${Empty} icon="search" title="This znode does not exist" action=${find}>If it was deleted, its changes have the deletion. They are shown to users who may delete znodes here.<//>`;
+      const find = html`
+        <button type="button" class="button" onClick=${() => amend({ tab: "changes" })}>Show its changes</button>
+      `;
+      return html`
+        <${Empty} icon="search" title="This znode does not exist" action=${find}>
+          If it was deleted, its changes have the deletion. They are shown to users who may delete znodes here.
+        <//>
+      `;
     }
     const view = shown === "data" ? Data : Details;
-    return html`<${Loaded} result=${result}>${(data) => html`<${view} znode=${data} me=${me} onChange=${changed} />`}<//>`;
+    return html`
+      <${Loaded} result=${result}>${(data) => html`<${view} znode=${data} me=${me} onChange=${changed} />`}<//>
+    `;
   }
 
   return html`
     <section class="card znode" aria-label="Znode">
       <div class="znode-head">
         <div>
-          <h2><span class="mono"><${Text} value=${nameOf(path)} /></span> ${znode && html`<${Badge} tone=${znode.kind === "persistent" ? "" : "accent"}>${znode.kind === "ttl" ? "TTL" : capital(znode.kind)}<//>`}</h2>
+          <h2>
+            <span class="mono"><${Text}
+              value=${nameOf(path)} /></span> ${
+                znode &&
+                html`
+                  <${Badge} tone=${znode.kind === "persistent" ? "" : "accent"}>
+                    ${znode.kind === "ttl" ? "TTL" : capital(znode.kind)}
+                  <//>
+                `
+              }
+          </h2>
           ${znode && html`<${Summary} znode=${znode} />`}
         </div>
-        <div class="actions">${mayCreate && open(Create, "New child")}<${SubtreeTools} path=${path} result=${result} me=${me} onChange=${changed} onDeleted=${deleted} />${mayDelete && open(Delete, "Delete", "risky")}</div>
+        <div class="actions">
+          ${mayCreate && open(Create, "New child")}
+          <${SubtreeTools} path=${path} result=${result} me=${me} onChange=${changed} onDeleted=${deleted} />
+          ${mayDelete && open(Delete, "Delete", "risky")}
+        </div>
       </div>
-      <${Choice} kind="tabs" label="About the znode" options=${TABS} value=${shown} onChange=${(value) => amend({ tab: value === "data" ? null : value })} />
+      <${Choice} kind="tabs" label="About the znode" options=${TABS} value=${shown}
+        onChange=${(value) => amend({ tab: value === "data" ? null : value })} />
       ${content()}
-      ${dialog && html`<${dialog.view} znode=${dialog.znode} onDone=${changed} onDeleted=${deleted} onClose=${() => setDialog(null)} />`}
+      ${
+        dialog &&
+        html`
+          <${dialog.view} znode=${dialog.znode} onDone=${changed} onDeleted=${deleted}
+            onClose=${() => setDialog(null)} />
+        `
+      }
     </section>
   `;
 }
