@@ -1,4 +1,4 @@
-# `pre-commit install` runs these before each commit: what `make check` runs, from .venv (`make setup`).
+# `pre-commit install` runs these before each commit: what `make check` runs on Python, from .venv (`make setup`).
 repos:
   - repo: local
     hooks:

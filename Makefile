@@ -35,6 +35,9 @@ DOWNLOADED := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/zkd/downloaded-$(firstword 
     tests/downloads.py tests/compatibility/clients/builds.py tests/harness/apache.py \
     tests/compatibility/applications/kafka/cluster.py 2>/dev/null | cksum))
 
+BIOME_VERSION := 2.6.12
+BIOME := $(VENV)/.biome-$(BIOME_VERSION)
+
 PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check -c constraints.txt
 
 COMPILED := $(shell $(PYTHON) hatch_build.py --list)
@@ -73,9 +76,10 @@ quick: $(VENV)/.dev  ## ruff and the fast tests, in two minutes; needs no Debian
 	    tests/compatibility/contract tests/integration/requests/test_smoke.py \
 	    $(wildcard tests/project/test_*.py) tests/unit $(ARGS) $(PYTEST_ARGS)
 
-check: $(VENV)/.kerberos  ## ruff and mypy
+check: $(VENV)/.kerberos $(BIOME)  ## ruff and mypy; Biome for the console's JavaScript
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+	$(BIN)/biome check --error-on-warnings
 	$(BIN)/mypy zkd $(wildcard plugins/*)
 
 test: announce $(VENV)/.ldap $(VENV)/.compiled system bytecode  ## all tests except the suites; installs Debian packages as root
@@ -196,6 +200,13 @@ $(VENV)/.mutations: $(VENV)/.dev
 
 $(VENV)/.dist: $(VENV)/.run
 	$(PIP) -e '.[compile,dist]'
+	@touch $@
+
+# Biome checks and formats JavaScript (.biome.json).
+$(BIOME): | $(VENV)/bin/python
+	@./.ci/system-packages npm
+	npm install --global --prefix $(VENV) --no-audit --no-fund --ignore-scripts --loglevel=error \
+	    @biomejs/biome@$(BIOME_VERSION)
 	@touch $@
 
 # Built for tests alone, so not for speed: that would take three times as long.
