@@ -25,6 +25,7 @@ scraper may use a name that the server does not know.
 from __future__ import annotations
 
 import contextlib
+import io
 import socket
 import ssl
 import threading
@@ -343,7 +344,26 @@ class _Server(ThreadingMixIn, WSGIServer):
         """Ignore errors such as a rejected certificate or a scraper that has disconnected."""
 
 
+class _Writer(io.BufferedIOBase):
+    """Writes to a scraper, and reports every failure as an aborted connection. For any other
+    exception, such as a timeout or the end of a TLS stream, wsgiref prints a traceback."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        self._connection = connection
+
+    def write(self, data: Any) -> int:
+        try:
+            self._connection.sendall(data)
+        except OSError as error:
+            raise ConnectionAbortedError from error
+        return len(data)
+
+
 class _Handler(WSGIRequestHandler):
+    def setup(self) -> None:
+        super().setup()
+        self.wfile = _Writer(self.connection)
+
     def get_environ(self) -> WSGIEnvironment:
         environ = super().get_environ()
         environ[SECURED] = isinstance(self.connection, ssl.SSLSocket)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import queue
 import re
 import socket
 import ssl
@@ -284,6 +285,44 @@ def test_https_asks_scrapers_for_a_certificate(tmp_path: Path, asked: str) -> No
             assert scraped(stranger) is (asked == "want")
     finally:
         exporter.stop()
+
+
+@pytest.mark.parametrize("scraper", ["leaves", "stalls"])
+def test_a_scraper_that_does_not_read_its_answer_causes_no_traceback(tmp_path, scraper, capsys):
+    authority = Authority(tmp_path)
+    (exporter,) = prometheus.zkd_metrics_exporters({
+        "metricsProvider.httpPort": "-1",
+        "metricsProvider.httpsPort": "0",
+        "metricsProvider.httpHost": "127.0.0.1",
+        "metricsProvider.ssl.keyStore.location": str(authority.issue("server")),
+        "metricsProvider.ssl.trustStore.location": str(authority.trusted),
+        "metricsProvider.ssl.need.client.auth": "false",
+    })  # fmt: skip
+    handlers = queue.SimpleQueue()
+
+    def read_metrics():
+        handlers.put(threading.current_thread())
+        if scraper == "stalls":
+            (connection,) = exporter._servers[0]._open
+            connection.settimeout(0.01)
+        return [MetricFamily("large", "gauge", "x" * 20_000_000, "", {"": 7})]
+
+    exporter.start(read_metrics)
+    context = ssl.create_default_context(cafile=str(authority.trusted))
+    try:
+        with (
+            socket.create_connection(("127.0.0.1", *exporter.ports)) as plain,
+            context.wrap_socket(plain, server_hostname="localhost") as connection,
+        ):
+            connection.sendall(b"GET /metrics HTTP/1.0\r\n\r\n")
+            handler = handlers.get(timeout=30)
+            if scraper == "leaves":
+                connection.close()
+            handler.join(30)
+            assert not handler.is_alive()
+    finally:
+        exporter.stop()
+    assert capsys.readouterr().err == ""
 
 
 def test_http_and_https_on_one_port(tmp_path: Path) -> None:
