@@ -40,8 +40,8 @@ def _server() -> Iterator[Server]:
 
 def test_what_follows_the_log_sees_large_transactions(server: Server) -> None:
     """The audit log, the change stream, `zkd check` and the list of transactions."""
-    client = wire.Client(server.port, 30)
     events = Listener(began(server), "/changes?path=/large&after=0").events()
+    client = wire.Client(server.port, 30)  # a session before the stream has begun would be a gap
     data = b"a" * SIZE
     assert client.call(wire.CREATE, wire.create("/large", data, wire.OPEN, 0))[0] == 0
     assert client.call(wire.SET_DATA, wire.set_data("/large", data, -1))[0] == 0
