@@ -154,6 +154,9 @@ class Abstention:
     This server would win the next election and replace the others' data. A deposed leader gives the
     same sign briefly, so one sign suspends voting only for initLimit. A sign that persists suspends
     voting until this server serves or restarts.
+
+    An observer master or a relay that is cut off gives the sign too, whatever the leader's epoch
+    is. A sign from such a server therefore counts only if it persists.
     """
 
     def __init__(self, init_ms: int, sync_ms: int) -> None:
@@ -163,20 +166,24 @@ class Abstention:
         self._by: tuple[int, int] | None = None
         """The ID and epoch of the leader whose epoch is below this server's currentEpoch."""
         self._first_ms = self._last_ms = 0
+        self._lapses_at_ms = 0
 
-    def refused(self, leader: int, epoch: int, now_ms: int) -> None:
-        """Record that the epoch of `leader` is below this server's current epoch."""
+    def refused(self, leader: int, epoch: int, now_ms: int, *, is_direct: bool) -> None:
+        """Record that the epoch of `leader` is below this server's current epoch. `is_direct` says
+        whether the leader itself has sent that epoch."""
         if self._by != (leader, epoch) and not self._is_proven:
             self._by, self._first_ms = (leader, epoch), now_ms
         self._last_ms = now_ms
+        if is_direct:
+            self._lapses_at_ms = now_ms + self._lapse_ms
 
     def holds(self, now_ms: int) -> bool:
         """Whether this server must not vote now."""
-        return self._by is not None and (self._is_proven or now_ms < self._last_ms + self._lapse_ms)
+        return self._by is not None and (self._is_proven or now_ms < self._lapses_at_ms)
 
     def end(self) -> None:
         """Let this server vote again, because it has begun to serve."""
-        self._by = None
+        self._by, self._lapses_at_ms = None, 0
 
     @property
     def _is_proven(self) -> bool:

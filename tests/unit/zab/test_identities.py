@@ -254,6 +254,23 @@ def test_data_ahead_of_a_leader_stay_out_of_elections(refusals, votes_again):
     assert (z("5:9") in later) is votes_again
 
 
+@pytest.mark.parametrize("current", [5, 1])
+def test_one_old_epoch_from_an_observer_master_is_no_sign_of_foreign_data(current):
+    """A follower that is cut off serves observers in its old epoch until syncLimit has passed."""
+    settings = replace(SETTINGS, behind_master=True)
+    options = {"accepted": 5, "current": current, "identity": NONE, "settings": settings}
+    hand = Hand(4, rows(f"{current}:1-9"), members=membership(3, 1), **options)
+    reported = []
+    for conn in range(1, 6):
+        hand.learn(2, conn)
+        outputs = hand.packets(conn, leader_info(2))
+        assert of(outputs, o.Close)
+        reported.append(bool(of(outputs, o.LeaderBelow)))
+        assert hand.peer.abstains() is reported[-1]
+        hand.now += SETTINGS.init_ms - 1
+    assert (reported[0], reported[-1]) == (False, current == 5)
+
+
 def test_a_copy_with_another_list_shares_no_server_with_its_original():
     three = membership(3)
     assert share_a_server(1, three, membership_of([1, 2]))

@@ -259,9 +259,11 @@ class Learner:
         state = self.state
         self.epoch = epoch
         if epoch < state.accepted:
-            state.out.append(LeaderBelow(self.leader, epoch, state.accepted, state.current))
+            is_direct = self.relay is None and not state.settings.behind_master
             if epoch < state.current:
-                state.abstention.refused(self.leader, epoch, state.now_ms)
+                state.abstention.refused(self.leader, epoch, state.now_ms, is_direct=is_direct)
+            if is_direct or state.abstention.holds(state.now_ms):
+                state.out.append(LeaderBelow(self.leader, epoch, state.accepted, state.current))
             raise PeerFault(f"epoch {epoch} is below the accepted epoch {state.accepted}")
         if epoch == state.accepted:
             self._acknowledge_epoch(-1)
