@@ -15,7 +15,7 @@ from zkd.base.bus import messages as bus
 from zkd.base.bus.bus import Bus
 from zkd.base.bus.places import listen
 from zkd.base.jute.protocol import Op
-from zkd.config import load
+from zkd.config import Config, load
 from zkd.config.derived import storage_settings
 from zkd.server.child import Board, Child
 from zkd.server.frontend.connections import states
@@ -33,6 +33,11 @@ SESSION: Final = 0x100000000000001
 PASSWORD: Final = bytes(range(16))
 Item = tuple[int, int, int, Any]
 """One request as the peer gets it: number of the connection, xid, opcode, payload."""
+
+
+def open_engine(config: Config) -> Engine:
+    settings = storage_settings(config)
+    return Engine(config.data_dir, config.data_log_dir, settings, effects_of=replayer(settings))
 
 
 class Transport:
@@ -101,6 +106,11 @@ class Peer:
         self.zxid = 0
         self.seq = 1
         self.sessions = 0
+        self.callers: dict[int, tuple[int, Any]] = {}
+        """The session and the identities of each connection, by its number."""
+        self.unstored: list[Any] = []
+        """The transactions that `store` has not put into the log."""
+        self.engine: Engine | None = None
 
     def begin(self, frontend: FrontEndProcess) -> None:
         """Let the front-end serve."""
@@ -109,17 +119,13 @@ class Peer:
         self.tree = replica.open_tree()
         state = TreeState(self.tree, cache_bytes=1 << 20, settings=replica.settings)
         self.preparer = Preparer(state, replica.settings, frontend.auth)
-        self.tell(
-            bus.BeginMessage,
-            PEER_LAUNCH,
-            0,
-            self.seq,
-            True,
-            time.monotonic() + 1000,
-            bus.ACCEPT,
-            True,
-            [],
-        )
+        self.begin_again()
+
+    def begin_again(self) -> None:
+        """Send BEGIN, after which the front-end gets from the files what it has not been told."""
+        until = time.monotonic() + 1000
+        fields = (PEER_LAUNCH, self.zxid, self.seq, True, until, bus.ACCEPT, True, [])
+        self.tell(bus.BeginMessage, *fields)
 
     def tell(self, kind: type, *fields: Any) -> None:
         """Send the front-end a message of the present incarnation."""
@@ -144,13 +150,7 @@ class Peer:
 
     def work(self, requests: list[Item] | None = None, *, durable: bool = True) -> None:
         """Do what has been asked, in one batch; not `durable`: storage has not written it yet."""
-        txns, answers = [], []
-        for number, xid, op, payload in self.requests() if requests is None else requests:
-            answer = self._answer(op, payload)
-            if answer is not None:
-                answers.append((number, xid, self.zxid, *answer))
-            elif op >= 0 or op in (bus.CLIENT_SESSION, Op.CLOSE_SESSION):
-                txns.append(self._txn(number, xid, op, payload))
+        txns, answers = self.prepare(requests)
         if answers:
             self.tell(bus.AnswersMessage, self.seq, answers)
         if txns:
@@ -159,23 +159,56 @@ class Peer:
             if durable:
                 self.tell(bus.DurableMessage, 0, self.zxid, 0, -1)
 
-    def _answer(self, op: int, payload: Any) -> tuple[int, Any] | None:
+    def prepare(self, requests: list[Item] | None = None) -> tuple[list[Any], list[Any]]:
+        """The transactions and the answers for the requests. The front-end is not told of them."""
+        txns, answers = [], []
+        for number, xid, op, payload in self.requests() if requests is None else requests:
+            answer = self._answer(number, op, payload)
+            if answer is not None:
+                answers.append((number, xid, self.zxid, *answer))
+            elif op >= 0 or op in (bus.CLIENT_SESSION, Op.CLOSE_SESSION):
+                txns.append(self._txn(number, xid, op, payload))
+        self.unstored += txns
+        return txns, answers
+
+    def store(self, *, flush: bool) -> None:
+        """Put the transactions into the log; with `flush`, into the tree file too."""
+        if self.engine is None:
+            self.engine = open_engine(self.frontend.config)
+            self.engine.open_incarnation()
+        if self.unstored:
+            self.engine.append(self.unstored)
+            self.unstored = []
+        if flush:
+            while self.engine.work(1.0, quiet=False):
+                pass
+            self.engine.tree.flush()
+            assert self.engine.tree_zxid == self.zxid
+
+    def _answer(self, number: int, op: int, payload: Any) -> tuple[int, Any] | None:
         if op == bus.NEW_SESSION:
             self.sessions += 1
+            self.callers[number] = SESSION + self.sessions, payload[1]
             return bus.ATTACHED, (SESSION + self.sessions, payload[0], PASSWORD)
         if op == bus.REATTACH:
+            self.callers[number] = payload[0], payload[3]
             right = payload[1] == PASSWORD
             return (bus.ATTACHED, (payload[0], payload[2], PASSWORD)) if right else (bus.REFUSED, 0)
+        if op == bus.IDENTITIES and number in self.callers:
+            self.callers[number] = self.callers[number][0], payload
         return (bus.SYNCED, None) if op == Op.SYNC else None
 
     def _txn(self, number: int, xid: int, op: int, payload: Any) -> tuple[Any, ...]:
         self.zxid += 1
-        who, now_ms = (("ip", "127.0.0.1"),), int(time.time() * 1000)
-        done = self.preparer.prepare(op, payload, SESSION + 1, xid, who, self.zxid, now_ms)
+        session, identities = self.callers.get(number, (SESSION, ()))
+        now_ms = int(time.time() * 1000)
+        done = self.preparer.prepare(op, payload, session, xid, identities, self.zxid, now_ms)
         return (self.zxid, LAUNCH, number, xid, *done)
 
     def close(self) -> None:
         self.tree.close()
+        if self.engine is not None:
+            self.engine.close()
         self.bus.close()
 
 
@@ -234,9 +267,7 @@ class InOneProcess:
     def __init__(self, folder: Path, **settings: str) -> None:
         given = {"dataDir": str(folder / "data"), "frontends": "1"}
         config = load(None, given | settings)
-        storing = storage_settings(config)
-        replay = replayer(storing)
-        Engine(config.data_dir, config.data_log_dir, storing, effects_of=replay).close()
+        open_engine(config).close()
         self.peer = Peer(folder)
         self.control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.control.setblocking(False)

@@ -61,6 +61,50 @@ def test_the_same_read_is_answered_from_prepared_bytes_until_the_node_changes(
     assert answer.startswith(wire.buffer(b"y"))
 
 
+CACHED_READS = [wire.GET_DATA, wire.EXISTS, wire.GET_CHILDREN, wire.GET_CHILDREN2]
+
+
+@pytest.mark.parametrize("op", CACHED_READS)
+def test_the_reply_about_a_protected_znode_is_not_served_to_others(
+    front: InOneProcess, op: int
+) -> None:
+    owner, stranger = front.client("10.0.0.1"), front.client("10.0.0.2")
+    for path in ("/own", "/own/child"):
+        assert owner.ask(wire.CREATE, wire.create(path, b"x", [(31, "ip", "10.0.0.1")], 0))[0] == 0
+    assert owner.ask(op, wire.watched("/own"))[0] == 0
+    assert stranger.ask(op, wire.watched("/own")) == (-102, b"")
+
+
+@pytest.mark.parametrize("op", CACHED_READS)
+def test_a_cached_read_does_not_overtake_a_write_of_its_client(
+    front: InOneProcess, op: int
+) -> None:
+    client = front.client()
+    assert client.ask(op, wire.watched("/a"))[0] == 0
+    write = client.request(wire.SET_ACL, wire.set_acl("/a", MINE, -1))
+    read = client.request(op, wire.watched("/a"))
+    assert client.replies() == []
+    front.peer.work()
+    assert [(xid, err) for xid, _, err, _ in client.replies()] == [(write, 0), (read, -102)]
+
+
+@pytest.mark.parametrize("in_tree_file", [False, True])
+def test_a_watcher_is_disconnected_if_its_event_cannot_be_replayed(
+    front: InOneProcess, in_tree_file: bool
+) -> None:
+    watcher, reader, writer = front.client(), front.client(), front.client()
+    watcher.ask(wire.GET_DATA, wire.watched("/a", 1))
+    reader.ask(wire.GET_DATA, wire.watched("/a"))
+    writer.request(wire.SET_DATA, wire.set_data("/a", b"y", -1))
+    front.peer.prepare()
+    front.peer.store(flush=in_tree_file)
+    front.peer.begin_again()
+    xids = [reply[0] for reply in watcher.replies()]
+    expected = (states.CLOSED, []) if in_tree_file else (states.OPEN, [wire.EVENT_XID])
+    assert (watcher.state, xids) == expected
+    assert reader.ask(wire.GET_DATA, wire.watched("/a"))[1].startswith(wire.buffer(b"y"))
+
+
 def test_a_watcher_hears_of_a_change_before_it_can_read_it(front: InOneProcess) -> None:
     watcher, writer = front.client(), front.client()
     watcher.ask(wire.GET_DATA, wire.watched("/a", 1))
@@ -153,9 +197,6 @@ def test_a_long_listing_is_one_moment_of_the_tree(front: InOneProcess) -> None:
     assert (xid, event) == (1, wire.EVENT_XID)
     assert zxid < later
     assert int.from_bytes(body[:4], "big") == len(names) + 1
-
-
-MINE: tuple[wire.Acl, ...] = ((31, "digest", "ann:nobody"),)
 
 
 def test_events_go_to_those_who_may_read_the_node(front: InOneProcess) -> None:
