@@ -9,7 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 from zkd.base.jute.codec import NULL, Malformed, Reader, int_
-from zkd.base.jute.protocol import CLICKHOUSE_WRITES, Op
+from zkd.base.jute.names import CLICKHOUSE_WRITES
+from zkd.base.jute.protocol import Op
 from zkd.tree import acl as acls
 
 SEQUENTIAL_FLAGS: Final = frozenset({2, 3, 6})

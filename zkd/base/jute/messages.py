@@ -12,7 +12,8 @@ from typing import Final
 
 from zkd.base.jute import records as rec
 from zkd.base.jute.codec import Malformed, Reader
-from zkd.base.jute.protocol import MULTI_OPS, Op
+from zkd.base.jute.names import MULTI_OPS, MULTI_READ_OPS
+from zkd.base.jute.protocol import Op
 
 REQUESTS: Final[dict[int, type[rec.Record]]] = {
     Op.CREATE: rec.CreateRequest,
@@ -46,9 +47,6 @@ REQUESTS: Final[dict[int, type[rec.Record]]] = {
     Op.REMOVE_RECURSIVE: rec.DeleteRequest,  # with a limit in place of the version
 }
 """The record type of each request's body, except for multis and requests without a body."""
-
-MULTI_READ_OPS: Final = frozenset({Op.GET_DATA, Op.GET_CHILDREN})
-"""The operations that a multiRead may hold."""
 
 _END: Final = rec.MultiHeader(-1, True, -1).encode()
 

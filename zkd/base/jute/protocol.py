@@ -11,7 +11,7 @@ from typing import Final
 
 
 class Op:
-    """Operation codes, of requests and of transactions."""
+    """Operation codes, of requests and of transactions. Each has a row in names.py."""
 
     NOTIFICATION: Final = 0
     CREATE: Final = 1
@@ -140,18 +140,3 @@ class WatcherType:
     ANY: Final = 3
     PERSISTENT: Final = 4
     PERSISTENT_RECURSIVE: Final = 5
-
-
-MULTI_OPS: Final = frozenset(
-    {
-        Op.CREATE,
-        Op.CREATE2,
-        Op.CREATE_CONTAINER,
-        Op.CREATE_TTL,
-        Op.DELETE,
-        Op.SET_DATA,
-        Op.CHECK,
-    }
-)
-"""The operations that a multi may hold."""
-CLICKHOUSE_WRITES: Final = (Op.CHECK_NOT_EXISTS, Op.CREATE_IF_NOT_EXISTS, Op.REMOVE_RECURSIVE)

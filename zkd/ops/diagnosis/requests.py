@@ -16,8 +16,7 @@ from typing import Any, Final
 import apsw
 
 from zkd.base.bus.queries import Statistics
-from zkd.base.jute.names import OP_LABELS, ZNODE_WRITES, op_name
-from zkd.base.jute.protocol import CLICKHOUSE_WRITES, Op
+from zkd.base.jute.names import OP_LABELS, WRITE_OPS, op_name
 from zkd.base.units import hexadecimal
 from zkd.ops.diagnosis.transactions import Transaction, newest
 from zkd.ops.local.processes import ask_at
@@ -25,9 +24,7 @@ from zkd.storage.treefile.schema import unsigned
 from zkd.telemetry.logs.format import stamp
 from zkd.tree.paths import is_below
 
-WRITES: Final = frozenset(
-    OP_LABELS[op] for op in (*ZNODE_WRITES, *CLICKHOUSE_WRITES, Op.MULTI, Op.CLOSE_SESSION)
-)
+WRITES: Final = frozenset(label for op, label in OP_LABELS.items() if op in WRITE_OPS)
 CLOCKS_S: Final = 60.0
 """How far the times of a request and of its transaction may differ: two servers' clocks."""
 

@@ -16,7 +16,7 @@ from typing import Final, Protocol
 from zkd.base.jute import messages
 from zkd.base.jute import records as rec
 from zkd.base.jute.codec import Malformed, Reader
-from zkd.base.jute.names import OP_NAMES, ZNODE_WRITES
+from zkd.base.jute.names import OP_NAMES, ZNODE_READS, ZNODE_WRITES
 from zkd.base.jute.protocol import Err, Op
 from zkd.plugins.api import AuditEvent, AuditResult, Identity
 from zkd.telemetry.audit.sinks import acl_text
@@ -28,11 +28,7 @@ OPERATIONS: Final = {op: OP_NAMES[op] for op in ZNODE_WRITES} | {Op.MULTI: "mult
 _ALONE: Final = (Op.CREATE_IF_NOT_EXISTS, Op.REMOVE_RECURSIVE)
 """ClickHouse Keeper's writes whose failure outside a multi is audited as a create or a delete."""
 
-READS: Final = {
-    op: name
-    for op, name in OP_NAMES.items()
-    if name in ("getData", "exists", "getChildren", "getAllChildrenNumber", "getAcl")
-}
+READS: Final = {op: OP_NAMES[op] for op in ZNODE_READS}
 """The reads that zkd can audit. Apache ZooKeeper audits no reads."""
 
 MODES: Final = (

@@ -119,30 +119,18 @@ COUNTERS_3_10: Final = """
 ttl_node_created_count p | TTL znodes created
 ttl_node_deleted_count p | TTL znodes deleted
 op_count_total f | requests of all types, excluding refused writes
-op_count_add_watch f | addWatch requests
-op_count_check f | check requests outside a multi, which are refused
-op_count_check_watches f | checkWatches requests
-op_count_close_session f | closeSession requests from clients
-op_count_create f | create, create2, createContainer and createTTL requests
-op_count_create_session f | new sessions
-op_count_delete f | delete requests
-op_count_exists f | exists requests
-op_count_get_acl f | getACL requests
-op_count_get_all_children_number f | getAllChildrenNumber requests
-op_count_get_children f | getChildren and getChildren2 requests
-op_count_get_data f | getData requests
-op_count_get_ephemerals f | getEphemerals requests
-op_count_multi f | multi requests
-op_count_multi_read f | multiRead requests
-op_count_ping f | ping requests
-op_count_reconfig f | reconfig requests
-op_count_remove_watches f | removeWatches requests
-op_count_set_acl f | setACL requests
-op_count_set_data f | setData requests
-op_count_set_watches f | setWatches and setWatches2 requests
-op_count_sync f | sync requests
-op_count_who_am_i f | whoAmI requests
 """
+
+OPERATION_COUNTS: Final = {
+    "check": "check requests outside a multi, which are refused",
+    "close_session": "closeSession requests from clients",
+    "create": "create, create2, createContainer and createTTL requests",
+    "create_session": "new sessions",
+    "get_children": "getChildren and getChildren2 requests, and paginated and filtered listings",
+    "set_watches": "setWatches and setWatches2 requests",
+}
+"""The meaning of each `op_count_*` for which the operation's name is not enough. The metrics
+themselves come from zkd/base/jute/names.py."""
 
 COUNTER_SETS: Final = """
 quota_exceeded_error_per_namespace p | writes refused by a hard quota

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final, Literal
 
+from zkd.base.jute.names import OPERATIONS
 from zkd.telemetry.metrics import apache_names as apache
 
 
@@ -338,11 +339,20 @@ def _apache(text: str, kind: MetricType, label: str = "") -> Iterator[Spec]:
             yield Spec(name, kind, feeds, meaning, merge=merge, default=default, label=label)
 
 
+def _operation_counts() -> Iterator[Spec]:
+    """Yield the `op_count_*` of each operation, in Apache ZooKeeper's order."""
+    for metric in sorted({row.metric for row in OPERATIONS} - {""}):
+        name = next(row.name for row in OPERATIONS if row.metric == metric)
+        meaning = apache.OPERATION_COUNTS.get(metric, f"{name} requests")
+        yield Spec(f"op_count_{metric}", MetricType.COUNTER, "f", meaning)
+
+
 TABLE: Final[tuple[Spec, ...]] = (
     *_apache(apache.GAUGES, MetricType.GAUGE),
     *_apache(apache.GAUGE_SETS, MetricType.GAUGE_SET, "key"),
     *_apache(apache.COUNTERS, MetricType.COUNTER),
     *_apache(apache.COUNTERS_3_10, MetricType.COUNTER),
+    *_operation_counts(),
     *_apache(apache.COUNTER_SETS, MetricType.COUNTER_SET, "key"),
     *_apache(apache.BASIC, MetricType.BASIC),
     *_apache(apache.ADVANCED, MetricType.ADVANCED),

@@ -13,7 +13,8 @@ from typing import Final
 
 from zkd.base.jute.codec import Malformed, Reader, int_, string
 from zkd.base.jute.messages import join_multi
-from zkd.base.jute.protocol import CLICKHOUSE_WRITES, Op
+from zkd.base.jute.names import CLICKHOUSE_WRITES
+from zkd.base.jute.protocol import Op
 from zkd.tree import effects as fx
 from zkd.tree import multi
 from zkd.tree.clickhouse.writes import ANY_VERSION

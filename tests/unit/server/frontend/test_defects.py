@@ -28,7 +28,7 @@ def only_it_pays(front: InOneProcess, client: Client, other: Client) -> None:
 
 def test_a_read_that_has_waited_for_a_write(front: InOneProcess) -> None:
     client, other = front.client(), front.client()
-    front.frontend.reads.handlers[wire.GET_ACL] = mistake
+    front.frontend.reads.handlers[wire.GET_ACL].answer = mistake
     write = client.request(wire.CREATE, NODE)
     client.request(wire.GET_ACL, wire.text("/a"))
     client.request(wire.EXISTS, wire.watched("/a"))

@@ -133,7 +133,8 @@ def test_missed_events_count_after_an_election(interrupted: bool, counted: int) 
 
 def test_counters_begin_at_0() -> None:
     counters = Counters()
-    assert sum(counters.slow_reads) == counters.fast_reads == counters.sample_at == 0
+    assert {tally.count for tally in counters.slow_reads.values()} == {0}
+    assert counters.fast_reads == counters.sample_at == 0
 
 
 @pytest.mark.parametrize("epoch", [1, 1024])

@@ -19,7 +19,7 @@ from librt.strings import BytesWriter, read_i32_be
 
 from zkd.base.bus.messages import CLIENT_SESSION, READ_ONLY
 from zkd.base.defects import DEFECTS
-from zkd.base.jute.names import OP_LABELS
+from zkd.base.jute.names import FORWARDED_OPS, OP_LABELS
 from zkd.base.jute.protocol import Op
 from zkd.config import Config
 from zkd.server.frontend.connections import replies, states
@@ -41,7 +41,7 @@ from zkd.server.frontend.grant import Grant
 from zkd.server.frontend.logins.authenticator import Authenticator
 from zkd.server.frontend.other_frontends import OtherFrontEnds
 from zkd.server.frontend.reading.cache import may_be_prepared
-from zkd.server.frontend.reading.reads import ESTIMATE_MAX, WRITES, Reads
+from zkd.server.frontend.reading.reads import ESTIMATE_MAX, Reads
 from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.server.frontend.reporting.request_metrics import path_of
@@ -66,6 +66,8 @@ UNFLUSHED_BYTES: Final = 64 << 10
 """The bytes of replies that do not wait for the end of a batch: only `flush` counts them."""
 REFUSED_HEAD_BYTES: Final = 4096
 """The number of bytes of an overlong request that are searched for its path."""
+FORWARDED: Final = FORWARDED_OPS | {CLIENT_SESSION}
+"""The codes of the requests that go to the peer, in the client's order."""
 
 
 class Pipeline:
@@ -414,9 +416,7 @@ class Pipeline:
             op = read_i32_be(frame, 0)
         if op == Op.CREATE_SESSION:
             op = CLIENT_SESSION
-        if (op in WRITES or op == CLIENT_SESSION) and (
-            self._grant.writes != READ_ONLY or op == Op.CLOSE_SESSION
-        ):
+        if op in FORWARDED and (self._grant.writes != READ_ONLY or op == Op.CLOSE_SESSION):
             if client.session_state == states.CUT_OFF:
                 client.flush()
                 client.close("a write or sync cannot reach the leader")

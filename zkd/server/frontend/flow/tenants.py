@@ -17,6 +17,7 @@ from typing import Final
 from librt.strings import read_i32_be
 
 from zkd.base.jute.codec import Malformed
+from zkd.base.jute.names import OP_NAMES, WITH_PATH
 from zkd.base.jute.protocol import Err, Op
 from zkd.base.units import hexadecimal
 from zkd.config import Config
@@ -45,10 +46,8 @@ SLASH: Final = 47
 
 FREE: Final = frozenset({Op.PING, Op.AUTH, Op.SASL, Op.CLOSE_SESSION})
 """The operations that count for no tenant."""
-WITHOUT_PATH: Final = frozenset(
-    {Op.SET_WATCHES, Op.SET_WATCHES2, Op.WHO_AM_I, Op.RECONFIG, Op.CREATE_SESSION}
-)
-"""The operations whose requests do not begin with a path, apart from multis and those in FREE."""
+WITHOUT_PATH: Final = frozenset(OP_NAMES) - WITH_PATH
+"""The operations whose requests do not begin with a path."""
 
 
 class TenantQueue:

@@ -14,8 +14,7 @@ from typing import Final
 from zkd.base.bus.messages import READ_ONLY
 from zkd.base.defects import DEFECTS
 from zkd.base.jute.codec import Malformed, Reader, int_, int_at, text
-from zkd.base.jute.messages import MULTI_READ_OPS
-from zkd.base.jute.names import OP_LABELS
+from zkd.base.jute.names import FORWARDED_OPS, LISTINGS, MULTI_READ_OPS, OP_LABELS
 from zkd.base.jute.protocol import Err, Op, Perm
 from zkd.base.units import hexadecimal
 from zkd.config import Config
@@ -34,6 +33,7 @@ from zkd.server.frontend.reading.replica import Replica
 from zkd.server.frontend.reading.streams import Streams
 from zkd.server.frontend.reading.tree_view import NAME_BYTES, is_leaf
 from zkd.server.frontend.reporting.audit import Audit
+from zkd.server.frontend.reporting.counters import Tally
 from zkd.server.frontend.reporting.reporters import Reporters
 from zkd.telemetry.audit.events import READS
 from zkd.telemetry.logs import Log
@@ -53,7 +53,6 @@ ESTIMATE_MAX: Final = 1 << 20
 STREAMED_REQUEST: Final = 128 << 10
 STREAMED_REPLY: Final = 2 << 20
 """The sizes of a request and of a reply above which a multiRead of ClickHouse is streamed."""
-LISTINGS: Final = (Op.GET_CHILDREN, Op.GET_CHILDREN2, Op.FILTERED_LIST, Op.GET_CHILDREN_PAGE)
 PAGE_MAX: Final = 10_000
 """The maximum number of names that a client may ask for in one paginated getChildren."""
 TRIMMED: Final = "".join(map(chr, range(0x21)))
@@ -62,24 +61,20 @@ NO_NAMES: Final = bytes(4)
 """An encoded empty vector of names."""
 HOT_MAX: Final = 64 << 10
 """The size in bytes from which a reply is not cached."""
-WRITES: Final = frozenset(
-    {
-        Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL, Op.DELETE, Op.SET_DATA,
-        Op.SET_ACL, Op.MULTI, Op.SYNC, Op.RECONFIG, Op.CLOSE_SESSION,
-    }
-)  # fmt: skip
-"""The operations that go to the peer, in the client's order. A sync has no transaction."""
-NOT_READ_ONLY: Final = frozenset(
-    {
-        Op.SYNC, Op.CREATE, Op.CREATE2, Op.CREATE_TTL, Op.CREATE_CONTAINER, Op.DELETE,
-        Op.SET_DATA, Op.RECONFIG, Op.SET_ACL, Op.MULTI, Op.CHECK,
-    }
-)  # fmt: skip
+NOT_READ_ONLY: Final = (FORWARDED_OPS | {Op.CHECK}) - {Op.CREATE_SESSION, Op.CLOSE_SESSION}
 """The operations that a server in read-only mode refuses (`ReadOnlyRequestProcessor.java`)."""
 CLICKHOUSE_READS: Final = MULTI_READ_OPS | {Op.EXISTS, Op.GET_CHILDREN2, Op.FILTERED_LIST}
 """The operations that ClickHouse Keeper allows in a multiRead."""
 
-Handler = Callable[[ClientConnection, int, bytes], None]
+Answer = Callable[[ClientConnection, int, bytes], None]
+
+
+class ReadHandler:
+    """The function that answers an opcode, and the count of that opcode's requests."""
+
+    def __init__(self, answer: Answer, requests: Tally) -> None:
+        self.answer = answer
+        self.requests = requests
 
 
 class Reads:
@@ -107,9 +102,8 @@ class Reads:
         self._long_reads = long_reads
         self._streams = Streams(replica, long_reads)
         self._reporters = reporters
-        self._counters = reporters.counters
         self._audit = reporters.audit
-        self.handlers: dict[int, Handler] = {
+        answers: dict[int, Answer] = {
             Op.EXISTS: self._exists,
             Op.GET_DATA: self._get_data,
             Op.GET_ACL: self._get_acl,
@@ -129,15 +123,17 @@ class Reads:
             Op.AUTH: self._auth_packet,
             Op.SASL: self._sasl,
         }
-        """The handler of each opcode that is not a write."""
         self.clickhouse: ClickHouseOffer | None = None
         if config.clickhouse_extensions:
             self.clickhouse = ClickHouseOffer(replica)
-            self.handlers[Op.FILTERED_LIST] = self._filtered_list
-        if self._audit is not None and self._audit.reads:
-            for op in READS:
-                if op in self.handlers:
-                    self.handlers[op] = _audited(self._audit, op, self.handlers[op])
+            answers[Op.FILTERED_LIST] = self._filtered_list
+        self.handlers: dict[int, ReadHandler] = {}
+        """The handler of each opcode that has the trait LOCAL (zkd/base/jute/names.py)."""
+        for op, plain in answers.items():
+            answer = plain
+            if self._audit is not None and self._audit.reads and op in READS:
+                answer = _audited(self._audit, op, plain)
+            self.handlers[op] = ReadHandler(answer, reporters.counters.slow_reads[op])
 
     def run(self, client: ClientConnection, xid: int, op: int, frame: bytes) -> None:
         """Answer one request, or close the connection if its opcode is unknown."""
@@ -150,11 +146,12 @@ class Reads:
             client.flush()
             client.refuse("opcode.unknown", opcode=op)
             return
-        self._counters.slow_reads[op & 127] += 1
+        handler.requests.count += 1
         if op != Op.AUTH and op != Op.SASL:  # logging in hides no request
             client.last_op = op
+        answer = handler.answer
         try:
-            handler(client, xid, frame)
+            answer(client, xid, frame)
         except ClientRefusal as refusal:
             client.reply(xid, refusal.err)
             if refusal.err == Err.NO_AUTH:
@@ -365,10 +362,12 @@ class Reads:
         node = self._replica.view.get(path or "/")
         if node is None or op == Op.EXISTS:
             return 0
+        if op == Op.GET_DATA:
+            return len(node.data or b"")
         if op in LISTINGS:
             count = num_children(node.stat)
             return self._replica.view.listing_bytes(path or "/", count) if count else 0
-        return len((node.acl if op == Op.GET_ACL else node.data) or b"")
+        return len(node.acl or b"")
 
     def takes_long(self, op: int, frame: bytes) -> bool:
         """Return whether a request will be answered in steps, such as a large listing. If so, the
@@ -753,7 +752,7 @@ def _reads_of(frame: bytes, allowed: frozenset[int]) -> Iterator[tuple[int, str,
         yield op, path, kind
 
 
-def _audited(audit: Audit, op: int, handler: Handler) -> Handler:
+def _audited(audit: Audit, op: int, handler: Answer) -> Answer:
     """Wrap `handler` so that each of its reads is written to the audit log."""
 
     def answer(client: ClientConnection, xid: int, frame: bytes) -> None:

@@ -5,10 +5,18 @@ from __future__ import annotations
 from time import monotonic
 from typing import Final
 
+from zkd.base.jute.names import LOCAL_OPS
 from zkd.telemetry.metrics.registry import Metrics
 
 BATCHES_A_TICK: Final = 20
 """The maximum number of transaction batches that `CommitMetrics` measures between two ticks."""
+
+
+class Tally:
+    """A count that its user keeps a reference to, so that counting needs no lookup."""
+
+    def __init__(self) -> None:
+        self.count = 0
 
 
 class Counters:
@@ -20,8 +28,8 @@ class Counters:
         self.bytes_sent = 0
         self.fast_reads = 0
         """The number of requests that were answered with a cached reply."""
-        self.slow_reads: list[int] = [0] * 128
-        """The number of requests answered by reads.py and not from the cache, by opcode & 127."""
+        self.slow_reads: dict[int, Tally] = {op: Tally() for op in LOCAL_OPS}
+        """The number of requests answered by reads.py and not from the cache, by opcode."""
         self.done_ops: list[int] = []
         """The opcodes of the requests that the peer has answered."""
         self.done_ms: list[float] = []

@@ -25,6 +25,8 @@ from zkd.base.bus.queries import (
     Statistics,
 )
 from zkd.base.bus.questions import ANSWER_LIMIT_S, OpenQuestion, Questions
+from zkd.base.jute.names import OP_METRICS, WRITE_OPS
+from zkd.base.jute.protocol import Op
 from zkd.server.child import Child
 from zkd.server.frontend.connections import replies, states
 from zkd.server.frontend.connections.client import ClientConnection, Clients
@@ -42,13 +44,9 @@ from zkd.telemetry.metrics.registry import merge
 from zkd.telemetry.status.answers import Gathered
 
 READS: Final = frozenset(
-    {
-        "exists", "get_data", "get_children", "get_acl", "multi_read", "get_ephemerals",
-        "get_all_children_number", "check_watches", "remove_watches", "set_watches", "add_watch",
-        "who_am_i", "sync",
-    }
-)  # fmt: skip
-"""The operations without a transaction, as `op_count_*` names them."""
+    metric for op, metric in OP_METRICS.items() if op not in WRITE_OPS and op != Op.PING
+)
+"""The operations without a transaction, other than pings, as `op_count_*` names them."""
 
 
 class QueryHandler:

@@ -20,8 +20,8 @@ from typing import Any, Final
 from zkd.base.bus.messages import CLIENT_SESSION, NEW_SESSION
 from zkd.base.jute.codec import Malformed, Reader
 from zkd.base.jute.messages import REQUESTS
-from zkd.base.jute.names import OP_LABELS
-from zkd.base.jute.protocol import CLICKHOUSE_WRITES, Op
+from zkd.base.jute.names import LISTINGS, LOCAL_OPS, OP_LABELS, OP_METRICS, WITH_PATH
+from zkd.base.jute.protocol import Op
 from zkd.base.jute.records import MultiHeader
 from zkd.base.units import hexadecimal
 from zkd.config import Config
@@ -30,8 +30,9 @@ from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections.client import ClientConnection, Clients
 from zkd.server.frontend.connections.frames import picked_frames
 from zkd.server.frontend.connections.states import HELD
+from zkd.server.frontend.reading.cache import may_be_prepared
 from zkd.server.frontend.reading.replica import Replica
-from zkd.server.frontend.reporting.counters import Counters
+from zkd.server.frontend.reporting.counters import Counters, Tally
 from zkd.telemetry.logs import Log
 from zkd.telemetry.metrics.registry import Metrics
 from zkd.telemetry.metrics.shares import Pace, Shares, path_pick
@@ -57,39 +58,12 @@ RANKS: Final = {"ip": 0, "digest": 1}
 """The preference among auth schemes for naming a client; the highest wins. Other schemes have 2."""
 CLAIMING: Final = frozenset("=,@/")
 """The characters that make a digest user name look like a certificate subject or Kerberos name."""
-CHILDREN: Final = frozenset({Op.GET_CHILDREN, Op.GET_CHILDREN2})
-PREPARED: Final = frozenset({Op.GET_DATA, Op.EXISTS, *CHILDREN})
+PREPARED: Final = frozenset(op for op in LOCAL_OPS if may_be_prepared(op))
 """The operations whose replies can come from the cache."""
-WITH_PATH: Final = PREPARED | {
-    Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL, Op.DELETE, Op.SET_DATA, Op.GET_ACL,
-    Op.SET_ACL, Op.SYNC, Op.ADD_WATCH, Op.CHECK_WATCHES, Op.REMOVE_WATCHES, Op.GET_EPHEMERALS,
-    Op.GET_ALL_CHILDREN_NUMBER, Op.FILTERED_LIST, *CLICKHOUSE_WRITES,
-}  # fmt: skip
-"""The operations whose requests begin with a path."""
-NAMES: Final[dict[int, str]] = {
-    Op.CREATE: "create", Op.CREATE2: "create", Op.CREATE_CONTAINER: "create",
-    Op.CREATE_TTL: "create", Op.DELETE: "delete",
-    Op.EXISTS: "exists", Op.GET_DATA: "get_data", Op.SET_DATA: "set_data", Op.GET_ACL: "get_acl",
-    Op.SET_ACL: "set_acl", Op.GET_CHILDREN: "get_children", Op.GET_CHILDREN2: "get_children",
-    Op.SYNC: "sync", Op.PING: "ping", Op.CHECK: "check", Op.MULTI: "multi",
-    Op.MULTI_READ: "multi_read", Op.RECONFIG: "reconfig", Op.CHECK_WATCHES: "check_watches",
-    Op.REMOVE_WATCHES: "remove_watches", Op.SET_WATCHES: "set_watches",
-    Op.SET_WATCHES2: "set_watches", Op.ADD_WATCH: "add_watch", Op.GET_EPHEMERALS: "get_ephemerals",
-    Op.GET_ALL_CHILDREN_NUMBER: "get_all_children_number", Op.WHO_AM_I: "who_am_i",
-    Op.CLOSE_SESSION: "close_session", NEW_SESSION: "create_session",
-    CLIENT_SESSION: "create_session",
-}  # fmt: skip
-"""The names of operations in the metrics `op_count_*` (FinalRequestProcessor.java)."""
-ANSWERED_HERE: Final[dict[int, int]] = {
-    op & 127: op
-    for op in (
-        *PREPARED, Op.PING, Op.GET_ACL, Op.MULTI_READ, Op.CHECK_WATCHES, Op.REMOVE_WATCHES,
-        Op.SET_WATCHES, Op.SET_WATCHES2, Op.ADD_WATCH, Op.GET_EPHEMERALS,
-        Op.GET_ALL_CHILDREN_NUMBER, Op.WHO_AM_I,
-    )
-} | {op & 127: Op.GET_CHILDREN for op in (Op.GET_CHILDREN_PAGE, Op.FILTERED_LIST)}  # fmt: skip
-"""The opcodes answered without the peer, keyed by opcode & 127 like `Counters.slow_reads`."""
-ANSWERED_HERE_OPS: Final = frozenset(ANSWERED_HERE.values())
+NAMES: Final[dict[int, str]] = OP_METRICS | {CLIENT_SESSION: OP_METRICS[NEW_SESSION]}
+"""The names in the metrics `op_count_*`, by opcode or by the code of a request to the peer."""
+ANSWERED_HERE: Final = LOCAL_OPS.intersection(NAMES)
+"""The counted operations that are answered without the peer."""
 
 
 class RequestMetrics:
@@ -123,7 +97,11 @@ class RequestMetrics:
         """The client address of each disconnected session. OrderedDict evicts the oldest fast."""
         self._took_s: list[float] = []
         """The sampled read latencies in seconds, since the last call of `count`."""
-        self._counted = list(counters.slow_reads)
+        self._counted: dict[int, int] = dict.fromkeys(ANSWERED_HERE, 0)
+        """The part of `Counters.slow_reads` that the metrics have counted."""
+        self._slow_reads: list[Tally] = [
+            tally for op, tally in counters.slow_reads.items() if op != Op.PING
+        ]
         self._fast: dict[int, int] = {}
         """By opcode, the number of requests answered from the cache since the last `count`."""
         self._fast_op: int = Op.GET_DATA
@@ -246,16 +224,14 @@ class RequestMetrics:
     def _new_reads(self) -> dict[int, int]:
         """Return, by opcode, how many requests were answered without the peer since last called."""
         fresh: dict[int, int] = {}
-        slow_reads = list(self._counters.slow_reads)
-        if slow_reads != self._counted:
-            for place, op in ANSWERED_HERE.items():
-                if times := slow_reads[place] - self._counted[place]:
-                    fresh[op] = times
-                    self._count_misses(op, times)
-            self._counted = slow_reads
+        for op in ANSWERED_HERE:
+            if times := self._counters.slow_reads[op].count - self._counted[op]:
+                self._counted[op] += times
+                fresh[op] = times
+                self._count_misses(op, times)
         self._attribute_prepared()
         for op, times in self._fast.items():
-            (self._list_hits if op in CHILDREN else self._hits).value += times
+            (self._list_hits if op in LISTINGS else self._hits).value += times
             fresh[op] = fresh.get(op, 0) + times
         self._fast.clear()
         return fresh
@@ -271,7 +247,7 @@ class RequestMetrics:
         self._all.value += times
 
     def _count_misses(self, op: int, times: int) -> None:
-        if op in CHILDREN:
+        if op in LISTINGS:
             self._list_misses.value += times
         elif op != Op.PING:
             self._misses.value += times
@@ -280,7 +256,7 @@ class RequestMetrics:
         """Record the latency of reads that waited for writes. Deduct them from `fresh`, the number
         of reads by opcode whose latency is not yet recorded."""
         waits, self._counters.waits = self._counters.waits, []
-        for op in {op for op, _, _ in waits} & NAMES.keys():
+        for op in ANSWERED_HERE.intersection([op for op, _, _ in waits]):
             times = [count for waiter, count, _ in waits if waiter == op]
             all_ms = [int(ms) for waiter, _, ms in waits if waiter == op]
             self._read.add_batches(all_ms, times)
@@ -316,8 +292,10 @@ class RequestMetrics:
 
     def _reads_but_pings(self) -> int:
         """Return the number of requests answered without the peer, not counting pings."""
-        slow = self._counters.slow_reads
-        return self._counters.fast_reads + sum(slow) - slow[Op.PING]
+        reads = self._counters.fast_reads
+        for tally in self._slow_reads:
+            reads += tally.count
+        return reads
 
     # -- sampled -------------------------------------------------------------------------------
 
@@ -338,7 +316,7 @@ class RequestMetrics:
         )
         self._session_shares.picked([(hexadecimal(client.session),)], count)
         self._user_shares.picked([(self._user(client),)], count)
-        if op in ANSWERED_HERE_OPS:
+        if op in ANSWERED_HERE:
             self._took_s.append(took_s)
             client.record_latency(took_s * 1000)
         if op in PREPARED:
@@ -352,7 +330,7 @@ class RequestMetrics:
         reads: list[tuple[int, str]] = []
         for pos in positions:
             op = int.from_bytes(data[pos + 8 : pos + 12], "big", signed=True)
-            if op in ANSWERED_HERE_OPS and op != Op.PING:
+            if op in ANSWERED_HERE and op != Op.PING:
                 size = min(int.from_bytes(data[pos : pos + 4], "big") - 4, PATH_MAX)
                 reads.append((op, path_of(op, data[pos + 8 : pos + 8 + size])))
         if reads:
@@ -421,7 +399,7 @@ class RequestMetrics:
         size = len(path) + STAT_BYTES
         if op == Op.GET_DATA:
             size += len(node.data or b"")
-        elif op in CHILDREN and (names := view.children(path)):
+        elif op in LISTINGS and (names := view.children(path)):
             size += len(names) - 4 - 4 * int.from_bytes(names[:4], "big")
         return size
 

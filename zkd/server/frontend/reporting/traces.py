@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 from zkd.base.bus.messages import TracesMessage, Txn
 from zkd.base.bus.sockets import Outbox
 from zkd.base.bus.txns import EFFECTS, ERR, XID, ZXID
-from zkd.base.jute.protocol import CLICKHOUSE_WRITES, Op
+from zkd.base.jute.protocol import Op
 from zkd.config import Config
 from zkd.plugins.auth import AuthRegistry
 from zkd.server.frontend.connections import states
@@ -37,11 +37,7 @@ SEND_AFTER_S: Final = 0.05
 because admin needs a write's timing from the other processes, which soon forget it."""
 SLOW_MAX: Final = 50
 """The number of traces waiting to be sent to admin at which further slow requests are skipped."""
-OPERATIONS: Final = {op: name for op, name in NAMES.items() if op not in (Op.PING, Op.SYNC)} | {
-    Op.GET_CHILDREN_PAGE: "get_children",
-    Op.FILTERED_LIST: "get_children",
-    **dict.fromkeys(CLICKHOUSE_WRITES, "multi"),
-}
+OPERATIONS: Final = {op: name for op, name in NAMES.items() if op not in (Op.PING, Op.SYNC)}
 """The names of the requests that are traced, by opcode."""
 REQUEST: Final = struct.Struct(">iii")
 """The beginning of a request: length, xid and opcode."""
