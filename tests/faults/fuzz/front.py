@@ -16,8 +16,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from tests.harness import connection_states
 from tests.harness.certificates import Authority
-from tests.harness.connection_states import TRANSITIONS
 from zkd.base.bus import messages as bus
 from zkd.base.jute.protocol import Op
 from zkd.base.sasl import users
@@ -26,7 +26,6 @@ from zkd.config.derived import storage_settings
 from zkd.server.child import Board, Child
 from zkd.server.frontend.connections import states
 from zkd.server.frontend.connections.acceptor import ClientProtocol
-from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.process import FrontEndProcess
 from zkd.storage.engine import Engine
 from zkd.storage.txnlog.replay import replayer
@@ -99,23 +98,6 @@ class Transport:
 
     def get_write_buffer_size(self) -> int:
         return 0
-
-
-STATE: Any = vars(ClientConnection)["state"]
-
-
-class Checked(ClientConnection):
-    """Goes only from one state to another as TRANSITIONS says."""
-
-    @property
-    def state(self) -> int:
-        return int(STATE.__get__(self))
-
-    @state.setter
-    def state(self, state: int) -> None:
-        before = STATE.__get__(self) if self.transport is not None else state
-        assert state == before or state in TRANSITIONS[before], (before, state)
-        STATE.__set__(self, state)
 
 
 class StandIn:
@@ -223,15 +205,13 @@ class Front:
         if self.peer.state.node_count > NODES_MAX:
             self.begin()
         frontend = self.frontend
-        client = Checked(frontend.context)
-        conn = ClientProtocol(
-            client, frontend.acceptor, frontend.handshakes, frontend.pipeline, frontend.intake
-        )
+        conn = frontend.acceptor.protocol()
+        client = conn.client
         transport = Transport()
         transport.protocol = conn
         conn.connection_made(transport)
         if attached:
-            client.state, client.started = states.STARTING, True
+            client.await_session()
             client.add_forwarded(0, bus.REATTACH)
             self.peer.identities[client.number] = client.identities
             frontend.handshakes.attach(client, SESSION, 30000, PASSWORD)
@@ -267,6 +247,7 @@ class Front:
         while any(map(self.frontend.logins.waits, self.frontend.clients.connections.values())):
             self.loop.run_until_complete(asyncio.sleep(0))
         self.loop.run_until_complete(asyncio.sleep(0))
+        connection_states.check(self.frontend.clients.connections.values())
 
     def leave(self, conn: ClientProtocol) -> None:
         """The client goes; nothing of it may be left."""

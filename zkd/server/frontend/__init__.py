@@ -9,7 +9,8 @@ sends writes to the peer, and applies the transactions that the peer sends back.
     grant.py             when clients may be answered; the board of applied zxids
     other_frontends.py   waiting for what the server's other front-ends have applied
     connections/         from the port to a request: listener, tls, tls_queue, acceptor, handshake,
-                         words, pipeline. client.py has the connection that all parts refer to
+                         words, pipeline. client.py has the connection that all parts refer to,
+                         and states.py its legal states
     reading/             reads.py answers from replica.py, which has tree_view.py and cache.py;
                          clickhouse.py has the virtual /keeper and filtered listings
                          streams.py sends its long multiReads from a frozen_tree.py

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -20,7 +21,8 @@ def begin(tmp_path: Path) -> Iterator[Callable[..., InOneProcess]]:
 
     yield make
     for one in begun:
-        one.close()
+        with closing(one):
+            one.check()
 
 
 @pytest.fixture

@@ -1,4 +1,7 @@
-"""A front-end in the test's own process: the test is its peer, and its clients have no sockets."""
+"""A front-end in the test's own process: the test is its peer, and its clients have no sockets.
+
+The states of all connections are checked after every step (`InOneProcess.check`).
+"""
 
 from __future__ import annotations
 
@@ -9,8 +12,9 @@ from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Final
+from weakref import WeakSet
 
-from tests.harness import wire
+from tests.harness import connection_states, wire
 from zkd.base.bus import messages as bus
 from zkd.base.bus.bus import Bus
 from zkd.base.bus.places import listen
@@ -101,7 +105,8 @@ class Transport:
 class Peer:
     """Gives out sessions and does writes, but only when the test says so."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, check: Callable[[], None]) -> None:
+        self.check = check
         self.bus = Bus("peer", PEER_LAUNCH, folder, listen(folder, "peer", PEER_LAUNCH))
         self.zxid = 0
         self.seq = 1
@@ -131,6 +136,7 @@ class Peer:
         """Send the front-end a message of the present incarnation."""
         self.frontend.handlers[kind](kind(INCARNATION, *fields))
         self.frontend.commits.apply_ready(float("inf"))
+        self.check()
 
     def received(self) -> list[Any]:
         """The messages that have come since the last call."""
@@ -222,10 +228,12 @@ class Client:
         self.connection = self.protocol.client
         self.protocol.connection_made(self.transport)
         self.xid = 0
+        front.clients.add(self)
 
     def send(self, data: bytes) -> None:
         """These bytes come from the client."""
         self.transport.protocol.data_received(data)
+        connection_states.check([self.connection])
         self.front.iterate()
 
     def request(self, op: int, body: bytes = b"") -> int:
@@ -268,7 +276,8 @@ class InOneProcess:
         given = {"dataDir": str(folder / "data"), "frontends": "1"}
         config = load(None, given | settings)
         open_engine(config).close()
-        self.peer = Peer(folder)
+        self.clients: WeakSet[Client] = WeakSet()
+        self.peer = Peer(folder, self.check)
         self.control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self.control.setblocking(False)
         child = Child("frontend 1", LAUNCH, config, theirs, folder, Board(config.frontends))
@@ -290,6 +299,12 @@ class InOneProcess:
         while any(map(self.frontend.logins.waits, self.frontend.clients.connections.values())):
             self.loop.run_until_complete(asyncio.sleep(0))
         self.loop.run_until_complete(asyncio.sleep(0))
+        self.check()
+
+    def check(self) -> None:
+        """Check the states of the open connections, and of the closed ones that the test holds."""
+        held = {client.connection for client in self.clients}
+        connection_states.check(held.union(self.frontend.clients.connections.values()))
 
     def until(self, done: Callable[[], object], limit_s: float = 5.0) -> None:
         """Let the event loop go on until this is so."""
@@ -297,6 +312,7 @@ class InOneProcess:
         while not done():
             assert time.monotonic() < end, "it did not happen in time"
             self.loop.run_until_complete(asyncio.sleep(0.001))
+            self.check()
 
     def connect(self, address: str = "127.0.0.1", *, trusted: bool = False) -> Client:
         """A client that has only connected."""

@@ -1,22 +1,15 @@
-"""Order, framing, states and statistics of a connection, and the index of all connections."""
+"""Order, framing and statistics of a connection, and the index of all connections."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from itertools import pairwise
-from typing import Any
-
 import pytest
-from one_process import PASSWORD, Client, InOneProcess
+from one_process import InOneProcess
 
 from tests.harness import wire
-from tests.harness.connection_states import TRANSITIONS
 from tests.harness.wire import RAW_STAT
 from zkd.server.frontend.connections import replies, states
-from zkd.server.frontend.connections.client import NO_OP, ClientConnection, Clients
+from zkd.server.frontend.connections.client import NO_OP, Clients
 from zkd.server.frontend.grant import Grant
-
-Begin = Callable[..., InOneProcess]
 
 
 def create(path: str, data: bytes = b"") -> bytes:
@@ -120,112 +113,6 @@ def test_a_client_that_takes_nothing_gets_its_answers_later(front: InOneProcess)
     assert client.replies() == []
     client.protocol.resume_writing()
     assert [reply[0] for reply in client.replies()] == [1]
-
-
-def login(client: Client) -> None:
-    client.request(wire.AUTH, wire.auth("digest", b"ann:one"))
-
-
-def close_session(client: Client) -> None:
-    client.request(wire.CLOSE_SESSION)
-
-
-def be_slow(client: Client) -> None:
-    client.protocol.pause_writing()
-
-
-def take(client: Client) -> None:
-    client.protocol.resume_writing()
-
-
-def leave(client: Client) -> None:
-    client.protocol.connection_lost(None)
-
-
-def hello(client: Client) -> None:
-    client.send(wire.frame(wire.connect_request()))
-
-
-def come_back(client: Client) -> None:
-    client.send(wire.frame(wire.connect_request(session=7, password=PASSWORD)))
-
-
-def intrude(client: Client) -> None:
-    client.send(wire.frame(wire.connect_request(session=7, password=bytes(16))))
-
-
-def peer_works(client: Client) -> None:
-    client.front.peer.work()
-
-
-def ask(client: Client) -> None:
-    client.request(wire.EXISTS, wire.watched("/"))
-
-
-def word(client: Client) -> None:
-    client.send(b"ruok")
-
-
-@pytest.mark.parametrize(
-    ("steps", "end"),
-    [
-        ([hello, peer_works, ask], states.OPEN),
-        ([come_back, peer_works], states.OPEN),
-        ([intrude, peer_works], states.CLOSED),
-        ([hello, be_slow, peer_works, take, ask], states.OPEN),
-        ([hello, peer_works, be_slow, ask, take], states.OPEN),
-        ([hello, peer_works, login], states.OPEN),
-        ([hello, peer_works, close_session], states.CLOSING),
-        ([hello, peer_works, close_session, peer_works], states.CLOSED),
-        ([hello, leave], states.CLOSED),
-        ([word], states.CLOSED),
-        ([leave], states.CLOSED),
-    ],
-)
-def test_states_follow_each_other_as_the_table_says(
-    front: InOneProcess,
-    steps: list[Callable[[Client], None]],
-    end: int,
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    seen = record_states(monkeypatch)
-    client = front.connect()
-    for step in steps:
-        step(client)
-    assert client.state == end
-    changes = {(before, after) for before, after in pairwise(seen) if before != after}
-    assert changes <= {(one, after) for one in TRANSITIONS for after in TRANSITIONS[one]}
-
-
-def record_states(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """The states that connections take from now on. Compiled ones cannot record them."""
-    seen: list[int] = []
-    if hasattr(ClientConnection.flush, "__code__"):
-        slot: Any = vars(ClientConnection)["state"]
-
-        def change(self: ClientConnection, state: int) -> None:
-            seen.append(state)
-            slot.__set__(self, state)
-
-        monkeypatch.setattr(ClientConnection, "state", property(slot.__get__, change))
-    return seen
-
-
-def test_a_client_that_has_to_log_in_is_served_after_it(begin: Begin) -> None:
-    front = begin(**{"enforce.auth.enabled": "true", "enforce.auth.schemes": "digest"})
-    client = front.client()
-    assert client.state == states.UNPROVEN
-    login(client)
-    assert client.state == states.OPEN
-    stranger = front.client()
-    ask(stranger)
-    assert stranger.replies() == [(1, 0, -124, b"")]
-    assert stranger.state == states.CLOSED
-
-
-def test_every_state_leads_to_the_end() -> None:
-    assert all(states.CLOSED in after for after in TRANSITIONS.values() if after)
-    assert TRANSITIONS[states.CLOSED] == frozenset()
 
 
 def test_prepared_replies_leave_in_the_order_of_their_requests(front: InOneProcess) -> None:

@@ -13,6 +13,7 @@ from one_process import Client, InOneProcess
 from tests.harness import wire
 from zkd.base.bus.queries import Statistics
 from zkd.plugins.api import Identity
+from zkd.server.frontend.connections import pipeline
 from zkd.server.frontend.reporting.request_metrics import user_of
 from zkd.telemetry.status.top import TopLists, top_lists
 
@@ -21,7 +22,8 @@ FILES = [f"/queue/processed/f{n:03}" for n in range(300)]
 
 
 @pytest.fixture(autouse=True)
-def _seeded() -> Iterator[None]:
+def _seeded(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.setattr(pipeline, "TURN_S", 60.0)  # on a busy machine, turns would split a buffer
     state = random.getstate()
     random.seed(1)
     yield

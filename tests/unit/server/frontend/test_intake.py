@@ -12,7 +12,7 @@ import pytest
 from one_process import Client, InOneProcess
 
 from tests.harness import wire
-from zkd.server.frontend.connections import socket_buffers, states
+from zkd.server.frontend.connections import socket_buffers
 from zkd.server.frontend.connections.client import ClientConnection
 from zkd.server.frontend.connections.socket_buffers import SO_BUF_LOCK, SOCK_RCVBUF_LOCK, ShortReads
 from zkd.server.frontend.flow.intake import CALM_S
@@ -113,7 +113,7 @@ def test_the_bound_holds_for_connect_requests_and_during_an_election(begin: Begi
         stranger.protocol.connection_lost(None)
     clients = crowd(front)
     for client in clients:
-        client.connection.session_state = states.WAITING
+        client.connection.await_role()
     assert is_bounded(Sockets(clients, WRITE * 3))
 
 

@@ -229,6 +229,6 @@ def test_requests_of_a_client_that_has_gone_are_dropped_but_not_its_end(
     )
     for client, op in ((gone, Op.SYNC), (gone, Op.CREATE), (gone, GONE), (other, Op.SYNC)):
         line.holds(client, 1, op, b"", 1)
-    gone.state = states.CLOSED
+    gone.connection_lost("client closed")
     taken = [line.take_next(0) for _ in range(3)]
     assert [item and item.op for item in taken] == [GONE, Op.SYNC, None]

@@ -68,8 +68,7 @@ class ClientAcceptor:
             transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         client.number = self._clients.next_number()
         if not self._admit(client):
-            client.state = states.CLOSED
-            transport.abort()
+            client.reject()
             return
         transport.set_write_buffer_limits(0)  # one unsent byte keeps a whole write in memory
         self._clients.add(client)

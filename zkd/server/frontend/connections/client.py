@@ -1,6 +1,7 @@
 """One client's connection, and the index of all connections of a front-end.
 
 A `ClientConnection` sends replies, pauses its socket, and closes; pipeline.py handles its requests.
+Only its own methods change its states, pauses and flags, which states.py describes.
 No object may keep a reference to a closed connection, so that reference counting frees it.
 """
 
@@ -237,14 +238,73 @@ class ClientConnection:
         """Return the pending requests that the peer has to answer, the oldest first."""
         return [request for request in self.pending if isinstance(request, Forwarded)]
 
+    # -- changes of state (states.py) ----------------------------------------------------------
+
+    def await_session(self) -> None:
+        """Note that the client's ConnectRequest has been admitted."""
+        self.state, self.started = states.STARTING, True
+
+    def await_word(self) -> None:
+        """Note that the client has sent a four-letter word, and waits for its answer."""
+        self.state = states.WORD
+
+    def require_login(self) -> None:
+        """Serve only the client's logins, until `Pipeline.resume` finds a required identity."""
+        self.state = states.UNPROVEN
+
+    def serve(self) -> None:
+        """Handle the client's requests as they arrive."""
+        self.state = states.OPEN
+
     def hold(self) -> None:
         """Buffer the client's further requests, without handling them, until `Pipeline.resume`."""
         self.state = states.HELD
+
+    def hold_for_login(self) -> None:
+        """Buffer the client's further requests until its login ends, even if `pending` drains."""
+        if self.state != states.CLOSING:  # the console may close a session whose login is deferred
+            self.drains = False
+            self.state = states.HELD
 
     def hold_until_drained(self) -> None:
         """Buffer the client's further requests until at most `resume_at` are unanswered."""
         self.drains = True
         self.state = states.HELD
+
+    def stop_draining(self) -> None:
+        """End `hold_until_drained`. The caller must call `Pipeline.resume`."""
+        self.drains = False
+
+    def await_close(self) -> None:
+        """Drop the client's further bytes, because its closeSession has been submitted."""
+        self.state = states.CLOSING
+
+    def await_role(self) -> None:
+        """Let the session's writes wait for the member's next role."""
+        self.session_state = states.WAITING
+
+    def cut_off(self) -> None:
+        """Let the session only read stale data."""
+        self.session_state = states.CUT_OFF
+
+    def resume_session(self) -> None:
+        """Note that the member's present role has taken over the session."""
+        self.session_state = states.LIVE
+
+    def suspend_reads(self) -> None:
+        """Leave the deferred reads unanswered until `Pipeline.continue_reads`."""
+        self.yielded = True
+
+    def continue_reads(self) -> None:
+        self.yielded = False
+
+    def mute(self) -> None:
+        """Keep the replies and events in `out`, instead of sending them."""
+        self.muted = True
+
+    def unmute(self) -> None:
+        """End `mute`, unless the connection has closed."""
+        self.muted = self.state == states.CLOSED
 
     def pause_reading(self, reason: int) -> None:
         """Stop reading the socket until `resume_reading` is called with the same `reason` bit."""
@@ -330,12 +390,28 @@ class ClientConnection:
         if self.state == states.OPEN:
             self.hold_until_drained()
 
-    def send_stored(self) -> None:
-        """Send the replies that waited for a full socket or a lease, if the wait is over."""
+    def resume_writing(self) -> None:
+        """Note that the socket has drained, and send the stored replies if they may be sent."""
+        self.write_paused = False
+        self._send_stored()
+
+    def release_replies(self) -> None:
+        """Note that the lease has been renewed, and send the stored replies if they can be sent."""
+        self.withheld = False
+        self.answered_at = monotonic()
+        self._send_stored()
+
+    def _send_stored(self) -> None:
         if not self.is_blocked():
             self._context.unread.write_stored(self)
 
     # -- the end -------------------------------------------------------------------------------
+
+    def reject(self) -> None:
+        """Abort a new connection that no other part of the front-end knows yet."""
+        self.state = states.CLOSED
+        self.muted = True
+        self.transport.abort()
 
     def refuse(self, reason: str, **fields: Any) -> None:
         """Close the connection because of the client's behavior; log and count the reason."""

@@ -96,7 +96,7 @@ class Handshakes:
         word = data[:4]
         length = int.from_bytes(word, "big", signed=True)
         if word in WORDS:
-            client.state = states.WORD
+            client.await_word()
             self._words.answer(client, word.decode(), data[4:12])
         elif length < 0 or length > self._frame_max:
             reason = "http.request" if word in HTTP else "frame.length"
@@ -132,7 +132,7 @@ class Handshakes:
         least, most = self._config.min_session_timeout, self._config.max_session_timeout
         client.seen_zxid, client.asked_session = seen_zxid, session
         client.asked_timeout_ms = clamp_timeout(timeout_ms, least, most)
-        client.state, client.started = states.STARTING, True
+        client.await_session()
         client.add_forwarded(0, REATTACH if session else NEW_SESSION)
         if self._resumption.waits:
             self._wait(client)

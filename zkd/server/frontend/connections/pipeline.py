@@ -500,7 +500,7 @@ class Pipeline:
         if client.drains and len(pending) <= client.resume_at and client.state == states.HELD:
             if pending and isinstance(pending[0], Running):
                 return
-            client.drains = False
+            client.stop_draining()
             self.resume(client)
 
     def _waits_for_room(self, client: ClientConnection, read: Deferred) -> bool:
@@ -550,7 +550,7 @@ class Pipeline:
     def _end_turn(self, client: ClientConnection) -> None:
         """Send the client's replies, and serve other clients before its remaining requests."""
         client.flush()
-        client.yielded = True
+        client.suspend_reads()
         if not client.pending and client.state == states.OPEN:
             client.hold_until_drained()
         if not client.is_blocked():
@@ -559,21 +559,18 @@ class Pipeline:
     def continue_reads(self, client: ClientConnection) -> None:
         """Continue a client's suspended reads, unless its replies still cannot be sent."""
         if client.yielded and not client.is_blocked() and client.state != states.CLOSED:
-            client.yielded = False
+            client.continue_reads()
             self.run_deferred(client)
             client.flush()
 
     def resume_writing(self, client: ClientConnection) -> None:
         """Send a client's stored replies and continue its reads, once its socket has drained."""
-        client.write_paused = False
-        client.send_stored()
+        client.resume_writing()
         self.continue_reads(client)
 
     def release_replies(self, client: ClientConnection) -> None:
         """Send the replies that were held back for a lease renewal, and continue the reads."""
-        client.withheld = False
-        client.answered_at = monotonic()
-        client.send_stored()
+        client.release_replies()
         self.continue_reads(client)
 
     def resume_held(self, client: ClientConnection) -> None:
@@ -597,10 +594,10 @@ class Pipeline:
             client.refuse("tenant.watches")
             return
         if self._requires_login and not self._authenticator.is_proven(client):
-            client.state = states.UNPROVEN
+            client.require_login()
             self._handle_unproven(client)
             return
-        client.state = states.OPEN
+        client.serve()
         rest = client.buffer.copy()
         client.buffer.clear()
         self.run_deferred(client)

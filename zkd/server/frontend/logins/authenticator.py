@@ -130,8 +130,7 @@ class Authenticator:
             client.pending_bytes -= states.REQUEST_BYTES + size
             done(result)
 
-        client.drains = False  # the end of the login resumes it
-        client.hold()
+        client.hold_for_login()
         self._logins.ask(client, scheme, work, returned)
 
     def _on_ping_timer(self, client: ClientConnection) -> None:

@@ -90,7 +90,7 @@ class LongReads:
         client.flush()
         if client.state == states.CLOSED:  # the client did not read its earlier replies
             return
-        client.muted = True
+        client.mute()
         read.zxid, read.began = self._replica.applied, monotonic()
         client.pending.insert(0, states.Running(read.xid, partial(self._finish, read)))
         if client.state == states.OPEN:
@@ -150,4 +150,4 @@ class LongReads:
         if not read.streamed_bytes:
             header = replies.header(len(body), read.xid, read.zxid, client.code_for(err))
             client.out[:0] = (header, body)
-        client.muted = client.state == states.CLOSED
+        client.unmute()

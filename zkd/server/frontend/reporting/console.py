@@ -162,7 +162,7 @@ class ConsoleQueries:
             return ""
         if client.state not in (states.OPEN, states.HELD):
             return "its client has not authenticated yet"
-        client.muted = True
+        client.mute()
         client.heard_at = time.monotonic()
         self._writes.submit(client, CLOSE_XID, Op.CLOSE_SESSION, b"")
         return ""

@@ -178,7 +178,7 @@ class Resumption:
             kept = self.kept[client] = KeptConnection(
                 term, local=not client.trusted and not client.leased
             )
-            client.session_state = states.WAITING
+            client.await_role()
         if kept.term is term:
             kept.writes_in_doubt = len([request for request in sent if request.op != Op.SYNC])
         self._to_peer.add_in_flight(len(sent))
@@ -264,7 +264,7 @@ class Resumption:
         self._renewals.remove(client)
         if client in self.kept:
             self._metrics.cut_off.value += 1
-            client.session_state = states.CUT_OFF
+            client.cut_off()
         else:
             self.admit(client, local=False)
         return True
@@ -274,7 +274,7 @@ class Resumption:
         assert self._last_term is not None
         self._metrics.cut_off.value += 1
         self.kept[client] = KeptConnection(self._last_term, local=local)
-        client.session_state = states.CUT_OFF
+        client.cut_off()
         if self.term is not None:
             self._claim_soon(client)
         elif self._timer is None:
@@ -463,7 +463,8 @@ class Resumption:
     def _resume(self, client: ClientConnection, asked: float, created_with_ms: int) -> None:
         if self.kept.pop(client).claimed_as is not client.identities:
             self._to_peer.ask(client, 0, messages.IDENTITIES, client.identities)
-        session_state, client.session_state = client.session_state, states.LIVE
+        session_state = client.session_state
+        client.resume_session()
         if session_state == states.WAITING:
             self._writes.send_again(client)
         elif created_with_ms:

@@ -211,7 +211,7 @@ class WriteQueue:
             kept = body if self.outlasts_roles or lacks_role else None
             client.add_forwarded(xid, op, kept, 0, len(body))
         if op == Op.CLOSE_SESSION:
-            client.state = states.CLOSING
+            client.await_close()
         if lacks_role:
             self._to_peer.add_in_flight(1)
         elif self._must_wait(client, xid, op, body):
